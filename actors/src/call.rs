@@ -124,10 +124,6 @@ pub(crate) struct Running {
     /// What earlier turns of the grain have changed, if it was not stored when this one began.
     pub(crate) earlier: Option<watch::Receiver<Earlier>>,
     /// If that fails, its callers try again.
-    #[cfg_attr(
-        not(any(feature = "postgres", feature = "sqlite")),
-        expect(dead_code, reason = "only a database waits for that long")
-    )]
     pub(crate) activates: bool,
 }
 
@@ -177,7 +173,6 @@ impl Running {
     }
 
     /// Whether what runs is done only once: a grain does it that has activated.
-    #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(crate) fn has_activated() -> bool {
         RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| !running.activates))
     }

@@ -5,6 +5,8 @@
 //! the changed state; its answer, and the calls that it makes, wait until everything before it is stored. If a commit
 //! fails, the activation ends, and with it what has run on top of the commit.
 //!
+//! Only a turn with SQL holds up the next one. The database may refuse it, and no other caller is to fail for that.
+//!
 //! A stored call is a row in the queue of its target. The commit that handles it removes the row, so that it changes
 //! the storage once, however often it is tried:
 //!
@@ -18,6 +20,7 @@
 mod keyed;
 mod pipeline;
 mod queue;
+mod reading;
 mod refused;
 pub(crate) mod rows;
 mod whole;
@@ -59,7 +62,8 @@ use crate::sync::lock;
 
 /// As the documents have them, apart from that of a message.
 #[cfg(test)]
-pub(crate) const BOUNDS: [usize; 5] = [pipeline::TURNS, pipeline::BYTES, whole::CALLS, keyed::KEY, queue::TOGETHER];
+pub(crate) const BOUNDS: [usize; 6] =
+    [whole::CHANGES, pipeline::TURNS, pipeline::BYTES, whole::CALLS, keyed::KEY, queue::TOGETHER];
 
 /// What one activation has not stored yet.
 pub(crate) struct Commits {
@@ -83,6 +87,10 @@ struct Inner {
     turn: Option<Box<Whole>>,
     /// The running turn is not whole, and has saved the state itself.
     has_saved: bool,
+    /// The grain has loaded its [`State`](crate::State).
+    has_state: bool,
+    /// The activation ends since the SQL of a stored call was refused. Other calls may wait behind that one.
+    wakes_next: bool,
     /// Calls that have a [`TICKET`] in the mailbox, in their order.
     ready: VecDeque<(Cause, Envelope)>,
     copies: Copies,
@@ -98,7 +106,9 @@ struct Waiting {
     deadline: Option<Instant>,
     /// Of a call with a key, whose copies get the answer, too.
     key: Option<Bytes>,
-    /// Of a stored call, or of changes without a method: dropped when it is known whether they are stored.
+    /// What has begun the turn, to store another outcome if its SQL is refused.
+    cause: Option<Box<Cause>>,
+    /// Of changes without a method: dropped when it is known whether they are stored.
     handled: Option<oneshot::Sender<()>>,
 }
 
@@ -144,11 +154,19 @@ impl Commits {
 
     /// The version of the stored state.
     pub(crate) fn version(&self) -> Option<u64> {
-        self.lock().pipeline.version()
+        self.known_version().flatten()
     }
 
-    pub(crate) fn set_version(&self, version: Option<u64>) {
-        self.lock().pipeline.set_version(version);
+    /// None as long as the grain has read nothing.
+    pub(crate) fn known_version(&self) -> Option<Option<u64>> {
+        self.lock().pipeline.known_version()
+    }
+
+    /// The grain has loaded its state.
+    pub(crate) fn loaded(&self, version: Option<u64>) {
+        let mut inner = self.lock();
+        inner.pipeline.set_version(version);
+        inner.has_state = true;
     }
 
     /// The running turn has written the state itself.
@@ -159,7 +177,12 @@ impl Commits {
     }
 
     pub(crate) fn has_state(&self) -> bool {
-        self.lock().pipeline.has_state()
+        self.lock().has_state
+    }
+
+    /// Whether the running turn has statements.
+    pub(crate) fn has_sql(&self) -> bool {
+        self.turn(|turn| turn.has_sql()).unwrap_or(false)
     }
 
     /// Whether no turn may begin any more.
@@ -241,7 +264,7 @@ impl Commits {
             drop((cause, call));
             return None;
         }
-        inner.turn = Some(Box::new(Whole::new(cause)));
+        inner.turn = Some(Box::new(Whole::new(Some(cause))));
         Some(call)
     }
 
@@ -254,7 +277,7 @@ impl Commits {
     ) -> bool {
         let mut inner = self.lock();
         let deadline = deadline.map(|deadline| deadline.end);
-        let mut waiting = Waiting { caller, answer, deadline, key: None, handled: None };
+        let mut waiting = Waiting { caller, answer, deadline, key: None, cause: None, handled: None };
         let has_saved = take(&mut inner.has_saved);
         let Some(turn) = inner.turn.take() else {
             if has_saved {
@@ -277,7 +300,7 @@ impl Commits {
     async fn store(self: &Arc<Self>, changes: Changes) -> bool {
         let (handled, known) = oneshot::channel();
         let (caller, answer) = (ReplyTo::default(), Reply::empty());
-        let waiting = Waiting { caller, answer, deadline: None, key: None, handled: Some(handled) };
+        let waiting = Waiting { caller, answer, deadline: None, key: None, cause: None, handled: Some(handled) };
         {
             let inner = self.lock();
             // A turn that has just ended may have cancelled the call that this is about.
@@ -325,10 +348,17 @@ impl Commits {
             let mut inner = self.lock();
             let (Settled { waiting, wakes }, error) = match stored {
                 Ok(()) => (inner.pipeline.stored(), None),
+                Err(refusal @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
+                    if !commit.sql.is_empty() =>
+                {
+                    self.refused(inner, &commit, refusal.into());
+                    continue;
+                }
                 Err(error) => (inner.pipeline.failed(), Some(GrainError::from(error.after_activation()))),
             };
             let copies: Vec<_> = waiting.iter().map(|waiting| inner.copies.take(&waiting.key)).collect();
             if let Some(error) = &error {
+                self.is_over.store(true, Ordering::Release);
                 inner.error = Some(Box::new(error.clone()));
                 if let Some(earlier) = &inner.earlier {
                     earlier.send_replace(Earlier::Void);
@@ -337,7 +367,6 @@ impl Commits {
             drop((inner, alone));
             if let Some(error) = &error {
                 tracing::warn!(identity = %self.grain, %error, "a grain starts anew, since its changes were not stored");
-                self.is_over.store(true, Ordering::Release);
                 self.cluster.deactivate(self.activation);
             }
             waiting.into_iter().zip(copies).for_each(|(waiting, copies)| waiting.end(copies, error.clone()));
@@ -345,6 +374,29 @@ impl Commits {
             if error.is_some() {
                 return;
             }
+        }
+    }
+
+    /// Ends a turn whose SQL the database has refused, as if its method had returned this error.
+    fn refused(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>, commit: &Commit, refusal: GrainError) {
+        if !refusal.is_final() {
+            tracing::warn!(identity = %self.grain, error = %refusal, "a turn was not stored");
+        }
+        // What it has changed in memory ends with the activation.
+        self.is_over.store(true, Ordering::Release);
+        // No turn has begun after it: the others are changes without a method.
+        let Some(mut waiting) = inner.pipeline.refused(commit).into_iter().next() else { return };
+        waiting.answer = Err(refusal);
+        let turn = Whole::new(waiting.cause.take().map(|cause| *cause));
+        inner.wakes_next = turn.stored_call().is_some();
+        let changes = turn.end(&self.grain, &self.cluster.life().metrics, &mut inner.queue, &mut waiting);
+        self.add(inner, changes, waiting);
+    }
+
+    /// Has the next activation go on with the stored calls, if one of them has ended this one.
+    pub(crate) fn wake_next(&self) {
+        if self.lock().wakes_next {
+            self.wake_anywhere(ClusterIdentity::clone(&self.grain));
         }
     }
 
@@ -377,6 +429,10 @@ impl Commits {
         if grain == *self.grain {
             return self.look(Due::default());
         }
+        self.wake_anywhere(grain);
+    }
+
+    fn wake_anywhere(&self, grain: ClusterIdentity) {
         let cluster = self.cluster.clone();
         self.cluster.life().runtime.spawn(async move { wake(cluster, grain, &Due::default()).await });
     }
@@ -419,7 +475,7 @@ impl Waiting {
         let answer = error.map_or(self.answer, Err);
         copies.into_iter().for_each(|caller| caller.answer(answer.clone()));
         self.caller.answer(answer);
-        drop(self.handled);
+        drop((self.cause, self.handled));
     }
 }
 

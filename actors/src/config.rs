@@ -15,14 +15,16 @@ use gristmill_transport::{Network, Secret, TcpNetwork, TransportConfig};
 pub(crate) use self::host::reachable;
 use crate::address::{HOST_AND_PORT, is_certain, is_host_and_port, is_loopback, meant};
 use crate::event::{EventStream, Events};
+use crate::find::Finder;
 use crate::grain::Kind;
 use crate::health::Health;
+use crate::index::{AnyIndex, INDEXES};
 use crate::node::TOPIC_KIND;
 use crate::provider::{ClusterProvider, SeedNodes};
 use crate::settings::{OnEviction, Settings, Timing};
 use crate::storage::GrainStorage;
 use crate::topic;
-use crate::watcher::{WATCHERS, watchers};
+use crate::watcher::WATCHERS;
 
 const DEFAULT_EVENT_BUFFER: usize = 1_024;
 
@@ -58,6 +60,7 @@ impl ClusterConfig {
                     pid_cache: NonZeroUsize::new(1_000_000).unwrap_or(NonZeroUsize::MIN),
                     metrics: true,
                     storage: None,
+                    indexes: Vec::new(),
                 },
                 listen: "127.0.0.1:0".into(),
                 advertise: None,
@@ -285,8 +288,12 @@ impl ClusterConfigBuilder {
             check("kind", name, is_name(name), NAME_RULE)?;
             check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
             check("kind", name, name != WATCHERS, "this name is reserved for stored calls")?;
+            check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
             check("kind", name, is_new, "a member hosts each kind once")?;
+            for index in &kind.indexes {
+                check("index", &index.id, index.id.kind == name, "add it to the kind of its client")?;
+            }
         }
         check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
         let intervals = [timing.sweep, timing.rediscovery];
@@ -297,12 +304,28 @@ impl ClusterConfigBuilder {
         validated("transport", config.transport.validate())?;
         config.kinds.push(topic::kind());
         if config.settings.storage.is_some() {
-            config.kinds.push(watchers());
+            config.kinds.push(Kind::new(WATCHERS, || Finder));
         }
+        add_markers(&mut config)?;
         config.events = Events::new(event_buffer);
         config.health = Health::default();
         Ok(config)
     }
+}
+
+/// Adds the kinds that tell other members which indexes this one has.
+fn add_markers(ClusterConfig { settings, kinds, .. }: &mut ClusterConfig) -> Result<(), ConfigError> {
+    settings.indexes = kinds.iter().flat_map(|kind| kind.indexes.clone()).collect();
+    for AnyIndex { id, .. } in &settings.indexes {
+        let (marker, hosts) = (id.marker(), |name: &str| kinds.iter().any(|kind| kind.name().as_str() == name));
+        check("index", id, settings.storage.is_some(), "the member needs a storage for it")?;
+        let is_valid = !id.name.is_empty() && !id.name.contains(['/', '\0']) && is_name(marker.as_str());
+        check("index", id, is_valid, "it needs a name without a slash, of at most 111 bytes with that of the kind")?;
+        check("index", id, !hosts(marker.as_str()), "each index of a kind needs a name of its own")?;
+        check("index", id, kinds.len() < Topology::MAX_KINDS, "a member has at most 1,022 kinds and indexes")?;
+        kinds.push(Kind::new(marker, || Finder));
+    }
+    Ok(())
 }
 
 const NAME_RULE: &str = "it must have 1 to 128 bytes";

@@ -33,6 +33,7 @@ pub use self::kind::{Kind, OnPanic};
 use crate::ClusterContext;
 use crate::call::{Call, GrainError, Reply};
 use crate::commits::Commits;
+use crate::storage::{Sql, SqlRow, StorageError};
 use crate::sync::lock;
 pub use gristmill_core::placement::DeactivationReason;
 
@@ -207,6 +208,15 @@ impl GrainContext {
         let tasks = background.tasks.get_or_insert_default();
         while tasks.try_join_next().is_some() {}
         tasks.spawn_on(work, runtime)
+    }
+
+    /// Reads your own tables, in `on_activate` or in a method. It waits for the commits of this grain that are under
+    /// way, so it sees what earlier turns have [executed](crate::Turn::execute), but nothing of the running one.
+    ///
+    /// # Errors
+    /// [`StorageError::Statement`] if it is wrong or would change something; else see [`StorageError`].
+    pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, StorageError> {
+        self.commits().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(StorageError::of_reading)
     }
 
     /// The context of one turn, which has begun.

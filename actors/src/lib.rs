@@ -50,6 +50,8 @@
 //! | call grains without a trait | [`ClusterContext::request`] and [`notify`](ClusterContext::notify); [`ClusterContext::grain`] for a deadline, or calls that may run twice |
 //! | host grains | the `kind` of such a trait; [`Kind::new`] for a [`Grain`]; [`Kind::actor`] for an existing ractor actor; [`ClusterConfig::builder`] |
 //! | keep the state of grains | [`State`] in the grain, and [`ClusterConfigBuilder::storage`] |
+//! | keep long lists; write your own tables | [`Rows`]; [`Turn::execute`] and [`GrainContext::query`] |
+//! | find grains by their values | [`Index`] and [`ClusterContext::find`] |
 //! | act later, or again and again | [`GrainContext::timer`], and [`remind`](GrainContext::remind), which outlives the activation |
 //! | use topics | [`ClusterContext::publish`] and [`subscribe`](ClusterContext::subscribe) |
 //! | see the cluster | [`ClusterContext::topology`], [`members`](ClusterContext::members), [`events`](ClusterContext::events), [`explain`](ClusterContext::explain), [`metrics`](ClusterContext::metrics) |
@@ -66,11 +68,15 @@ mod commits;
 mod config;
 mod context;
 mod event;
+mod find;
 #[doc(hidden)]
 pub mod generated;
 mod gossip;
 mod grain;
 mod health;
+mod index;
+mod indexer;
+mod key;
 mod member_list;
 mod metrics;
 mod node;
@@ -80,6 +86,7 @@ mod provider;
 mod reminder;
 mod remoting;
 mod request;
+mod rows;
 mod settings;
 mod state;
 mod storage;
@@ -99,6 +106,7 @@ pub use commits::RefusedCall;
 pub use config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
 pub use context::{ClusterContext, NotRunning, Unhealthy};
 pub use event::{ClusterEvent, EventStream, FenceReason, TopologyApplyError, TopologyPart};
+pub use find::{Find, FindError, Page};
 pub use gossip::{ClusterGossip, ConsensusError, ConsensusHandle, GossipError, GossipUpdate, GossipUpdates};
 pub use grain::{Answer, DeactivationReason, Grain, GrainContext, HostedCall, Kind, OnPanic};
 #[doc(inline)]
@@ -124,17 +132,20 @@ pub use gristmill_messages::{
 #[doc(inline)]
 pub use gristmill_transport::{MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig};
 pub use health::Health;
+pub use index::Index;
+pub use key::{Key, TupleKey};
 pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 pub use node::MemberInfo;
 pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
-pub use request::{GrainRef, RequestError, Undelivered};
+pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
+pub use rows::Rows;
 pub use settings::{OnEviction, Timing};
 pub use state::State;
 #[cfg(feature = "sqlite")]
 pub use storage::SqliteStorage;
 pub use storage::{
-    Commit, GrainStorage, MemoryStorage, NewState, Order, Record, Reminder, RowChange, StateChange, StorageError,
-    StorageFuture, copy_storage,
+    Commit, FromSqlValue, GrainStorage, MemoryStorage, NewState, Order, Record, Reminder, RowChange, Sql, SqlRow,
+    SqlValue, StateChange, StorageError, StorageFuture, copy_storage,
 };
 #[cfg(feature = "postgres")]
 pub use storage::{PostgresBuilder, PostgresStorage};

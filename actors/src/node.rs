@@ -86,6 +86,8 @@ pub(crate) struct Node {
     fenced: OnceLock<FenceReason>,
     /// Whether this node may activate grains: not before its storage is known to be its cluster's.
     pub(crate) may_activate: AtomicBool,
+    /// Whether it has outdated the indexes that it lacks, which comes before it loads a state.
+    pub(crate) has_checked_indexes: AtomicBool,
     /// The live members of another cluster that use the storage of this node, which therefore ends.
     storage_used_by: OnceLock<String>,
     /// Why no member is reached; written by the member list alone.
@@ -168,6 +170,7 @@ impl Node {
             agreed: AtomicU64::new(0),
             fenced: OnceLock::new(),
             may_activate: AtomicBool::new(without_storage),
+            has_checked_indexes: AtomicBool::new(false),
             storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),
             stopping: AtomicBool::new(false),

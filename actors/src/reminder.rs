@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::ClusterContext;
 use crate::call::{Envelope, Origin, ReplyTo, Unanswered};
 use crate::grain::GrainContext;
+use crate::indexer::keep_indexes;
 use crate::node::Node;
 use crate::request::GrainRef;
 use crate::state::compare_storages;
@@ -158,7 +159,7 @@ pub(crate) struct ReminderState {
     /// Whether the storage has failed when it was last asked.
     fails: bool,
     finishes: bool,
-    /// Compares the storages of the members, and watches over stored calls. Ends with the actor.
+    /// Compares the storages of the members, builds indexes, and watches over stored calls. Ends with the actor.
     _others: JoinSet<()>,
 }
 
@@ -176,6 +177,7 @@ impl Actor for ReminderActor {
         let (cluster, calls) = (ClusterContext::new(node), JoinSet::new());
         let mut _others = JoinSet::new();
         _others.spawn(compare_storages(cluster.clone(), Arc::clone(&storage)));
+        _others.spawn(keep_indexes(Arc::clone(cluster.life()), Arc::clone(&storage)));
         _others.spawn(watch(cluster.clone(), Arc::clone(&storage)));
         Ok(ReminderState { cluster, storage, calls, fails: false, finishes: false, _others })
     }

@@ -75,6 +75,18 @@ impl ClusterContext {
     }
 }
 
+/// A client that [`#[grain]`](crate::grain) has written, such as `AccountClient`.
+pub trait GrainClient: Sized {
+    /// The name of its kind.
+    const KIND: &'static str;
+
+    /// The client of a grain of this kind.
+    fn from_grain(grain: GrainRef) -> Self;
+
+    /// The name of its grain within the kind.
+    fn grain_name(&self) -> &str;
+}
+
 /// A grain by its name, with the options of calls to it. A cheap clone.
 ///
 /// It remembers where the grain was, and looks it up again after a failed attempt.
@@ -542,7 +554,7 @@ impl GrainRef {
 }
 
 /// Waits until what a grain has changed before is stored.
-async fn stored(mut earlier: watch::Receiver<Earlier>) -> Result<(), RequestError> {
+pub(crate) async fn stored(mut earlier: watch::Receiver<Earlier>) -> Result<(), RequestError> {
     match earlier.wait_for(|earlier| *earlier != Earlier::Waits).await.as_deref() {
         Ok(Earlier::Stored) => Ok(()),
         _ => {

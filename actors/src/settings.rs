@@ -8,6 +8,7 @@ use gristmill_core::membership::Downing;
 use gristmill_core::request::RetryPolicy;
 use gristmill_core::{gossip, membership};
 
+use crate::index::AnyIndex;
 use crate::storage::GrainStorage;
 
 /// The part of a [`ClusterConfig`](crate::ClusterConfig) that is needed after the start.
@@ -22,6 +23,7 @@ pub(crate) struct Settings {
     pub(crate) pid_cache: NonZeroUsize,
     pub(crate) metrics: bool,
     pub(crate) storage: Option<Arc<dyn GrainStorage>>,
+    pub(crate) indexes: Vec<AnyIndex>,
 }
 
 /// What a member does after it was evicted: it was on the losing side of a partition, or was declared dead. In either

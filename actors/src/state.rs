@@ -1,6 +1,9 @@
+use std::any::type_name;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +16,8 @@ use crate::commits::{Commits, NewData, Whole};
 use crate::event::ClusterEvent;
 use crate::gossip::GossipUpdate;
 use crate::grain::GrainContext;
-use crate::storage::{GrainStorage, Record, StorageError, version};
+use crate::index::{self, AnyIndex};
+use crate::storage::{Commit, GrainStorage, Record, StorageError, version};
 
 /// The state of a grain: a prost message that is saved with each change, and found by the next activation, wherever
 /// that is.
@@ -79,6 +83,9 @@ struct Place {
     commits: Arc<Commits>,
     cluster: ClusterContext,
     activation: ActivationId,
+    is_saved: bool,
+    /// Of the state in memory, in the indexes of its kind.
+    entries: BTreeSet<Bytes>,
 }
 
 impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
@@ -90,13 +97,22 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
         let commits = Arc::clone(context.commits().ok_or(StorageError::NoStorage)?);
         let (cluster, activation) = (context.cluster.clone(), context.activation);
-        let is_new = !commits.has_state();
-        let place = Place { commits, cluster, activation };
-        let value = place.load(&context.identity, SCHEMA).await.map_err(|error| match error {
+        if commits.has_state() {
+            return Err(StorageError::LoadedTwice);
+        }
+        let mut place = Place { commits, cluster, activation, is_saved: false, entries: BTreeSet::new() };
+        let value = place.load_first(SCHEMA).await.map_err(|error| match error {
             StorageError::Failed(failure) => StorageError::Unavailable(failure),
             other => other,
         })?;
-        if is_new { Ok(Self { value, place: Some(place) }) } else { Err(StorageError::LoadedTwice) }
+        Ok(Self { value, place: Some(place) })
+    }
+
+    /// Whether it was ever saved, and not cleared since. It is called as `State::is_saved(&self.balance)`, so that it
+    /// hides no method of the message.
+    #[must_use]
+    pub fn is_saved(this: &Self) -> bool {
+        this.place.as_ref().is_some_and(|place| place.is_saved)
     }
 
     /// Changes the state and saves it. When this returns, a crash does not undo the change. After an error the state is
@@ -110,10 +126,10 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
     /// # Errors
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
-        if let Some(place) = self.place.as_ref().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
+        if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
             change(&mut self.value);
-            let state = NewData::Saved { schema: SCHEMA, data: self.value.encode_to_vec().into() };
-            place.commits.turn(|turn| turn.save(state));
+            // The commit gives it a version.
+            place.save_with_turn(Some(Record { version: 0, schema: SCHEMA, data: self.value.encode_to_vec().into() }));
             return Ok(());
         }
         let mut value = self.value.clone();
@@ -121,38 +137,37 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
         self.replace(value, true).await
     }
 
-    /// Removes what is stored. The state is the default value then. Otherwise as [`save`](Self::save).
+    /// Removes the stored state. The state is the default value then. Otherwise as [`save`](Self::save).
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn clear(&mut self) -> Result<(), StorageError> {
-        if let Some(place) = self.place.as_ref().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
+        if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
             self.value = T::default();
-            place.commits.turn(|turn| turn.save(NewData::Cleared));
+            place.save_with_turn(None);
             return Ok(());
         }
         self.replace(T::default(), false).await
     }
 
     async fn replace(&mut self, value: T, keep: bool) -> Result<(), StorageError> {
-        let place = self.place.as_ref().ok_or(StorageError::NotLoaded)?;
-        let Place { commits, cluster, activation } = place;
+        let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
+        let commits = Arc::clone(&place.commits);
         let _alone = commits.write().await;
         if commits.is_over() {
             return Err(StorageError::StaleWriter);
         }
         let version = keep.then(version);
         let record = version.map(|version| Record { version, schema: SCHEMA, data: value.encode_to_vec().into() });
-        let mut unsure = Unsure(Some((cluster.clone(), *activation)));
-        let replaced = commits.storage().replace(commits.grain(), commits.version(), record).await;
-        let mut replaced = replaced.map_err(StorageError::after_activation);
+        let mut unsure = Unsure(Some((place.cluster.clone(), place.activation)));
+        let mut replaced = place.replace(record).await.map_err(StorageError::after_activation);
         match &replaced {
             Ok(()) => {
                 self.value = value;
                 commits.saved(version);
             }
             Err(StorageError::NotSaved(_)) => {}
-            Err(error) => match place.load(commits.grain(), SCHEMA).await {
+            Err(error) => match place.load(SCHEMA).await {
                 Ok(stored) => {
                     self.value = stored;
                     if matches!(error, StorageError::Failed(_)) && commits.version() == version {
@@ -173,16 +188,70 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
 }
 
 impl Place {
-    async fn load<T: Message + Default>(&self, grain: &ClusterIdentity, known: u32) -> Result<T, StorageError> {
-        let (version, value) = match self.commits.storage().load(grain).await? {
-            None => (None, T::default()),
-            Some(Record { schema: stored, .. }) if stored > known => {
+    fn indexes(&self) -> impl Iterator<Item = &AnyIndex> {
+        self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.commits.grain().kind)
+    }
+
+    fn entries_of(&self, record: Option<&Record>) -> BTreeSet<Bytes> {
+        index::entries(self.indexes(), &self.commits.grain().identity, record)
+    }
+
+    async fn load_first<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
+        let own = type_name::<T>();
+        if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
+            return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
+        }
+        let node = self.cluster.life();
+        if !node.has_checked_indexes.load(Ordering::Acquire) {
+            index::outdate_unknown(self.commits.storage(), &node.me).await?;
+            node.has_checked_indexes.store(true, Ordering::Release);
+        }
+        // The version that is loaded has to be the last one.
+        self.commits.settled().await;
+        let before = self.commits.known_version();
+        let value = self.load(known).await?;
+        if let Some(before) = before.filter(|before| *before != self.commits.version()) {
+            // The rows or tables that the grain has read are older than this state.
+            self.commits.loaded(before);
+            return Err(StorageError::StaleWriter);
+        }
+        Ok(value)
+    }
+
+    async fn load<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
+        let record = self.commits.storage().load(self.commits.grain()).await?;
+        let value = match &record {
+            None => T::default(),
+            &Some(Record { schema: stored, .. }) if stored > known => {
                 return Err(StorageError::NewerSchema { stored, known });
             }
-            Some(Record { version, data, .. }) => (Some(version), T::decode(data).map_err(StorageError::Malformed)?),
+            Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
         };
-        self.commits.set_version(version);
+        (self.entries, self.is_saved) = (self.entries_of(record.as_ref()), record.iter().any(Record::has_state));
+        self.commits.loaded(record.map(|record| record.version));
         Ok(value)
+    }
+
+    fn save_with_turn(&mut self, record: Option<Record>) {
+        let entries = self.entries_of(record.as_ref());
+        let rows = index::changes(&self.commits.grain().identity, &self.entries, &entries);
+        (self.entries, self.is_saved) = (entries, record.is_some());
+        let state = record.map_or(NewData::Cleared, |Record { schema, data, .. }| NewData::Saved { schema, data });
+        self.commits.turn(|turn| turn.save(state, rows));
+    }
+
+    async fn replace(&mut self, record: Option<Record>) -> Result<(), StorageError> {
+        let (storage, grain, old) = (self.commits.storage(), self.commits.grain(), self.commits.version());
+        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.is_some());
+        let rows = index::changes(&grain.identity, &self.entries, &entries);
+        if rows.is_empty() {
+            // The storage may have no commits.
+            storage.replace(grain, old, record).await?;
+        } else {
+            storage.commit(&Commit { rows, ..Commit::replace(grain, old, record) }).await?;
+        }
+        (self.entries, self.is_saved) = (entries, is_saved);
+        Ok(())
     }
 }
 

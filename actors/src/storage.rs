@@ -2,6 +2,8 @@
 
 mod commit;
 mod copy;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod lists;
 mod memory;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod patience;
@@ -9,6 +11,7 @@ mod patience;
 mod postgres;
 #[cfg(feature = "redb")]
 mod redb;
+mod sql;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
@@ -19,6 +22,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
@@ -29,10 +33,15 @@ pub use self::memory::MemoryStorage;
 pub use self::postgres::{PostgresBuilder, PostgresStorage};
 #[cfg(feature = "redb")]
 pub use self::redb::{RedbBuilder, RedbStorage};
+pub(crate) use self::sql::from_hex;
+pub use self::sql::{FromSqlValue, Sql, SqlRow, SqlValue};
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::SqliteStorage;
-use crate::call::{ErrorCode, GrainError};
+use crate::call::{ErrorCode, GrainError, Running};
 use crate::timer::since_1970;
+
+/// Names or rows that are read at once to count them, where a storage cannot count.
+const COUNTED: usize = 1_000;
 
 /// A boxed future, so that storages can be chosen at run time.
 pub type StorageFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StorageError>> + Send + 'a>>;
@@ -113,6 +122,63 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoTurns)))
     }
 
+    /// How many rows there are from one key up to another. By default they are read.
+    fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
+        Box::pin(async move {
+            let (mut count, mut start) = (0, keys.start.to_vec());
+            loop {
+                let rows = self.scan(&start..keys.end, Order::Ascending, COUNTED).await?;
+                let Some((last, _)) = rows.last() else { return Ok(count) };
+                (count, start) = (count + rows.len() as u64, [&**last, &[0]].concat());
+            }
+        })
+    }
+
+    /// The names of the grains of a kind that have a record: those that follow `after` in this order, at most `limit`.
+    /// How text sorts is up to the storage. Without this method grains cannot be [found](crate::ClusterContext::find).
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        let _ = (kind, after, order, limit);
+        Box::pin(ready(Err(StorageError::NoList)))
+    }
+
+    /// How many grains of a kind have a record. By default their names are read.
+    fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
+        Box::pin(async move {
+            let (mut count, mut last) = (0, None);
+            loop {
+                let mut names = self.names(kind, last.as_deref(), Order::Ascending, COUNTED).await?;
+                (count, last) = (count + names.len() as u64, names.pop());
+                if last.is_none() {
+                    return Ok(count);
+                }
+            }
+        })
+    }
+
+    /// What [`load`](Self::load) returns for each of these grains of a kind, in their order.
+    fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
+        let load = move |name| async move { self.load(&ClusterIdentity::new(kind, name)).await };
+        Box::pin(try_join_all(names.iter().map(load)))
+    }
+
+    /// Whether [`commit`](Self::commit) runs the statements in [`Commit::sql`]. If not, it gets none.
+    fn runs_sql(&self) -> bool {
+        false
+    }
+
+    /// The rows of a statement that only reads. One that would change something fails with
+    /// [`StorageError::Statement`].
+    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        let _ = sql;
+        Box::pin(ready(Err(StorageError::NoSql)))
+    }
+
     /// Raises the number of the last appended row to `at_least`, and returns it. Only [`copy_storage`] uses this.
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         let _ = at_least;
@@ -140,6 +206,17 @@ pub struct Record {
     pub schema: u32,
     /// The encoded state.
     pub data: Bytes,
+}
+
+impl Record {
+    /// That of a grain that has rows or statements, and has saved no state. Its version keeps stale activations out.
+    pub(crate) const fn without_state(version: u64) -> Self {
+        Self { version, schema: 0, data: Bytes::new() }
+    }
+
+    pub(crate) const fn has_state(&self) -> bool {
+        self.schema != 0 || !self.data.is_empty()
+    }
 }
 
 /// A call that a grain has asked for: see [`GrainContext::remind`](crate::GrainContext::remind). The called method may
@@ -221,8 +298,28 @@ pub enum StorageError {
         create tables"
     )]
     NoTurns,
-    /// The storage is your own, and does not say what is in it: see [`GrainStorage::grains`].
-    #[error("the storage does not list its grains")]
+    /// The storage has no tables of yours: see [`GrainStorage::runs_sql`].
+    #[error("the storage of this member runs no SQL: use SqliteStorage or PostgresStorage")]
+    NoSql,
+    /// A statement of yours has violated a constraint, or a trigger has refused it. Nothing was saved. As a
+    /// [`GrainError`] it is a refusal, [`ErrorCode::FailedPrecondition`], with the name as its detail `constraint`.
+    #[error("the constraint `{name}` is violated: {problem}")]
+    Constraint {
+        /// As the database names it, or else `table.column`.
+        name: String,
+        /// In the words of the database.
+        problem: String,
+    },
+    /// A statement of yours is wrong, or does not fit the table or its values. Nothing was saved. Trying again helps
+    /// once the program or the table has changed.
+    #[error("a statement has failed: {0}")]
+    Statement(String),
+    /// The program asks for [`Rows`](crate::Rows) or an [`Index`](crate::Index) that cannot work. The text says what to
+    /// change. Nothing was saved.
+    #[error("{0}")]
+    Invalid(String),
+    /// The storage does not say what is in it: see [`GrainStorage::grains`] and [`GrainStorage::names`].
+    #[error("the storage does not list its grains: use SqliteStorage or PostgresStorage")]
     NoList,
     /// A grain has one state: put all values into its message.
     #[error("this grain has loaded its state before: put all values into one message")]
@@ -243,6 +340,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// The error for a grain that has tried to read, while it activates or later.
+    pub(crate) fn of_reading(self) -> Self {
+        let error = if let Self::Failed(failure) = self { Self::Unavailable(failure) } else { self };
+        if Running::has_activated() { error.after_activation() } else { error }
+    }
+
     /// The error for a grain that is active, and may have done something before.
     pub(crate) fn after_activation(self) -> Self {
         match self {
@@ -254,7 +357,10 @@ impl StorageError {
 
 impl From<StorageError> for GrainError {
     fn from(error: StorageError) -> Self {
-        let code = match error {
+        let code = match &error {
+            StorageError::Constraint { name, .. } => {
+                return Self::new(ErrorCode::FailedPrecondition, error.to_string()).with("constraint", name);
+            }
             // Not `ErrorCode::Unavailable`, with which the call would be repeated: the grain may have called others.
             StorageError::StaleWriter | StorageError::NotSaved(_) => ErrorCode::Aborted,
             StorageError::Unavailable(_) => ErrorCode::Unavailable,

@@ -16,7 +16,7 @@ use prost::Message;
 use crate::call::{ErrorCode, GrainError};
 use crate::commits::{Commits, Outgoing, StoredCall, Whole};
 use crate::grain::GrainContext;
-use crate::storage::{StorageError, milliseconds};
+use crate::storage::{Sql, StorageError, milliseconds};
 use crate::timer::since_1970;
 
 /// No call waits for longer.
@@ -25,8 +25,9 @@ const LATEST: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 /// Bytes of the message of a stored call.
 pub(crate) const BYTES: usize = 64 * 1024;
 
-/// A turn that stores everything at its end, in one commit: the state, and the calls that it sends. A method gets one
-/// as its last argument. Otherwise it is the [`GrainContext`].
+/// A turn that stores everything at its end, in one commit: the state, [`Rows`](crate::Rows), the calls that it sends,
+/// and [statements](Self::execute) for your own tables. A method gets one as its last argument. Otherwise it is the
+/// [`GrainContext`].
 ///
 /// If the method returns an error, or the process ends before the commit, nothing has happened. If the commit is
 /// stored, each call that was [sent](Self::send) changes the state of its grain exactly once, whatever ends in between.
@@ -176,6 +177,29 @@ impl Turn {
     /// Does not send a call that this grain has sent for [later](Self::at), if it still waits.
     pub fn cancel<F: Future>(&self, call: GrainCall<F>) {
         self.add(call, |call| Outgoing::Cancel(call.hash()));
+    }
+
+    /// Runs a statement on your own tables, in the commit of this turn: all of it is stored or nothing, and a stale
+    /// activation writes nothing. Statements run in their order after the method has returned, so they return no rows.
+    ///
+    /// If one violates a constraint, the method's answer is replaced by a refusal with its name: see
+    /// [`StorageError::Constraint`]. The grain then starts anew from what is stored. Its next turn waits for this
+    /// commit, so that no other call fails with it.
+    pub fn execute(&self, sql: Sql) {
+        let checked = if self.commits.storage().runs_sql() { sql.check() } else { Err(StorageError::NoSql) };
+        self.change(|turn| {
+            checked?;
+            turn.execute(sql)
+        });
+    }
+
+    /// Changes what is stored beside the state. After an error the turn fails.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Whole) -> Result<(), GrainError>) {
+        self.commits.turn(|turn| {
+            // Fields of the grain may mirror it.
+            turn.begin_change();
+            change(turn).unwrap_or_else(|problem| turn.refuse(problem));
+        });
     }
 
     /// The same each time a stored call, or one with a key, is tried. Give it to others that recognise what they have

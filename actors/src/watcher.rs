@@ -14,27 +14,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::ClusterContext;
-use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::commits::{Due, DueCall, StoredAnswer, StoredCall, rows, scan, wake};
-use crate::grain::{Grain, GrainContext, Kind};
 use crate::storage::{Commit, GrainStorage, RowChange, StorageError, milliseconds};
 use crate::timer::since_1970;
 
-/// The kind whose owners watch. It has no grains.
+/// The kind whose owners watch. Its grains answer the queries of clients.
 pub(crate) const WATCHERS: &str = "gristmill/watcher";
-
-/// The kind of the members that watch.
-pub(crate) fn watchers() -> Kind {
-    struct NoGrain;
-
-    impl Grain for NoGrain {
-        async fn receive(&mut self, call: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
-            Err(GrainError::new(ErrorCode::Unimplemented, format!("a watcher does not know {}", call.name())))
-        }
-    }
-
-    Kind::new(WATCHERS, || NoGrain)
-}
 
 /// How often a member looks.
 const EVERY: Duration = Duration::from_secs(1);

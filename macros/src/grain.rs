@@ -149,6 +149,18 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
 
             #(#requests)*
         }
+
+        impl ::gristmill::GrainClient for #client {
+            const KIND: &'static str = #kind;
+
+            fn from_grain(grain: ::gristmill::GrainRef) -> Self {
+                Self(grain)
+            }
+
+            fn grain_name(&self) -> &str {
+                &self.0.identity().identity
+            }
+        }
     })
 }
 

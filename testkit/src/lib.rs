@@ -55,6 +55,12 @@ mod guide {
     struct FirstGrain;
     #[doc = include_str!("../../docs/guide/state.md")]
     struct State;
+    #[doc = include_str!("../../docs/guide/rows.md")]
+    struct Rows;
+    #[doc = include_str!("../../docs/guide/queries.md")]
+    struct Queries;
+    #[doc = include_str!("../../docs/guide/tables.md")]
+    struct Tables;
     #[doc = include_str!("../../docs/guide/time.md")]
     struct Time;
     #[doc = include_str!("../../docs/guide/errors.md")]

@@ -1,10 +1,10 @@
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::mem::take;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use crate::storage::{Commit, NewState, Record, RowChange, StateChange};
+use crate::storage::{Commit, NewState, Record, RowChange, Sql, StateChange};
 
 /// Turns that may wait for a commit.
 pub(super) const TURNS: usize = 10_000;
@@ -17,6 +17,9 @@ pub(super) const BYTES: usize = 16 * 1024 * 1024;
 pub(crate) struct Changes {
     pub(crate) state: Option<NewData>,
     pub(crate) rows: Vec<(Bytes, RowChange)>,
+    pub(crate) sql: Vec<Sql>,
+    /// The grain needs a record even if it has saved no state: see [`Record::without_state`].
+    pub(crate) needs_record: bool,
     /// Grains that have to look for stored calls afterwards.
     pub(crate) wakes: Vec<ClusterIdentity>,
 }
@@ -32,17 +35,17 @@ pub(crate) enum NewData {
 /// end of one.
 ///
 /// One commit is under way at a time. The turns that end meanwhile form the next one, so that a busy grain waits
-/// neither for the disk nor for the network.
+/// neither for the disk nor for the network. A turn with SQL has a commit of its own, which the database may refuse.
 ///
 /// Invariant: whoever waits is handed out only when its own turn and all earlier ones are stored, or as one that has
 /// failed.
 #[derive(Debug)]
 pub(crate) struct Pipeline<C> {
-    /// Of the stored state, once what is under way is stored. None: the grain has no [`State`](crate::State).
+    /// Of the stored state, once what is under way is stored. None: the grain has read nothing.
     version: Option<Option<u64>>,
     // Boxed, since most grains are idle.
     under_way: Option<Box<Batch<C>>>,
-    next: Option<Box<Batch<C>>>,
+    next: VecDeque<Batch<C>>,
     /// A commit has failed. What ran on top of it must not be stored either.
     is_void: bool,
 }
@@ -53,6 +56,8 @@ struct Batch<C> {
     rows: BTreeMap<Bytes, RowChange>,
     /// Rows that get a number. Several may have the same key.
     appended: Vec<(Bytes, RowChange)>,
+    sql: Vec<Sql>,
+    needs_record: bool,
     /// Of the rows.
     bytes: usize,
     wakes: HashSet<ClusterIdentity>,
@@ -68,47 +73,63 @@ pub(crate) struct Settled<C> {
 
 impl<C> Default for Pipeline<C> {
     fn default() -> Self {
-        Self { version: None, under_way: None, next: None, is_void: false }
+        Self { version: None, under_way: None, next: VecDeque::new(), is_void: false }
     }
 }
 
 impl<C> Default for Batch<C> {
     fn default() -> Self {
         let (rows, appended) = (BTreeMap::new(), Vec::new());
-        Self { state: None, rows, appended, bytes: 0, wakes: HashSet::new(), waiting: Vec::new() }
+        Self {
+            state: None,
+            rows,
+            appended,
+            sql: Vec::new(),
+            needs_record: false,
+            bytes: 0,
+            wakes: HashSet::new(),
+            waiting: Vec::new(),
+        }
     }
 }
 
 impl<C> Pipeline<C> {
-    /// The version of the stored state, if the grain has one. Changes only while nothing waits.
-    pub(crate) fn version(&self) -> Option<u64> {
-        self.version.flatten()
+    /// The version of the grain's record, or that there is none, once that is known.
+    pub(crate) const fn known_version(&self) -> Option<Option<u64>> {
+        self.version
     }
 
     pub(crate) fn set_version(&mut self, version: Option<u64>) {
         self.version = Some(version);
     }
 
-    pub(crate) const fn has_state(&self) -> bool {
-        self.version.is_some()
-    }
-
     /// Whether so much waits that the grain has to wait, too.
     pub(crate) fn is_full(&self) -> bool {
         // Turns that only read join the commit that is under way.
-        let turns = self.under_way.iter().chain(&self.next).map(|batch| batch.waiting.len()).sum::<usize>();
-        turns >= TURNS || self.next.as_ref().is_some_and(|next| next.bytes >= BYTES)
+        let turns = self.batches().map(|batch| batch.waiting.len()).sum::<usize>();
+        turns >= TURNS || self.next.back().is_some_and(|next| next.bytes >= BYTES)
+    }
+
+    fn batches(&self) -> impl Iterator<Item = &Batch<C>> {
+        self.under_way.as_deref().into_iter().chain(&self.next)
+    }
+
+    /// The changes of rows that are not known to be stored, the oldest first.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &BTreeMap<Bytes, RowChange>> {
+        self.batches().map(|batch| &batch.rows)
     }
 
     /// Adds a turn. Returns `waits` if there is nothing to wait for.
     pub(crate) fn end_turn(&mut self, changes: Changes, waits: C) -> Option<C> {
-        let Changes { state, rows, wakes } = changes;
-        if state.is_none() && rows.is_empty() {
-            let Some(last) = self.next.as_mut().or(self.under_way.as_mut()) else { return Some(waits) };
+        let Changes { state, rows, sql, needs_record, wakes } = changes;
+        if state.is_none() && rows.is_empty() && sql.is_empty() {
+            let Some(last) = self.next.back_mut().or(self.under_way.as_deref_mut()) else { return Some(waits) };
             last.waiting.push(waits);
             return None;
         }
-        let next = self.next.get_or_insert_default();
+        let mut next = self.next.pop_back_if(|last| last.sql.is_empty() && sql.is_empty()).unwrap_or_default();
+        next.sql = sql;
+        next.needs_record = (next.needs_record || needs_record) && !matches!(state, Some(NewData::Cleared));
         next.state = state.or(next.state.take());
         for (key, change) in rows {
             next.bytes += key.len() + change.len();
@@ -120,6 +141,7 @@ impl<C> Pipeline<C> {
         }
         next.wakes.extend(wakes);
         next.waiting.push(waits);
+        self.next.push_back(next);
         None
     }
 
@@ -128,20 +150,23 @@ impl<C> Pipeline<C> {
         if self.under_way.is_some() || self.is_void {
             return None;
         }
-        let mut batch = self.next.take()?;
+        let mut batch = Box::new(self.next.pop_front()?);
+        self.next.shrink_to_fit();
         let state = self.version.map(|old| {
             let new = match (batch.state.take(), old) {
                 (Some(NewData::Saved { schema, data }), _) => NewState::Record(Record { version, schema, data }),
                 // With a new version an older activation cannot store anything any more.
                 (None, Some(_)) => NewState::Version(version),
+                _ if batch.needs_record => NewState::Record(Record::without_state(version)),
                 (Some(NewData::Cleared), _) | (None, None) => NewState::Nothing,
             };
             self.version = Some((new != NewState::Nothing).then_some(version));
             StateChange { grain: grain.clone(), old, new }
         });
-        let rows = take(&mut batch.rows).into_iter().chain(take(&mut batch.appended)).collect();
+        let rows = batch.rows.clone().into_iter().chain(take(&mut batch.appended)).collect();
+        let sql = take(&mut batch.sql);
         self.under_way = Some(batch);
-        Some(Commit::new(state, rows))
+        Some(Commit { state, rows, sql })
     }
 
     /// All that wait for the commit that is under way.
@@ -151,7 +176,7 @@ impl<C> Pipeline<C> {
 
     /// All that wait.
     pub(crate) fn waiting(&mut self) -> impl Iterator<Item = &mut C> {
-        self.under_way.iter_mut().chain(&mut self.next).flat_map(|batch| &mut batch.waiting)
+        self.under_way.as_deref_mut().into_iter().chain(&mut self.next).flat_map(|batch| &mut batch.waiting)
     }
 
     /// The commit is stored.
@@ -163,9 +188,19 @@ impl<C> Pipeline<C> {
     /// The commit is not stored, or that is not known: returns all that wait.
     pub(crate) fn failed(&mut self) -> Settled<C> {
         self.is_void = true;
-        let batches = [self.under_way.take(), self.next.take()];
-        let waiting = batches.into_iter().flatten().flat_map(|batch| batch.waiting).collect();
-        Settled { waiting, wakes: HashSet::new() }
+        Settled { waiting: self.take_all(), wakes: HashSet::new() }
+    }
+
+    /// The database has refused the SQL of this commit. Returns all that wait, first the turn with the SQL. Nothing of
+    /// theirs is stored, but another commit may follow.
+    pub(crate) fn refused(&mut self, commit: &Commit) -> Vec<C> {
+        self.version = commit.state.as_ref().map(|state| state.old);
+        self.take_all()
+    }
+
+    fn take_all(&mut self) -> Vec<C> {
+        let batches = self.under_way.take().map(|batch| *batch).into_iter().chain(take(&mut self.next));
+        batches.flat_map(|batch| batch.waiting).collect()
     }
 }
 
@@ -240,6 +275,21 @@ mod tests {
         assert!(pipeline.next_commit(&grain(), 10).is_some() && !pipeline.is_full());
         (1..TURNS).for_each(|turn| assert_eq!(pipeline.end_turn(Changes::default(), turn), None));
         assert!(pipeline.is_full());
+    }
+
+    #[test]
+    fn sql_has_a_commit_of_its_own() {
+        let (mut pipeline, sql) = (Pipeline::default(), vec![Sql::new("DELETE FROM lots")]);
+        pipeline.set_version(None);
+        pipeline.end_turn(saved(b"a"), 1);
+        pipeline.end_turn(Changes { sql: sql.clone(), ..saved(b"b") }, 2);
+        pipeline.end_turn(saved(b"c"), 3);
+        assert_eq!(pipeline.next_commit(&grain(), 10), Some(replaces(None, record(10, b"a"))));
+        assert_eq!(pipeline.stored().waiting, [1]);
+        let commit = pipeline.next_commit(&grain(), 11).unwrap();
+        assert_eq!(commit, Commit { sql, ..replaces(Some(10), record(11, b"b")) });
+        assert_eq!(pipeline.refused(&commit), [2, 3]);
+        assert_eq!(pipeline.known_version(), Some(Some(10)));
     }
 
     #[test]

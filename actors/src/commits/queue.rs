@@ -229,7 +229,7 @@ impl Commits {
         }
         let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message.clone()));
         let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
-        self.line_up(Cause::Stored { call: Box::new(call), place, rows, handled }, envelope).then_some(known)
+        self.line_up(Cause::Stored { call: Box::new(call), place, rows, _handled: handled }, envelope).then_some(known)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The rows of stored calls, and how their keys sort.
+//! The rows of the storage, and how their keys sort.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -8,6 +8,8 @@
 //! | `D` slot, time, grain, hash of the call | nothing: what is due next in a slot |
 //! | `A` slot, grain, method, key | [`StoredAnswer`] to a call with a key |
 //! | `R` slot, grain, id of the call | [`StoredCall`] that was refused and set aside |
+//! | `C`, grain, name of the collection, key | a message in the [`Rows`](crate::Rows) of a grain |
+//! | `I` … | an entry of an [index](crate::index) |
 //!
 //! Grains are in 16 slots, by their hash. A name ends with a zero byte, which no name has. Numbers have 8 bytes, the
 //! most significant one first.
@@ -136,6 +138,11 @@ pub(crate) fn queue(grain: &ClusterIdentity) -> Bytes {
     key(b'Q', slot(grain)).grain(grain).into()
 }
 
+/// How the keys of a grain's collection begin.
+pub(crate) fn collection(grain: &ClusterIdentity, name: &str) -> Bytes {
+    vec![b'C'].grain(grain).name(name).into()
+}
+
 /// The mark behind a call in a queue.
 pub(crate) fn mark(call: &[u8]) -> Bytes {
     call.to_vec().bytes(&[1]).into()
@@ -198,6 +205,11 @@ pub(crate) fn after(key: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_of_a_collection_never_change() {
+        assert_eq!(collection(&ClusterIdentity::new("lot", "vase"), "bids"), "Clot\0vase\0bids\0");
+    }
 
     #[test]
     fn a_queue_has_only_the_calls_of_its_grain() {

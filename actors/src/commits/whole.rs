@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -5,14 +6,18 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
+use super::pipeline::BYTES;
 use super::queue::{Queue, failed};
 use super::{Changes, NewData, StoredAnswer, StoredCall, Waiting, rows};
 use crate::call::{GrainError, Reply};
 use crate::metrics::Metrics;
-use crate::storage::RowChange;
+use crate::storage::{RowChange, Sql};
 
 /// Calls that one turn may send.
 pub(super) const CALLS: usize = 1_000;
+
+/// Changes of rows, and statements, that one turn may make.
+pub(super) const CHANGES: usize = 10_000;
 
 /// A turn that is stored as a whole, while it runs.
 #[derive(Default)]
@@ -20,6 +25,11 @@ pub(crate) struct Whole {
     cause: Option<Cause>,
     state: Option<NewData>,
     calls: Vec<Outgoing>,
+    /// Of the grain's collections, and its entries in indexes.
+    rows: BTreeMap<Bytes, RowChange>,
+    sql: Vec<Sql>,
+    /// How many changes of collections and statements it has, and their bytes.
+    size: (usize, usize),
     /// The state in memory has changed.
     is_dirty: bool,
     /// Why nothing of it can be stored.
@@ -30,8 +40,8 @@ pub(crate) struct Whole {
 /// What has begun it, apart from an ordinary call.
 pub(super) enum Cause {
     /// A stored call, which has this place in the schedule if it fails. The commit that handles it makes these changes,
-    /// too.
-    Stored { call: Box<StoredCall>, place: Bytes, rows: Vec<(Bytes, RowChange)>, handled: oneshot::Sender<()> },
+    /// too. The sender is dropped when it is known whether they are stored.
+    Stored { call: Box<StoredCall>, place: Bytes, rows: Vec<(Bytes, RowChange)>, _handled: oneshot::Sender<()> },
     /// A call with a key: the row of its answer, and the hash of its message.
     Keyed { row: Bytes, hash: u64 },
 }
@@ -46,8 +56,8 @@ pub(crate) enum Outgoing {
 }
 
 impl Whole {
-    pub(super) fn new(cause: Cause) -> Self {
-        Self { cause: Some(cause), ..Self::default() }
+    pub(super) fn new(cause: Option<Cause>) -> Self {
+        Self { cause, ..Self::default() }
     }
 
     /// The state in memory is about to change.
@@ -55,8 +65,39 @@ impl Whole {
         self.is_dirty = true;
     }
 
-    pub(crate) fn save(&mut self, state: NewData) {
+    pub(crate) fn save(&mut self, state: NewData, entries: Vec<(Bytes, RowChange)>) {
         self.state = Some(state);
+        self.rows.extend(entries);
+    }
+
+    pub(crate) fn change_row(&mut self, key: Bytes, change: RowChange) -> Result<(), GrainError> {
+        self.grow(key.len() + change.len())?;
+        self.rows.insert(key, change);
+        Ok(())
+    }
+
+    pub(crate) fn execute(&mut self, sql: Sql) -> Result<(), GrainError> {
+        self.grow(sql.size())?;
+        self.sql.push(sql);
+        Ok(())
+    }
+
+    fn grow(&mut self, by: usize) -> Result<(), GrainError> {
+        let (changes, bytes) = &mut self.size;
+        (*changes, *bytes) = (*changes + 1, *bytes + by);
+        if *changes > CHANGES || *bytes > BYTES {
+            let problem = format!("a turn has at most {CHANGES} rows and statements, of {BYTES} bytes: use several");
+            return Err(GrainError::internal(problem));
+        }
+        Ok(())
+    }
+
+    pub(super) const fn rows(&self) -> &BTreeMap<Bytes, RowChange> {
+        &self.rows
+    }
+
+    pub(super) const fn has_sql(&self) -> bool {
+        !self.sql.is_empty()
     }
 
     /// Adds a call, and returns its place.
@@ -121,24 +162,25 @@ impl Whole {
             queue.set_time(place, None);
         }
         if waiting.answer.is_ok() {
-            changes.state = self.state;
+            (changes.state, changes.sql, changes.needs_record) = (self.state, self.sql, self.size.0 > 0);
+            changes.rows.extend(self.rows);
             self.calls.into_iter().for_each(|call| call.store(grain, queue, &mut changes));
         }
-        match self.cause {
+        match &self.cause {
             None => {}
             Some(Cause::Keyed { row, hash }) => {
-                if let Some(answer) = StoredAnswer::new(&waiting.answer, hash) {
+                if let Some(answer) = StoredAnswer::new(&waiting.answer, *hash) {
                     changes.rows.push((row.clone(), RowChange::Add(answer.encode_to_vec().into())));
                 }
-                waiting.key = Some(row);
+                waiting.key = Some(row.clone());
             }
-            Some(Cause::Stored { call, place, handled, .. }) => {
+            Some(Cause::Stored { call, place, .. }) => {
                 if let Err(error) = &waiting.answer {
-                    failed(*call, &place, error, metrics, &mut changes);
+                    failed(StoredCall::clone(call), place, error, metrics, &mut changes);
                 }
-                waiting.handled = Some(handled);
             }
         }
+        waiting.cause = self.cause.map(Box::new);
         changes
     }
 }

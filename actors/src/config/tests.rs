@@ -98,8 +98,8 @@ fn the_documented_bounds_are_those_of_the_code() {
     let transport = &config.transport;
     let topics = crate::topic::CONFIG;
     let (activations, lookups) = (activations::Config::lan(), pid_cache::Config::default());
-    let [turns, bytes, calls, key, together] = crate::commits::BOUNDS;
-    let expected: [(&str, &[usize]); 20] = [
+    let [changes, turns, bytes, calls, key, together] = crate::commits::BOUNDS;
+    let expected: [(&str, &[usize]); 22] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
         ("calls without answer on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
@@ -112,6 +112,8 @@ fn the_documented_bounds_are_those_of_the_code() {
         ("lookups under way", &[lookups.max_lookups, lookups.max_waiters]),
         ("turns of a grain that wait", &[turns, bytes]),
         ("calls that a turn sends", &[calls, crate::turn::BYTES, key]),
+        ("rows and statements of a turn", &[changes, bytes, crate::rows::KEY]),
+        ("grains on a page", &[crate::find::PAGE]),
         ("stored calls that wait", &[together]),
         ("PID cache", &[config.settings.pid_cache.get()]),
         ("subscribers, publications", &[topics.max_subscribers, topics.max_publications, crate::topic::MAX_BYTES]),

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use crate::call::{
     Call, Deadline, Door, Ended, Envelope, ErrorCode, GrainError, Origin, Refused, Reply, ReplyTo, Running,
 };
+use crate::commits::Commits;
 use crate::grain::cell::mailbox::{Overload, Work, expire};
 use crate::grain::kind::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext};
@@ -218,7 +219,11 @@ impl<G: Grain> Cell<G> {
             }
             let broken = match handled {
                 Ok(answer) => {
-                    turn.answer = self.end_turn(answer);
+                    match self.context.known_commits().filter(|commits| commits.has_sql()) {
+                        // Boxed, since its room would be in every task.
+                        Some(commits) => Box::pin(self.end_turn_with_sql(commits, answer)).await,
+                        None => turn.answer = self.end_turn(answer),
+                    }
                     continue;
                 }
                 Err(broken) => broken,
@@ -241,7 +246,7 @@ impl<G: Grain> Cell<G> {
                     DeactivationReason::Unresponsive
                 }
             };
-            if let Some(commits) = commits {
+            if let Some(commits) = self.context.known_commits() {
                 // What ended before is still stored.
                 commits.end_turn(ReplyTo::default(), None, error);
                 commits.end().await;
@@ -277,6 +282,19 @@ impl<G: Grain> Cell<G> {
             self.expire_at(&mut self.lock(), local);
         }
         None
+    }
+
+    /// Returns when it is known whether the database takes the statements.
+    async fn end_turn_with_sql(&self, commits: &Commits, answer: Result<Reply, GrainError>) {
+        let ended = || async {
+            let known = commits.learn_version().await.map_err(|error| error.of_reading().into());
+            self.end_turn(known.and(answer));
+            commits.settled().await;
+        };
+        // As the code of a turn, so that callers are told when their deadline passes meanwhile.
+        if let Err(broken) = self.run(None, &mut self.running(false), ended).await {
+            self.end_turn(Err(GrainError::internal(format!("the storage {broken}"))));
+        }
     }
 
     async fn activate(&self, make: Make<G>) -> Result<Box<G>, Unresolved> {
@@ -650,6 +668,7 @@ impl<G: Grain> Drop for Task<G> {
         self.start = None;
         cell.close().waker = None;
         cell.context.cluster.ended(ended);
+        cell.context.known_commits().into_iter().for_each(|commits| commits.wake_next());
         serve_backlog(cell.context.cluster.life(), &cell.context.identity);
     }
 }

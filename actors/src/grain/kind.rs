@@ -9,6 +9,9 @@ use crate::call::Door;
 use crate::grain::cell::{Cell, Make};
 use crate::grain::hosted::{HostedCall, HostedDoor};
 use crate::grain::{Grain, GrainContext};
+use crate::index::{AnyIndex, Index};
+use crate::key::Key;
+use crate::request::GrainClient;
 
 /// A guess: 100 KiB of small messages.
 const DEFAULT_MAILBOX: usize = 1_000;
@@ -30,6 +33,7 @@ pub struct Kind {
     name: KindName,
     settings: Arc<KindSettings>,
     open: Arc<Open>,
+    pub(crate) indexes: Vec<AnyIndex>,
 }
 
 type Open = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn Door> + Send + Sync;
@@ -94,6 +98,7 @@ impl Kind {
         };
         Self {
             name,
+            indexes: Vec::new(),
             settings: Arc::new(settings),
             open: Arc::new(move |settings, context| open(settings, context) as Arc<dyn Door>),
         }
@@ -145,6 +150,19 @@ impl Kind {
     #[must_use]
     pub fn turn_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).turn_timeout = timeout.into();
+        self
+    }
+
+    /// Keeps an index of this kind, so that its grains can be [found](crate::ClusterContext::find).
+    /// A new index is built from the stored states as soon as all members with this kind have it.
+    #[must_use]
+    pub fn index<C, S, K>(mut self, index: Index<C, S, K>) -> Self
+    where
+        C: GrainClient,
+        S: prost::Message + Default + 'static,
+        K: Key + 'static,
+    {
+        self.indexes.push(AnyIndex::new(C::KIND, index));
         self
     }
 

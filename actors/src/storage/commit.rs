@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use crate::storage::Record;
+use crate::storage::{Record, Sql};
 
 /// Changes that belong together: a storage makes all of them or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -11,6 +11,10 @@ pub struct Commit {
     pub state: Option<StateChange>,
     /// Rows by their keys. No key is there twice, apart from that of [`RowChange::Append`].
     pub rows: Vec<(Bytes, RowChange)>,
+    /// Statements of the user, which run in their order if the conditions of the other changes hold. If one fails, the
+    /// commit is refused with [`Constraint`](crate::StorageError::Constraint) or
+    /// [`Statement`](crate::StorageError::Statement).
+    pub sql: Vec<Sql>,
 }
 
 /// A change of a grain's [`Record`].
@@ -75,7 +79,7 @@ impl Commit {
     /// A commit of these changes.
     #[must_use]
     pub const fn new(state: Option<StateChange>, rows: Vec<(Bytes, RowChange)>) -> Self {
-        Self { state, rows }
+        Self { state, rows, sql: Vec::new() }
     }
 
     /// One that puts `new` in the place of the version `old`.

@@ -25,7 +25,7 @@ struct Content {
 }
 
 impl Content {
-    fn allows(&self, Commit { state, rows }: &Commit) -> bool {
+    fn allows(&self, Commit { state, rows, .. }: &Commit) -> bool {
         let state = state
             .as_ref()
             .is_none_or(|StateChange { grain, old, .. }| self.records.get(grain).map(|record| record.version) == *old);
@@ -37,7 +37,7 @@ impl Content {
             })
     }
 
-    fn apply(&mut self, Commit { state, rows }: &Commit) {
+    fn apply(&mut self, Commit { state, rows, .. }: &Commit) {
         if let Some(StateChange { grain, new, .. }) = state {
             match new {
                 NewState::Record(record) => drop(self.records.insert(grain.clone(), record.clone())),
@@ -139,6 +139,25 @@ impl GrainStorage for MemoryStorage {
                 Order::Ascending => rows.take(limit).map(copy).collect(),
                 Order::Descending => rows.rev().take(limit).map(copy).collect(),
             })
+        })
+    }
+
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let compare =
+                |one: &str, other: &str| if order == Order::Ascending { one.cmp(other) } else { other.cmp(one) };
+            let content = lock(&self.0);
+            let names = content.records.keys().filter(|grain| grain.kind == kind).map(|grain| &*grain.identity);
+            let mut names: Vec<_> =
+                names.filter(|name| after.is_none_or(|after| compare(name, after).is_gt())).collect();
+            names.sort_unstable_by(|one, other| compare(one, other));
+            Ok(names.into_iter().take(limit).map(String::from).collect())
         })
     }
 

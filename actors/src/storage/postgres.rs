@@ -4,6 +4,7 @@ mod address;
 mod connections;
 mod hosts;
 mod joint;
+mod own;
 mod scan;
 mod statement;
 mod tables;
@@ -22,10 +23,11 @@ use tokio_postgres::types::{ToSql, Type};
 
 use self::connections::Connections;
 use self::hosts::Hosts;
-use self::joint::Waiting;
+use self::joint::{Request as _, Waiting};
+use self::own::{Select, Transaction};
 use self::scan::Scan;
 use self::statement::{Database, Statement, Values};
-use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, StorageError, StorageFuture};
+use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
 /// Keeps all that is stored in a PostgreSQL database, which all members reach: in its tables `gristmill_state`,
 /// `gristmill_reminders` and `gristmill_rows`, made if there are none.
@@ -70,6 +72,16 @@ impl PostgresStorage {
     /// The database does not answer, or refuses to create the tables.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
         Self::with(Connections::Pool(pool)).await
+    }
+
+    /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
+    /// starts. Members that do so at the same time wait for each other.
+    ///
+    /// # Errors
+    /// A statement has failed, or they have taken more than a minute.
+    pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
+        let statements = statements.trim_start_matches('\u{feff}');
+        self.database.run_all(&format!("SELECT pg_advisory_xact_lock(7263528712); {statements}")).await
     }
 
     async fn with(connections: Connections) -> Result<Self, StorageError> {
@@ -154,6 +166,11 @@ fn most(limit: usize) -> u64 {
     u64::try_from(limit).unwrap_or(u64::MAX).min(u64::MAX >> 1)
 }
 
+fn record(row: &Row) -> Option<Record> {
+    let version = row.get::<_, Option<i64>>(0)?.cast_unsigned();
+    Some(Record { version, schema: row.get::<_, i32>(1).cast_unsigned(), data: row.get::<_, Vec<u8>>(2).into() })
+}
+
 fn reminder(row: &Row) -> Reminder {
     let [version, due, period] = ["version", "due", "period"].map(|column| row.get::<_, i64>(column).cast_unsigned());
     Reminder { method: row.get("method"), due, period, version }
@@ -164,11 +181,7 @@ impl GrainStorage for PostgresStorage {
         const LOAD: &str = "SELECT version, schema, data FROM gristmill_state WHERE kind = $1 AND identity = $2";
         Box::pin(async move {
             let rows = self.read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).await?;
-            Ok(rows.first().map(|row| Record {
-                version: row.get::<_, i64>(0).cast_unsigned(),
-                schema: row.get::<_, i32>(1).cast_unsigned(),
-                data: row.get::<_, Vec<u8>>(2).into(),
-            }))
+            Ok(rows.first().and_then(record))
         })
     }
 
@@ -288,7 +301,11 @@ impl GrainStorage for PostgresStorage {
             if !self.has_rows {
                 return Err(StorageError::NoTurns);
             }
-            self.database.ask(&self.commits, commit.clone()).await
+            if commit.sql.is_empty() {
+                return self.database.ask(&self.commits, commit.clone()).await;
+            }
+            let first = Commit::statement(&[Arc::new(Commit::new(commit.state.clone(), commit.rows.clone()))]);
+            self.database.run(Transaction { first, sql: commit.sql.clone() }).await
         })
     }
 
@@ -304,6 +321,48 @@ impl GrainStorage for PostgresStorage {
             }
             let rows = self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(most(limit))]).await?;
             Ok(rows.iter().map(|row| (row.get::<_, Vec<u8>>(0).into(), row.get::<_, Vec<u8>>(1).into())).collect())
+        })
+    }
+
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            let values = vec![text(kind), text(after.unwrap_or_default()), number(most(limit))];
+            Ok(self.read(lists::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
+        })
+    }
+
+    fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
+        const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
+            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name LIMIT 1) AS found
+            ON TRUE ORDER BY number";
+        Box::pin(async move {
+            let rows = self.read(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
+            Ok(rows.iter().map(record).collect())
+        })
+    }
+
+    fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_rows(self, keys))
+    }
+
+    fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_names(self, kind))
+    }
+
+    fn runs_sql(&self) -> bool {
+        true
+    }
+
+    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        Box::pin(async move {
+            sql.check()?;
+            self.database.run(Select(sql.clone())).await
         })
     }
 

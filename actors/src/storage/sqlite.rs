@@ -2,11 +2,13 @@
 
 mod change;
 mod file;
+mod own;
+mod writer;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -15,17 +17,10 @@ use gristmill_messages::ClusterIdentity;
 use rusqlite::{Connection, OptionalExtension as _, Row};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
 
+use self::writer::{Taken, Waiting, Writer};
 use crate::storage::patience::Patience;
-use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, StorageError, StorageFuture};
-
-/// Changes of one transaction, at most.
-const TOGETHER: usize = 1_000;
-
-/// SQLite appends changes to another file first. After a pause of this length they are moved, so that those who copy
-/// the file, or put another one in its place, can hardly go wrong.
-const IDLE: Duration = Duration::from_secs(1);
+use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
 /// Keeps all that is stored in a file of this machine, with [SQLite](https://sqlite.org). All members on the machine
 /// may open the same file. Members on several machines need a database that all of them reach.
@@ -36,6 +31,8 @@ const IDLE: Duration = Duration::from_secs(1);
 pub struct SqliteStorage {
     path: Arc<Path>,
     reads: mpsc::Sender<Read>,
+    /// Queries of the user have a thread of their own, so that a slow one delays no activation.
+    queries: mpsc::Sender<Read>,
     changes: mpsc::Sender<Waiting>,
     /// The last field, so that the channels above are closed when the last handle is dropped.
     _threads: Arc<Threads>,
@@ -54,19 +51,6 @@ impl Drop for Threads {
 
 type Read = Box<dyn FnOnce(&Connection) + Send>;
 
-/// A part of a transaction. Returns None if a condition does not hold.
-type Change = Box<dyn FnOnce(&Connection) -> rusqlite::Result<Option<Taken>> + Send>;
-
-/// The reminders that a change has taken, if it does that.
-type Taken = Vec<(ClusterIdentity, Reminder)>;
-
-struct Waiting {
-    change: Change,
-    /// How long it waits while another program has locked the file.
-    until: Instant,
-    caller: oneshot::Sender<Result<Taken, StorageError>>,
-}
-
 impl SqliteStorage {
     /// Opens the file, or creates it.
     ///
@@ -77,17 +61,25 @@ impl SqliteStorage {
         let path: Arc<Path> = std::path::absolute(path.into()).map_err(failed)?.into();
         let mut writer = file::open(&path)?;
         writer.busy_handler(Some(wait_for_others)).map_err(failed)?;
-        let reader = file::connect(&path).map_err(|error| failed(file::told(&path, &error)))?;
-        let ((reads, to_read), (changes, to_change)) = (mpsc::channel::<Read>(), mpsc::channel());
-        let written = Arc::clone(&path);
-        let reads_end = start(move || to_read.into_iter().for_each(|read| read(&reader)))?;
+        let ((reads, reads_end), (queries, queries_end)) = (start_reader(&path)?, start_reader(&path)?);
+        let ((changes, to_change), written) = (mpsc::channel(), Arc::clone(&path));
         let changes_end = start(move || {
-            write(&written, &writer, &to_change);
+            Writer { path: &written, connection: &writer }.serve(&to_change);
             // Only the last connection that is closed leaves one file.
-            drop(reads_end.join());
+            drop((reads_end.join(), queries_end.join()));
         })?;
         let threads = Threads(Some(changes_end));
-        Ok(Self { path, reads, changes, _threads: Arc::new(threads) })
+        Ok(Self { path, reads, queries, changes, _threads: Arc::new(threads) })
+    }
+
+    /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
+    /// starts.
+    ///
+    /// # Errors
+    /// A statement has failed, or the file stays locked.
+    pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
+        let (path, statements) = (Arc::clone(&self.path), statements.to_owned());
+        spawn_blocking(move || file::execute_batch(&path, &statements)).await.map_err(failed)?
     }
 
     /// Copies what is stored now to a new file, which can be opened like this one. The members go on meanwhile.
@@ -103,21 +95,51 @@ impl SqliteStorage {
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let (caller, answer) = oneshot::channel();
-        // Fails if the grain no longer waits.
-        self.reads.send(Box::new(move |connection| drop(caller.send(read(connection))))).map_err(failed)?;
-        answer.await.map_err(failed)?.map_err(|error| StorageError::Unavailable(file::told(&self.path, &error)))
+        ask(&self.reads, read).await?.map_err(|error| self.unavailable(&error))
+    }
+
+    fn unavailable(&self, error: &rusqlite::Error) -> StorageError {
+        StorageError::Unavailable(file::told(&self.path, error))
     }
 
     async fn change(
         &self,
-        change: impl FnOnce(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
+    ) -> Result<Taken, StorageError> {
+        self.change_with(Vec::new(), change).await
+    }
+
+    async fn change_with(
+        &self,
+        sql: Vec<Sql>,
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
     ) -> Result<Taken, StorageError> {
         let (caller, outcome) = oneshot::channel();
-        let waiting = Waiting { change: Box::new(change), until: Patience::of_caller().outage, caller };
+        let waiting = Waiting { change: Box::new(change), sql, until: Patience::of_caller().outage, caller };
         self.changes.send(waiting).map_err(failed)?;
         outcome.await.map_err(failed)?
     }
+}
+
+fn start_reader(path: &Path) -> Result<(mpsc::Sender<Read>, JoinHandle<()>), StorageError> {
+    let connection = file::connect(path).map_err(|error| failed(file::told(path, &error)))?;
+    let (reads, to_read) = mpsc::channel::<Read>();
+    Ok((reads, start(move || to_read.into_iter().for_each(|read| read(&connection)))?))
+}
+
+async fn ask<T: Send + 'static>(
+    reader: &mpsc::Sender<Read>,
+    read: impl FnOnce(&Connection) -> T + Send + 'static,
+) -> Result<T, StorageError> {
+    let (caller, answer) = oneshot::channel();
+    let read = move |connection: &Connection| {
+        if !caller.is_closed() {
+            // Fails if the grain no longer waits.
+            drop(caller.send(read(connection)));
+        }
+    };
+    reader.send(Box::new(read)).map_err(failed)?;
+    answer.await.map_err(failed)
 }
 
 fn failed(error: impl ToString) -> StorageError {
@@ -133,75 +155,6 @@ fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Storage
 fn wait_for_others(tries: i32) -> bool {
     thread::sleep(Duration::from_micros(200));
     tries < 500
-}
-
-fn write(path: &Path, connection: &Connection, waiting: &mpsc::Receiver<Waiting>) {
-    loop {
-        let first = match waiting.recv_timeout(IDLE) {
-            Ok(first) => first,
-            Err(RecvTimeoutError::Timeout) => {
-                // Fails while others use the file. Then the last of them does it.
-                drop(connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)"));
-                let Ok(first) = waiting.recv() else { return };
-                first
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-        };
-        let mut changes = vec![first];
-        while !changes.is_empty() {
-            let begun = connection.execute_batch("BEGIN IMMEDIATE");
-            changes.extend(waiting.try_iter().take(TOGETHER));
-            let Err(error) = begun else {
-                commit(path, connection, changes);
-                break;
-            };
-            let (locked, now) = (file::is_locked(&error), Instant::now());
-            let gives_up = |change: &mut Waiting| !locked || change.until <= now || change.caller.is_closed();
-            for Waiting { caller, .. } in changes.extract_if(.., gives_up) {
-                drop(caller.send(Err(StorageError::Unavailable(file::told(path, &error)))));
-            }
-        }
-    }
-}
-
-/// Makes the changes of a transaction that has begun, and ends it.
-fn commit(path: &Path, connection: &Connection, changes: Vec<Waiting>) {
-    let unavailable = |error| StorageError::Unavailable(file::told(path, &error));
-    let (mut begun, mut outcomes) = (Ok(()), Vec::with_capacity(changes.len()));
-    for Waiting { change, caller, .. } in changes {
-        let outcome = begun.clone().and_then(|()| whole(connection, change).map_err(unavailable));
-        // Some errors, such as a full disk, undo the whole transaction.
-        if let (Err(error), true) = (&outcome, connection.is_autocommit()) {
-            begun = Err(error.clone());
-        }
-        outcomes.push((caller, outcome));
-    }
-    let committed = begun.and_then(|()| {
-        connection.execute_batch("COMMIT").map_err(|error| {
-            if !connection.is_autocommit() {
-                drop(connection.execute_batch("ROLLBACK"));
-            }
-            failed(file::told(path, &error))
-        })
-    });
-    for (caller, outcome) in outcomes {
-        let outcome = committed.clone().and(outcome).and_then(|taken| taken.ok_or(StorageError::StaleWriter));
-        // Fails if the grain no longer waits.
-        drop(caller.send(outcome));
-    }
-}
-
-/// Makes a change, or none of it.
-fn whole(connection: &Connection, change: Change) -> rusqlite::Result<Option<Taken>> {
-    let run = |statement| connection.prepare_cached(statement)?.execute([]);
-    run("SAVEPOINT change")?;
-    let outcome = change(connection);
-    if !matches!(outcome, Ok(Some(_))) && !connection.is_autocommit() {
-        run("ROLLBACK TO change")?;
-    }
-    let outcome = outcome?;
-    run("RELEASE change")?;
-    Ok(outcome)
 }
 
 fn reminder(row: &Row<'_>) -> rusqlite::Result<Reminder> {
@@ -276,9 +229,10 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        let commit = commit.clone();
+        let mut commit = commit.clone();
+        let sql = std::mem::take(&mut commit.sql);
         Box::pin(async move {
-            self.change(move |connection| change::commit(connection, &commit)).await?;
+            self.change_with(sql, move |connection| change::commit(connection, &commit)).await?;
             Ok(())
         })
     }
@@ -294,6 +248,43 @@ impl GrainStorage for SqliteStorage {
             let row = |row: &Row<'_>| Ok((row.get::<_, Vec<u8>>(0)?.into(), row.get::<_, Vec<u8>>(1)?.into()));
             connection.prepare_cached(text)?.query_map((start, end, limit), row)?.collect()
         }))
+    }
+
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        let text = lists::names(after, order);
+        let values = (kind.to_owned(), after.unwrap_or_default().to_owned(), i64::try_from(limit).unwrap_or(i64::MAX));
+        Box::pin(
+            self.read(move |connection| {
+                connection.prepare_cached(text)?.query_map(values, |row| row.get(0))?.collect()
+            }),
+        )
+    }
+
+    fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_rows(self, keys))
+    }
+
+    fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_names(self, kind))
+    }
+
+    fn runs_sql(&self) -> bool {
+        true
+    }
+
+    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        let sql = sql.clone();
+        Box::pin(async move {
+            sql.check()?;
+            let rows = ask(&self.queries, move |connection| own::select(connection, &sql)).await?;
+            rows.map_err(|error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error)))
+        })
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {

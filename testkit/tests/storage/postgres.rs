@@ -70,6 +70,10 @@ impl Server {
     }
 
     pub(crate) async fn start(name: &str) -> Option<Self> {
+        Self::start_with(name, "fsync=off").await
+    }
+
+    pub(crate) async fn start_with(name: &str, setting: &str) -> Option<Self> {
         let Some(programs) = programs() else {
             println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
             return None;
@@ -94,7 +98,7 @@ impl Server {
 
         let mut server = as_ordinary_user(&folder.0, programs.join("postgres"));
         server.args(["-D", "data", "-k"]).arg(&folder.0).args(["-p", &port.to_string()]);
-        for setting in ["listen_addresses=127.0.0.1", "ssl=on", "fsync=off"] {
+        for setting in ["listen_addresses=127.0.0.1", "ssl=on", setting] {
             server.args(["-c", setting]);
         }
         let server = Self { process: server.spawn().unwrap(), port, folder };

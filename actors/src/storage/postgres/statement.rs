@@ -22,7 +22,7 @@ use crate::storage::patience::Patience;
 const ANSWER: Duration = Duration::from_secs(3);
 
 /// How long the rest of an answer may take that has begun. A large state comes over a slow line.
-const TRANSFER: Duration = Duration::from_secs(60);
+pub(super) const TRANSFER: Duration = Duration::from_secs(60);
 
 /// Cancels statements that this process has given up. They wait for a lock, such as that of `ALTER TABLE`, and would go
 /// on to do so after their connection was closed.
@@ -54,6 +54,26 @@ pub(super) enum Fault {
     Lost(String),
 }
 
+/// A fault, and what it means for the connection.
+pub(super) struct Failure {
+    pub(super) fault: Fault,
+    /// The connection must not be used again.
+    pub(super) closes: bool,
+    /// No answer has come in time.
+    is_given_up: bool,
+}
+
+/// One transaction on a connection.
+pub(super) trait Job: Send + Sync + 'static {
+    type Answer: Send + 'static;
+
+    /// Whether it changes nothing, so that it can be repeated after any failure.
+    fn only_reads(&self) -> bool;
+
+    /// Runs it, with `mark` before each statement that may wait.
+    fn run(&self, client: &Client, mark: &str) -> impl Future<Output = Result<Self::Answer, Failure>> + Send;
+}
+
 pub(super) struct Database {
     pub(super) connections: Connections,
     /// A comment before each statement, by which this process finds its own.
@@ -68,22 +88,22 @@ impl Database {
         Self { connections, mark, given_up: AtomicBool::new(false) }
     }
 
-    /// Waits for a connection as long as the caller of the running grain waits, and runs the statement.
+    /// Waits for a connection as long as the caller of the running grain waits, and runs the job.
     ///
     /// # Errors
     /// `Unavailable` if nothing was changed, and `Failed` if that is not known.
-    pub(super) async fn run(self: &Arc<Self>, statement: Statement) -> Result<Answer, StorageError> {
-        let (patience, statement) = (Patience::of_caller(), Arc::new(statement));
+    pub(super) async fn run<J: Job>(self: &Arc<Self>, job: J) -> Result<J::Answer, StorageError> {
+        let (patience, job) = (Patience::of_caller(), Arc::new(job));
         let mut pause = Duration::from_millis(5);
         loop {
             let lease = self.connections.get(patience).await.map_err(StorageError::Unavailable)?;
-            let (this, sent) = (Arc::clone(self), Arc::clone(&statement));
+            let (this, sent) = (Arc::clone(self), Arc::clone(&job));
             // In a task of its own: a caller that ends leaves no connection in the middle of a statement.
-            let answer = tokio::spawn(async move { this.send(lease, &sent).await }).await;
+            let answer = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
             let error = match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(Fault::Refused(error))) => return Err(error),
-                Ok(Err(Fault::Lost(error))) if !statement.only_reads => return Err(StorageError::Failed(error)),
+                Ok(Err(Fault::Lost(error))) if !job.only_reads() => return Err(StorageError::Failed(error)),
                 Ok(Err(Fault::Again(error) | Fault::Lost(error))) => error,
                 Err(ended) => return Err(StorageError::Failed(ended.to_string())),
             };
@@ -102,55 +122,102 @@ impl Database {
             lease.close();
             return Err(StorageError::Failed(format!("the database has not answered within {TRANSFER:?}")));
         };
-        lease.keep();
+        // After an error the text may have left a transaction open.
+        if done.is_ok() {
+            lease.keep()
+        } else {
+            lease.close()
+        }
         done.map_err(|error| StorageError::Failed(causes(&error)))
     }
 
-    pub(super) async fn send(&self, lease: Lease, statement: &Statement) -> Result<Answer, Fault> {
-        if self.given_up.swap(false, Ordering::Relaxed) {
-            let mark: Values = vec![(Box::new(self.mark.clone()), Type::TEXT)];
-            let cancel = Statement { text: CANCEL, values: mark, only_reads: true, size: 0 };
-            if self.answer(lease.client(), &cancel).await.is_none() {
-                self.given_up.store(true, Ordering::Relaxed);
+    pub(super) async fn send<J: Job>(&self, lease: Lease, job: &J) -> Result<J::Answer, Fault> {
+        let answer = async {
+            self.cancel_given_up(lease.client()).await?;
+            job.run(lease.client(), &self.mark).await
+        };
+        let answer = answer.await;
+        match &answer {
+            Err(failure) if failure.closes => {
+                self.given_up.fetch_or(failure.is_given_up, Ordering::Relaxed);
                 lease.close();
-                return Err(Fault::Again(format!("the database has not answered within {ANSWER:?}")));
             }
+            _ => lease.keep(),
         }
-        match self.answer(lease.client(), statement).await {
-            Some(Ok(answer)) => {
-                lease.keep();
-                Ok(answer)
-            }
-            Some(Err(error)) => {
-                let fault = Fault::of(&error);
-                if matches!(fault, Fault::Lost(_)) || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
-                    lease.close();
-                } else {
-                    lease.keep();
-                }
-                Err(fault)
-            }
-            None => {
-                self.given_up.store(true, Ordering::Relaxed);
-                lease.close();
-                Err(Fault::Lost(format!("the database has not answered within {ANSWER:?}")))
-            }
-        }
+        answer.map_err(|failure| failure.fault)
     }
 
-    /// None if it does not come in time.
-    async fn answer(&self, client: &Client, statement: &Statement) -> Option<Result<Answer, Error>> {
-        let text = format!("{}{}", self.mark, statement.text);
-        let values = statement.values.iter().map(|(value, kind)| (&**value as &(dyn ToSql + Sync), kind.clone()));
-        // A second more for each MiB that is sent.
-        let limit = ANSWER + Duration::from_secs((statement.size >> 20) as u64);
-        let mut rows = match timeout(limit, client.query_typed_raw(&text, values)).await.ok()? {
-            Ok(rows) => Box::pin(rows),
-            Err(error) => return Some(Err(error)),
-        };
-        let rest = if statement.only_reads { TRANSFER } else { limit };
-        let all = timeout(rest, rows.as_mut().try_collect()).await.ok()?;
-        Some(all.map(|all| (all, rows.rows_affected().unwrap_or_default())))
+    async fn cancel_given_up(&self, client: &Client) -> Result<(), Failure> {
+        if !self.given_up.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let values: Values = vec![(Box::new(self.mark.clone()), Type::TEXT)];
+        match (Statement { text: CANCEL, values, only_reads: true, size: 0 }).run(client, &self.mark).await {
+            Err(failure) if failure.is_given_up => Err(failure.before_changes()),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Statement {
+    /// How long the answer to so many bytes may take: a second more for each MiB.
+    pub(super) fn limit(size: usize) -> Duration {
+        ANSWER + Duration::from_secs((size >> 20) as u64)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = (&(dyn ToSql + Sync), Type)> {
+        self.values.iter().map(|(value, kind)| (&**value as &(dyn ToSql + Sync), kind.clone()))
+    }
+}
+
+impl Job for Statement {
+    type Answer = Answer;
+
+    fn only_reads(&self) -> bool {
+        self.only_reads
+    }
+
+    async fn run(&self, client: &Client, mark: &str) -> Result<Answer, Failure> {
+        let (text, limit) = (format!("{mark}{}", self.text), Self::limit(self.size));
+        let values: Vec<_> = self.values().collect();
+        let mut rows = Box::pin(in_time(limit, client.query_typed_raw(&text, values)).await??);
+        let all = in_time(if self.only_reads { TRANSFER } else { limit }, rows.as_mut().try_collect()).await??;
+        Ok((all, rows.rows_affected().unwrap_or_default()))
+    }
+}
+
+pub(super) async fn in_time<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, Failure> {
+    timeout(limit, answer).await.map_err(|_| {
+        let fault = Fault::Lost(format!("the database has not answered within {limit:?}"));
+        Failure { fault, closes: true, is_given_up: true }
+    })
+}
+
+impl Failure {
+    /// The same, where no change was sent yet.
+    pub(super) fn before_changes(self) -> Self {
+        let fault = if let Fault::Lost(text) = self.fault { Fault::Again(text) } else { self.fault };
+        Self { fault, closes: true, ..self }
+    }
+}
+
+impl From<&Error> for Failure {
+    fn from(error: &Error) -> Self {
+        let fault = Fault::of(error);
+        let closes = matches!(fault, Fault::Lost(_)) || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+        Self { fault, closes, is_given_up: false }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<StorageError> for Failure {
+    fn from(refusal: StorageError) -> Self {
+        Self { fault: Fault::Refused(refusal), closes: false, is_given_up: false }
     }
 }
 

@@ -17,7 +17,7 @@ fn number(connection: &Connection, statement: &str, values: impl Params) -> Resu
     Ok(found.map(i64::cast_unsigned))
 }
 
-pub(super) fn commit(connection: &Connection, Commit { state, rows }: &Commit) -> Result<Option<Taken>> {
+pub(super) fn commit(connection: &Connection, Commit { state, rows, .. }: &Commit) -> Result<Option<Taken>> {
     if let Some(change) = state
         && !replace(connection, change)?
     {

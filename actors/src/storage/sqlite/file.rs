@@ -67,7 +67,9 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
         sleep(Duration::from_millis(1));
     }
     // `fullfsync` is for macOS, where the disk may keep in its own memory what was written otherwise.
-    connection.execute_batch("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON")?;
+    connection.execute_batch("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA foreign_keys = ON")?;
+    // Room for the statements of the user.
+    connection.set_prepared_statement_cache_capacity(128);
     Ok(connection)
 }
 
@@ -107,6 +109,14 @@ pub(super) fn told(path: &Path, error: &Error) -> String {
     };
     let code = error.sqlite_error().map_or(0, |error| error.extended_code.get());
     format!("{}: {error} ({code}){}{advice}", path.display(), if advice.is_empty() { "" } else { "; " })
+}
+
+/// Runs statements of the user on a connection of their own, which undoes them when it is closed after an error.
+pub(super) fn execute_batch(path: &Path, statements: &str) -> Result<(), StorageError> {
+    let run = |connection: Connection| {
+        ["BEGIN IMMEDIATE", statements, "COMMIT"].into_iter().try_for_each(|text| connection.execute_batch(text))
+    };
+    connect(path).and_then(run).map_err(|error| failed(told(path, &error)))
 }
 
 /// Copies what is stored now to a new file.

@@ -1,0 +1,151 @@
+//! A query as the storage answers it. A node without a storage sends it to a [`Finder`] on a member that has one.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::PAGE;
+use crate::ClusterContext;
+use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::commits::rows;
+use crate::grain::{Grain, GrainContext};
+use crate::index::{IndexId, Status, grain_of};
+use crate::request::{GrainRef, RequestError};
+use crate::storage::{GrainStorage, Order, StorageError};
+use crate::watcher::WATCHERS;
+
+const METHOD: &str = "find";
+
+/// How many finders share the queries of clients. Each answers one at a time.
+const FINDERS: u8 = 64;
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Question {
+    #[prost(string, tag = "1")]
+    pub(super) kind: String,
+    /// None: all grains of the kind.
+    #[prost(string, optional, tag = "2")]
+    pub(super) index: Option<String>,
+    /// The keys of the entries, up to `end`.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) start: Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(super) end: Bytes,
+    #[prost(bool, tag = "5")]
+    pub(super) descending: bool,
+    /// [`Found::next`] of the page before, or nothing.
+    #[prost(bytes = "vec", tag = "6")]
+    pub(super) after: Vec<u8>,
+    /// None: the grains are counted.
+    #[prost(uint64, optional, tag = "7")]
+    pub(super) limit: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Found {
+    #[prost(string, repeated, tag = "1")]
+    pub(super) names: Vec<String>,
+    /// If more follow: the last name, with its value before it if it is from an index.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub(super) next: Option<Vec<u8>>,
+    #[prost(uint64, tag = "3")]
+    pub(super) count: u64,
+    /// Why the index cannot answer yet.
+    #[prost(string, optional, tag = "4")]
+    pub(super) incomplete: Option<String>,
+}
+
+/// A grain of the kind that each member with a storage hosts.
+pub(crate) struct Finder;
+
+impl Grain for Finder {
+    async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
+        if call.name() != METHOD {
+            return Err(GrainError::new(ErrorCode::Unimplemented, format!("a finder does not know {}", call.name())));
+        }
+        let found = call.decode_unnamed::<Question>()?.answer(context.cluster()).await?;
+        Ok(Reply::encoded("", found.encode_to_vec().into()))
+    }
+}
+
+impl Question {
+    pub(super) fn index_id(&self) -> Option<IndexId> {
+        self.index.clone().map(|name| IndexId { kind: self.kind.clone(), name })
+    }
+
+    pub(super) async fn ask(&self, cluster: &ClusterContext) -> Result<Found, RequestError> {
+        if cluster.storage().is_some() {
+            return self.answer(cluster).await.map_err(|error| RequestError::Rejected(error.into()));
+        }
+        let first = rand::random_range(0..FINDERS);
+        let mut finder = first;
+        loop {
+            let grain = GrainRef::for_one_call(cluster.clone(), (WATCHERS, finder.to_string()).into());
+            finder = (finder + 1) % FINDERS;
+            match grain.call_method(METHOD, self, true).await {
+                // Its member has an older version.
+                Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn answer(&self, cluster: &ClusterContext) -> Result<Found, StorageError> {
+        let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+        let Some(index) = self.index_id() else { return self.of_kind(&*storage).await };
+        let incomplete = if let Some(member) = index.missing_on(&cluster.topology()) {
+            format!("{} hosts the kind without the index {index}: update this member", member.address)
+        } else if Status::load(&*storage, &index).await?.is_complete() {
+            return self.of_index(&*storage, &index.keys().start).await;
+        } else {
+            // Fails if the storage cannot build one.
+            storage.names(&self.kind, None, Order::Ascending, 1).await?;
+            format!("{index} is being built")
+        };
+        Ok(Found { incomplete: Some(incomplete), ..Found::default() })
+    }
+
+    async fn of_kind(&self, storage: &dyn GrainStorage) -> Result<Found, StorageError> {
+        let Some(limit) = self.page() else { return storage.count_names(&self.kind).await.map(Found::counted) };
+        let after = str::from_utf8(&self.after).ok().filter(|after| !after.is_empty());
+        let mut names = storage.names(&self.kind, after, self.order(), limit + 1).await?;
+        let next = cut(&mut names, limit).map(|last| last.clone().into());
+        Ok(Found { names, next, ..Found::default() })
+    }
+
+    async fn of_index(&self, storage: &dyn GrainStorage, prefix: &[u8]) -> Result<Found, StorageError> {
+        let (mut start, mut end) = (self.start.clone(), self.end.clone());
+        let Some(limit) = self.page() else { return storage.count_rows(&start..&end).await.map(Found::counted) };
+        // A cursor may come from a browser: it only narrows the range.
+        let last = [prefix, &self.after].concat();
+        match self.order() {
+            _ if self.after.is_empty() => {}
+            Order::Ascending => start = start.max(rows::after(&last)),
+            Order::Descending => end = end.min(last.into()),
+        }
+        let mut entries = storage.scan(&start..&end, self.order(), limit + 1).await?;
+        let next = cut(&mut entries, limit).and_then(|(key, _)| key.strip_prefix(prefix)).map(Vec::from);
+        let names = entries.iter().filter_map(|(key, value)| grain_of(key, value)).collect();
+        Ok(Found { names, next, ..Found::default() })
+    }
+
+    fn page(&self) -> Option<usize> {
+        self.limit.map(|limit| usize::try_from(limit).unwrap_or(PAGE).min(PAGE))
+    }
+
+    const fn order(&self) -> Order {
+        if self.descending { Order::Descending } else { Order::Ascending }
+    }
+}
+
+impl Found {
+    fn counted(count: u64) -> Self {
+        Self { count, ..Self::default() }
+    }
+}
+
+/// Keeps so many. Returns the last of them if there were more.
+fn cut<T>(found: &mut Vec<T>, limit: usize) -> Option<&T> {
+    let has_more = found.len() > limit;
+    found.truncate(limit);
+    found.last().filter(|_| has_more)
+}

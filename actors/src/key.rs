@@ -1,0 +1,198 @@
+//! Keys whose bytes sort as their values do. These bytes are stored, and never change.
+//!
+//! | value | bytes |
+//! | --- | --- |
+//! | an integer | the most significant byte first, with the sign inverted |
+//! | `bool` | 0 or 1 |
+//! | text, bytes | each 0 as 0 255; then 0 0 |
+//! | `SystemTime` | nanoseconds since 1970, as an `i128` |
+//! | a tuple | its parts, one after the other |
+
+use std::ops::{Bound, Range, RangeBounds};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+
+/// A key of [`Rows`](crate::Rows), or a value of an [`Index`](crate::Index): an integer, `bool`, `String`, `Vec<u8>`,
+/// `SystemTime`, or a tuple of up to four of these. Keys sort as in Rust, so text by its bytes.
+///
+/// For a type of your own, pass both methods on to one of these.
+#[diagnostic::on_unimplemented(note = "a key is an integer, bool, String, Vec<u8>, SystemTime, or a tuple of these")]
+pub trait Key: Sized {
+    /// Appends bytes that sort as the keys do. Those of one key are never the beginning of those of another.
+    fn write_key(&self, to: &mut Vec<u8>);
+
+    /// Takes a key from the beginning of the bytes. None if they are no such key.
+    fn read_key(from: &mut &[u8]) -> Option<Self>;
+}
+
+/// A [`Key`] that is a tuple, and can be looked for by its first part.
+pub trait TupleKey: Key {
+    /// Its first part.
+    type First: Key;
+}
+
+pub(crate) fn bytes_of(key: &impl Key) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key.write_key(&mut bytes);
+    bytes
+}
+
+/// The rows that begin with `prefix`, and go on with the bytes of one of these keys.
+pub(crate) fn span<K>(prefix: &[u8], keys: &impl RangeBounds<K>, bytes: impl Fn(&K) -> Vec<u8>) -> Range<Bytes> {
+    let at = |key| Bytes::from([prefix, &bytes(key)].concat());
+    let start = match keys.start_bound() {
+        Bound::Included(key) => at(key),
+        Bound::Excluded(key) => behind(&at(key)),
+        Bound::Unbounded => Bytes::copy_from_slice(prefix),
+    };
+    let end = match keys.end_bound() {
+        Bound::Included(key) => behind(&at(key)),
+        Bound::Excluded(key) => at(key),
+        Bound::Unbounded => behind(prefix),
+    };
+    start.clone()..end.max(start)
+}
+
+/// The first key behind all that begin with these bytes, of which the first is a letter.
+pub(crate) fn behind(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end.into()
+}
+
+macro_rules! integers {
+    ($($integer:ty),*) => {$(
+        impl Key for $integer {
+            fn write_key(&self, to: &mut Vec<u8>) {
+                to.extend((self ^ Self::MIN).to_be_bytes());
+            }
+
+            fn read_key(from: &mut &[u8]) -> Option<Self> {
+                Some(Self::from_be_bytes(from.split_off(..size_of::<Self>())?.try_into().ok()?) ^ Self::MIN)
+            }
+        }
+    )*};
+}
+
+integers!(u8, u16, u32, u64, u128, i8, i16, i32, i64, i128);
+
+impl Key for bool {
+    fn write_key(&self, to: &mut Vec<u8>) {
+        to.push(u8::from(*self));
+    }
+
+    fn read_key(from: &mut &[u8]) -> Option<Self> {
+        u8::read_key(from).filter(|byte| *byte <= 1).map(|byte| byte == 1)
+    }
+}
+
+fn write_bytes(bytes: &[u8], to: &mut Vec<u8>) {
+    for byte in bytes {
+        to.push(*byte);
+        to.extend((*byte == 0).then_some(u8::MAX));
+    }
+    to.extend([0, 0]);
+}
+
+impl Key for Vec<u8> {
+    fn write_key(&self, to: &mut Vec<u8>) {
+        write_bytes(self, to);
+    }
+
+    fn read_key(from: &mut &[u8]) -> Option<Self> {
+        let mut bytes = Self::new();
+        loop {
+            let byte = u8::read_key(from)?;
+            if byte == 0 && u8::read_key(from)? == 0 {
+                return Some(bytes);
+            }
+            bytes.push(byte);
+        }
+    }
+}
+
+impl Key for String {
+    fn write_key(&self, to: &mut Vec<u8>) {
+        write_bytes(self.as_bytes(), to);
+    }
+
+    fn read_key(from: &mut &[u8]) -> Option<Self> {
+        Self::from_utf8(Key::read_key(from)?).ok()
+    }
+}
+
+impl Key for SystemTime {
+    fn write_key(&self, to: &mut Vec<u8>) {
+        let nanoseconds = match self.duration_since(Self::UNIX_EPOCH) {
+            Ok(after) => after.as_nanos().cast_signed(),
+            Err(before) => -before.duration().as_nanos().cast_signed(),
+        };
+        nanoseconds.write_key(to);
+    }
+
+    fn read_key(from: &mut &[u8]) -> Option<Self> {
+        let nanoseconds = i128::read_key(from).filter(|it| it.unsigned_abs() <= Duration::MAX.as_nanos())?;
+        let distance = Duration::from_nanos_u128(nanoseconds.unsigned_abs());
+        if nanoseconds < 0 { Self::UNIX_EPOCH.checked_sub(distance) } else { Self::UNIX_EPOCH.checked_add(distance) }
+    }
+}
+
+macro_rules! tuple {
+    ($($part:ident $place:tt),*) => {
+        impl<$($part: Key),*> Key for ($($part,)*) {
+            fn write_key(&self, to: &mut Vec<u8>) {
+                $(self.$place.write_key(to);)*
+            }
+
+            fn read_key(from: &mut &[u8]) -> Option<Self> {
+                Some(($($part::read_key(from)?,)*))
+            }
+        }
+
+        impl<$($part: Key),*> TupleKey for ($($part,)*) {
+            type First = A;
+        }
+    };
+}
+
+tuple!(A 0, B 1);
+tuple!(A 0, B 1, C 2);
+tuple!(A 0, B 1, C 2, D 3);
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+
+    use super::*;
+
+    fn sort_and_come_back<K: Key + Ord + Debug>(keys: &[K]) {
+        for one in keys {
+            assert_eq!(K::read_key(&mut &*bytes_of(one)).as_ref(), Some(one));
+            for other in keys {
+                assert_eq!(bytes_of(one).cmp(&bytes_of(other)), one.cmp(other), "{one:?}, {other:?}");
+                let up_to = span(b"C", &(..=other), |key: &K| bytes_of(key));
+                assert_eq!(up_to.contains(&Bytes::from([b"C", &*bytes_of(one), b"\xff"].concat())), one <= other);
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_sort_as_their_keys() {
+        sort_and_come_back(&[i64::MIN, -256, -1, 0, 1, 255, 256, i64::MAX]);
+        sort_and_come_back(&[0, 255, u32::MAX]);
+        let texts = ["", "\0", "\0\0", "a", "a\0", "a\u{1}", "ab", "ä"];
+        sort_and_come_back(texts.map(|text| [0, u8::MAX].map(|number| (text.to_owned(), number))).as_flattened());
+        let (zero, moment) = (SystemTime::UNIX_EPOCH, Duration::from_nanos(100));
+        sort_and_come_back(&[zero - moment, zero, zero + moment, SystemTime::now()]);
+    }
+
+    #[test]
+    fn stored_bytes_never_change() {
+        assert_eq!(bytes_of(&(-2_i16, true, "a\0".to_owned(), 258_u16)), b"\x7f\xfe\x01a\0\xff\0\0\x01\x02");
+        assert_eq!(bytes_of(&(SystemTime::UNIX_EPOCH + Duration::from_micros(1))), bytes_of(&1_000_i128));
+    }
+}

@@ -1,0 +1,282 @@
+//! Statements for the user's own tables, their values, and the rows that they return.
+
+use std::any::type_name;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use crate::storage::StorageError;
+
+/// One SQL statement with its values, for [`Turn::execute`](crate::Turn::execute) and
+/// [`GrainContext::query`](crate::GrainContext::query). `$1` stands for the first value, in PostgreSQL and in SQLite.
+///
+/// ```
+/// let sql = gristmill::Sql::new("UPDATE accounts SET cents = $2 WHERE name = $1").bind("alice").bind(70);
+/// assert_eq!(sql.values().len(), 2);
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a statement does nothing unless it is handed to a turn, or to a query"]
+pub struct Sql {
+    text: Cow<'static, str>,
+    values: Vec<SqlValue>,
+}
+
+/// A value of a statement or of a row. PostgreSQL returns all values but `NULL` as text.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum SqlValue {
+    /// `NULL`, which is `None` in Rust.
+    Null,
+    /// In SQLite 0 or 1.
+    Bool(bool),
+    /// An integer of any width.
+    Integer(i64),
+    /// A floating-point number.
+    Real(f64),
+    /// Text. It also stands for each type of PostgreSQL that has no variant here, such as `uuid`, `numeric` or `jsonb`.
+    Text(String),
+    /// `bytea`, or a `BLOB`.
+    Bytes(Vec<u8>),
+    /// A `timestamptz`, to the microsecond. In SQLite text in UTC, as its date functions read it.
+    Time(SystemTime),
+}
+
+/// A row that a query has returned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SqlRow {
+    columns: Arc<[String]>,
+    values: Vec<SqlValue>,
+}
+
+/// A type as which a column can be read: see [`SqlRow::get`].
+pub trait FromSqlValue: Sized {
+    /// None if the value has another type, or does not fit.
+    fn from_sql_value(value: &SqlValue) -> Option<Self>;
+}
+
+impl Sql {
+    /// A statement without values yet. Input of users belongs into [`bind`](Self::bind), never into the text.
+    pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
+        Self { text: text.into(), values: Vec::new() }
+    }
+
+    /// Adds the next value.
+    pub fn bind(mut self, value: impl Into<SqlValue>) -> Self {
+        self.values.push(value.into());
+        self
+    }
+
+    /// The statement as it was written.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        // A file that is included may begin with a byte order mark.
+        self.text.trim_start_matches('\u{feff}')
+    }
+
+    /// The values of `$1`, `$2` and so on.
+    #[must_use]
+    pub fn values(&self) -> &[SqlValue] {
+        &self.values
+    }
+
+    /// Refuses what could end the transaction of a commit, or change a connection that other grains use.
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
+        const VERBS: [&str; 9] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE", "CALL", "VALUES"];
+        let mut rest = self.text();
+        let verb = loop {
+            rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '(');
+            let end_of_comment = match rest.get(..2) {
+                Some("--") => "\n",
+                Some("/*") => "*/",
+                _ => break rest.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default(),
+            };
+            rest = rest.split_once(end_of_comment).unwrap_or_default().1;
+        };
+        if VERBS.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
+            return Ok(());
+        }
+        let verbs = VERBS.join(", ");
+        Err(StorageError::Statement(format!("it begins with `{verb}`, but a grain runs only {verbs}")))
+    }
+
+    /// How many bytes it has, roughly.
+    pub(crate) fn size(&self) -> usize {
+        let size = |value: &SqlValue| match value {
+            SqlValue::Text(text) => text.len(),
+            SqlValue::Bytes(bytes) => bytes.len(),
+            _ => 8,
+        };
+        self.text.len() + self.values.iter().map(size).sum::<usize>()
+    }
+}
+
+impl SqlRow {
+    /// A row with one value for each of these columns.
+    #[must_use]
+    pub const fn new(columns: Arc<[String]>, values: Vec<SqlValue>) -> Self {
+        Self { columns, values }
+    }
+
+    /// The value of the column with this name. One that may be `NULL` is read as an `Option`.
+    ///
+    /// # Errors
+    /// [`StorageError::Statement`] if there is no such column, or its value is no `T`.
+    pub fn get<T: FromSqlValue>(&self, column: &str) -> Result<T, StorageError> {
+        let Some((_, value)) = self.columns.iter().zip(&self.values).find(|(name, _)| *name == column) else {
+            let columns = self.columns.join(", ");
+            return Err(StorageError::Statement(format!("the row has no column `{column}`, only {columns}")));
+        };
+        T::from_sql_value(value).ok_or_else(|| {
+            let (found, asked) = (value.described(), type_name::<T>());
+            StorageError::Statement(format!("the column `{column}` has {found}, which cannot be read as {asked}"))
+        })
+    }
+}
+
+impl SqlValue {
+    /// Without the value itself, since errors reach callers and logs.
+    const fn described(&self) -> &'static str {
+        match self {
+            Self::Null => "NULL",
+            Self::Bool(_) => "a boolean",
+            Self::Integer(_) => "an integer",
+            Self::Real(_) => "a floating-point number",
+            Self::Text(_) => "text",
+            Self::Bytes(_) => "bytes",
+            Self::Time(_) => "a time",
+        }
+    }
+}
+
+/// Floating-point numbers are equal if their bits are.
+impl PartialEq for SqlValue {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Null, Self::Null) => true,
+            (Self::Bool(one), Self::Bool(other)) => one == other,
+            (Self::Integer(one), Self::Integer(other)) => one == other,
+            (Self::Real(one), Self::Real(other)) => one.to_bits() == other.to_bits(),
+            (Self::Text(one), Self::Text(other)) => one == other,
+            (Self::Bytes(one), Self::Bytes(other)) => one == other,
+            (Self::Time(one), Self::Time(other)) => one == other,
+            _ => false,
+        }
+    }
+}
+
+impl Eq for SqlValue {}
+
+macro_rules! values {
+    ($($variant:ident: $($from:ty),*;)*) => {$($(
+        impl From<$from> for SqlValue {
+            fn from(value: $from) -> Self {
+                Self::$variant(value.into())
+            }
+        }
+    )*)*};
+}
+
+values! {
+    Bool: bool;
+    Integer: i16, i32, i64, u16, u32;
+    Real: f32, f64;
+    Text: &str, &String, String;
+    Bytes: &[u8], Vec<u8>, bytes::Bytes;
+    Time: SystemTime;
+}
+
+/// A number that fits no `BIGINT` is sent as text, so that the database decides.
+impl From<u64> for SqlValue {
+    fn from(value: u64) -> Self {
+        i64::try_from(value).map_or_else(|_| Self::Text(value.to_string()), Self::Integer)
+    }
+}
+
+impl<T: Into<Self>> From<Option<T>> for SqlValue {
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Null, Into::into)
+    }
+}
+
+macro_rules! columns {
+    ($($to:ty { $($pattern:pat => $read:expr),* $(,)? })*) => {$(
+        impl FromSqlValue for $to {
+            fn from_sql_value(value: &SqlValue) -> Option<Self> {
+                match value {
+                    $($pattern => $read,)*
+                    _ => None,
+                }
+            }
+        }
+    )*};
+}
+
+columns! {
+    bool {
+        SqlValue::Bool(value) => Some(*value),
+        SqlValue::Integer(value @ (0 | 1)) => Some(*value == 1),
+        SqlValue::Text(text) => (text == "t" || text == "f").then(|| text == "t"),
+    }
+    i32 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
+    u32 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
+    i64 { SqlValue::Integer(value) => Some(*value), SqlValue::Text(text) => text.parse().ok() }
+    u64 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
+    f64 {
+        SqlValue::Real(value) => Some(*value),
+        SqlValue::Integer(value) => Some(*value as f64),
+        SqlValue::Text(text) => text.parse().ok(),
+    }
+    String { SqlValue::Text(text) => Some(text.clone()) }
+    Vec<u8> {
+        SqlValue::Bytes(bytes) => Some(bytes.clone()),
+        SqlValue::Text(text) => from_hex(text.strip_prefix("\\x")?),
+    }
+}
+
+impl FromSqlValue for SystemTime {
+    fn from_sql_value(value: &SqlValue) -> Option<Self> {
+        match value {
+            SqlValue::Time(time) => Some(*time),
+            #[cfg(any(feature = "postgres", feature = "sqlite"))]
+            SqlValue::Text(text) => time::read(text),
+            _ => None,
+        }
+    }
+}
+
+impl FromSqlValue for SqlValue {
+    fn from_sql_value(value: &SqlValue) -> Option<Self> {
+        Some(value.clone())
+    }
+}
+
+impl<T: FromSqlValue> FromSqlValue for Option<T> {
+    fn from_sql_value(value: &SqlValue) -> Option<Self> {
+        if *value == SqlValue::Null { Some(None) } else { T::from_sql_value(value).map(Some) }
+    }
+}
+
+/// The bytes of which the text has two hexadecimal digits each.
+pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
+}
+
+/// Times as the databases write them.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(super) mod time {
+    use std::time::SystemTime;
+
+    use jiff::Timestamp;
+    use jiff::tz::Offset;
+
+    /// In UTC, which the text does not say.
+    pub(crate) fn written(time: SystemTime) -> Result<String, String> {
+        let time = Timestamp::try_from(time).map_err(|error| error.to_string())?;
+        Ok(time.strftime("%F %T%.6f").to_string())
+    }
+
+    /// One without an offset is in UTC.
+    pub(super) fn read(text: &str) -> Option<SystemTime> {
+        text.parse::<Timestamp>().or_else(|_| Offset::UTC.to_timestamp(text.parse()?)).ok().map(SystemTime::from)
+    }
+}

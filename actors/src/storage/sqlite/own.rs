@@ -1,0 +1,88 @@
+//! Statements of the user.
+
+use std::sync::Arc;
+
+use rusqlite::types::ValueRef;
+use rusqlite::{CachedStatement, Connection, Error, ErrorCode, Result};
+
+use crate::storage::sql::time;
+use crate::storage::{Sql, SqlRow, SqlValue, StorageError};
+
+/// Runs a statement to its end, and returns its rows.
+pub(super) fn run(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
+    let mut statement = bound(connection, sql)?;
+    let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
+    while let Some(row) = rows.next()? {
+        // Not before the first row: the table may have changed since the statement was prepared.
+        let columns = columns.get_or_insert_with(|| row.as_ref().column_names().map(String::from).collect());
+        let values = (0..columns.len()).map(|at| row.get_ref(at).map(read)).collect::<Result<_>>()?;
+        found.push(SqlRow::new(Arc::clone(columns), values));
+    }
+    Ok(found)
+}
+
+/// As [`run`], if the statement changes nothing.
+pub(super) fn select(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
+    if !connection.prepare_cached(sql.text())?.readonly() {
+        return Err(wrong("a query only reads: hand changes to Turn::execute".into()));
+    }
+    run(connection, sql)
+}
+
+/// What the error of a statement means. None if it is one of the file.
+pub(super) fn refusal(error: &Error) -> Option<StorageError> {
+    let problem = error.to_string();
+    match error.sqlite_error_code() {
+        Some(ErrorCode::ConstraintViolation) => {
+            let name = match problem.split_once(" constraint failed") {
+                Some((sort, "")) => sort,
+                Some((_, name)) => name.trim_start_matches(": ").trim_start_matches("index '").trim_end_matches('\''),
+                // The words of a trigger.
+                None => &problem,
+            };
+            Some(StorageError::Constraint { name: name.into(), problem })
+        }
+        None | Some(ErrorCode::Unknown | ErrorCode::TypeMismatch | ErrorCode::TooBig) => {
+            Some(StorageError::Statement(problem))
+        }
+        Some(_) => None,
+    }
+}
+
+fn bound<'a>(connection: &'a Connection, sql: &Sql) -> Result<CachedStatement<'a>> {
+    let mut statement = connection.prepare_cached(sql.text())?;
+    let (needed, given) = (statement.parameter_count(), sql.values().len());
+    if needed != given {
+        return Err(wrong(format!("the statement takes {needed} values, but {given} are bound")));
+    }
+    for place in 1..=needed {
+        // For SQLite `$2` is a name, which has the first place if it stands before `$1`.
+        let number = statement.parameter_name(place).and_then(|name| name.strip_prefix('$')?.parse().ok());
+        let number: usize = number.unwrap_or(place);
+        let value = sql.values().get(number.wrapping_sub(1));
+        match value.ok_or_else(|| wrong(format!("no value is bound for ${number}")))? {
+            SqlValue::Null => statement.raw_bind_parameter(place, ValueRef::Null),
+            SqlValue::Bool(value) => statement.raw_bind_parameter(place, *value),
+            SqlValue::Integer(value) => statement.raw_bind_parameter(place, *value),
+            SqlValue::Real(value) => statement.raw_bind_parameter(place, *value),
+            SqlValue::Text(text) => statement.raw_bind_parameter(place, text.as_str()),
+            SqlValue::Bytes(bytes) => statement.raw_bind_parameter(place, bytes.as_slice()),
+            SqlValue::Time(value) => statement.raw_bind_parameter(place, time::written(*value).map_err(wrong)?),
+        }?;
+    }
+    Ok(statement)
+}
+
+fn read(value: ValueRef<'_>) -> SqlValue {
+    match value {
+        ValueRef::Null => SqlValue::Null,
+        ValueRef::Integer(value) => value.into(),
+        ValueRef::Real(value) => value.into(),
+        ValueRef::Text(text) => str::from_utf8(text).map_or_else(|_| text.into(), SqlValue::from),
+        ValueRef::Blob(bytes) => bytes.into(),
+    }
+}
+
+fn wrong(problem: String) -> Error {
+    Error::ToSqlConversionFailure(problem.into())
+}

@@ -1,0 +1,16 @@
+//! An auction house. Without arguments it tests itself. With these it serves its page on port 8080:
+//! `cargo run --example auction -- auction.sqlite 127.0.0.1:8080 127.0.0.1:7711 127.0.0.1:7711`
+
+mod gateway;
+mod house;
+mod tests;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+#[tokio::main]
+async fn main() -> Result<(), Failure> {
+    match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
+        [] => tests::run().await,
+        arguments => gateway::serve(arguments.try_into().map_err(|_| "arguments: DATABASE HTTP LISTEN SEEDS")?).await,
+    }
+}

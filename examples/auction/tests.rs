@@ -1,0 +1,124 @@
+//! Three processes are used over HTTP. All are killed, and stay away until the auctions have ended.
+
+use std::net::TcpListener;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use gristmill::{GrainStorage as _, Sql, SqliteStorage};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+
+use crate::Failure;
+
+/// Far above what all of it takes.
+const PATIENCE: Duration = Duration::from_secs(100);
+
+/// How long the auctions run that end during the outage.
+const SECONDS: u64 = 6;
+
+pub(crate) async fn run() -> Result<(), Failure> {
+    let files =
+        [include_str!("main.rs"), include_str!("house.rs"), include_str!("gateway.rs"), include_str!("page.html")];
+    let lines = files.concat().lines().count();
+    assert!(lines <= 180, "the guide promises at most 180 lines, not {lines}");
+    println!("{lines} lines with gateway and page");
+    let folder = std::env::temp_dir().join(format!("gristmill-auction-{}", std::process::id()));
+    std::fs::create_dir_all(&folder)?;
+    let checked = timeout(PATIENCE, check(&folder.join("auction.sqlite").to_string_lossy())).await;
+    std::fs::remove_dir_all(folder)?;
+    checked??;
+    println!("ok: auction");
+    Ok(())
+}
+
+async fn check(file: &str) -> Result<(), Failure> {
+    // Below the ports of outgoing connections, so that they are still free for a restart.
+    let addresses = (10_000 + std::process::id() % 20_000..).map(|port| format!("127.0.0.1:{port}"));
+    let mut free = addresses.filter(|address| TcpListener::bind(address).is_ok());
+    let [gateways, seeds] = [(); 2].map(|()| [(); 3].map(|()| free.next().unwrap_or_default()));
+    let [first, second, third] = &gateways;
+    let mut members = start(file, &gateways, &seeds).await?;
+
+    assert_eq!(put(first, "vase", json!(3_600)).await?, "");
+    assert_eq!(put(second, "vase", json!(1)).await?, "the name is taken");
+    let mut live = BufReader::new(send(third, "GET /auctions/vase/live", "").await?).lines();
+    assert_eq!(live.next_line().await?.as_deref(), Some("HTTP/1.0 200 OK"));
+    for (cents, gateway) in (1..=25).chain([25]).zip(gateways.iter().cycle()) {
+        assert_eq!(put(gateway, &format!("vase/bids/{cents}"), bid(cents)).await?, "");
+    }
+    assert_eq!(put(first, "vase/bids/another", bid(25)).await?, "the bid is too low");
+    while !live.next_line().await?.ok_or("the watcher was cut off")?.contains(r#""cents":25"#) {}
+    println!("a watcher has seen the highest of 25 bids");
+
+    for lot in ["clock", "lamp"] {
+        assert_eq!(put(first, lot, json!(SECONDS)).await?, "");
+        assert_eq!(put(second, &format!("{lot}/bids/1"), bid(70)).await?, "");
+    }
+    assert_eq!(get(third, "", "names").await?, json!(["clock", "lamp", "vase"]));
+    let ends = get(first, "/lamp", "ends").await?.as_u64().ok_or("the lamp has no end")?;
+    for member in &mut members {
+        member.kill().await?;
+    }
+    assert_eq!(sales(file).await?, [""; 0]);
+    sleep((UNIX_EPOCH + Duration::from_secs(ends)).duration_since(SystemTime::now()).unwrap_or_default()).await;
+    println!("killed all processes until two auctions had ended");
+
+    let _members = start(file, &gateways, &seeds).await?;
+    while get(second, "", "names").await? != json!(["vase"]) {
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(put(first, "lamp/bids/late", bid(99)).await?, "the auction does not run");
+    assert_eq!(get(first, "/vase", "bids").await?, (6..=25).rev().map(bid).collect::<Value>());
+    assert_eq!(get(first, "/vase?6", "bids").await?, (1..6).rev().map(bid).collect::<Value>());
+    assert_eq!(sales(file).await?, ["clock alice 70", "lamp alice 70"]);
+    println!("each was settled once, and all bids are there");
+    Ok(())
+}
+
+async fn start(file: &str, gateways: &[String], seeds: &[String]) -> Result<Vec<Child>, Failure> {
+    let mut members = Vec::new();
+    for (gateway, listen) in gateways.iter().zip(seeds) {
+        let arguments = [file, gateway, listen, &seeds.join(",")];
+        members.push(Command::new(std::env::current_exe()?).args(arguments).kill_on_drop(true).spawn()?);
+    }
+    for gateway in gateways {
+        while !ask(gateway, "GET /", "").await.is_ok_and(|page| page.contains("<title>Auctions")) {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+    Ok(members)
+}
+
+async fn sales(file: &str) -> Result<Vec<String>, Failure> {
+    let sales = Sql::new("SELECT concat_ws(' ', lot, buyer, cents) AS sale FROM sales ORDER BY lot");
+    SqliteStorage::open(file)?.select(&sales).await?.iter().map(|row| Ok(row.get("sale")?)).collect()
+}
+
+fn bid(cents: i64) -> Value {
+    json!({ "bidder": "alice", "cents": cents })
+}
+
+/// Returns the refusal, or nothing.
+async fn put(gateway: &str, path: &str, body: Value) -> Result<String, Failure> {
+    ask(gateway, &format!("PUT /auctions/{path}"), &body.to_string()).await
+}
+
+async fn get(gateway: &str, path: &str, field: &str) -> Result<Value, Failure> {
+    let body = ask(gateway, &format!("GET /auctions{path}"), "").await?;
+    Ok(body.parse::<Value>().ok().and_then(|all| all.get(field).cloned()).ok_or(body)?)
+}
+
+async fn ask(gateway: &str, request: &str, body: &str) -> Result<String, Failure> {
+    let mut answer = String::new();
+    send(gateway, request, body).await?.read_to_string(&mut answer).await?;
+    Ok(answer.split_once("\r\n\r\n").ok_or("no answer")?.1.into())
+}
+
+async fn send(gateway: &str, request: &str, body: &str) -> Result<TcpStream, Failure> {
+    let mut stream = TcpStream::connect(gateway).await?;
+    let headers = format!("content-type: application/json\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+    Ok(stream)
+}

@@ -1,0 +1,182 @@
+//! Buyers compete for tickets while members are killed, one stalls in a turn, and the table is changed. Afterwards the
+//! answers, the states, the rows, the index and the table all agree.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::{Read as _, stdin};
+use std::process::{Child, Command, Stdio};
+
+use futures_util::future::join_all;
+use gristmill::{
+    ClusterActor, ClusterConfig, ClusterContext, ErrorCode, GrainClient as _, GrainContext, GrainError, Index,
+    PostgresStorage, RequestError, Rows, Sql, SqliteStorage, State, Timing, Turn,
+};
+
+use crate::postgres::free_port;
+use crate::{Database, PATIENCE, eventually};
+
+const BUYERS: u64 = 6;
+
+const BOUGHT: Index<BuyerClient, u64, u64> = Index::new("bought", |bought| Some(*bought));
+
+#[gristmill::grain]
+trait Buyer {
+    async fn buy(&mut self, ticket: i64, turn: &Turn) -> Result<(), GrainError>;
+    async fn bill(&mut self, ticket: i64, turn: &Turn) -> Result<(), GrainError>;
+    /// Buys ticket -1, and stops its process before the commit.
+    async fn stall(&mut self, turn: &Turn) -> Result<(), GrainError>;
+    /// The sum of the tickets in its rows.
+    async fn sum(&self) -> Result<i64, GrainError>;
+}
+
+#[derive(Default)]
+struct Fan {
+    bought: State<u64>,
+    tickets: Rows<i64, ()>,
+}
+
+impl Buyer for Fan {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        (self.bought, self.tickets) = (State::load(context).await?, Rows::open(context, "tickets").await?);
+        Ok(())
+    }
+
+    async fn buy(&mut self, ticket: i64, turn: &Turn) -> Result<(), GrainError> {
+        self.tickets.insert(turn, &ticket, &());
+        turn.execute(Sql::new("INSERT INTO tickets (ticket, buyer) VALUES ($1, $2)").bind(ticket).bind(turn.name()));
+        turn.send(BuyerClient::new(turn.cluster(), format!("bank {}", ticket % 3)).bill(ticket));
+        Ok(self.bought.save(|bought| *bought += 1).await?)
+    }
+
+    async fn bill(&mut self, ticket: i64, turn: &Turn) -> Result<(), GrainError> {
+        turn.execute(Sql::new("UPDATE tickets SET bills = bills + 1 WHERE ticket = $1").bind(ticket));
+        Ok(())
+    }
+
+    async fn stall(&mut self, turn: &Turn) -> Result<(), GrainError> {
+        self.buy(-1, turn).await?;
+        signal("-STOP", std::process::id());
+        Ok(())
+    }
+
+    async fn sum(&self) -> Result<i64, GrainError> {
+        Ok(self.tickets.ascending(.., usize::MAX).await?.iter().map(|(ticket, ())| ticket).sum())
+    }
+}
+
+fn signal(name: &str, process: u32) {
+    assert!(Command::new("kill").args([name, &process.to_string()]).status().unwrap().success());
+}
+
+/// The other processes. One ends when it is evicted, or with its stdin.
+#[tokio::test]
+async fn member() {
+    let [Ok(database), Ok(listen), Ok(seeds)] = ["TICKETS", "LISTEN", "SEEDS"].map(std::env::var) else { return };
+    std::thread::spawn(|| std::process::exit(stdin().read(&mut [0]).map_or(1, |_| 0)));
+    let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).listen(listen).seeds(seeds.split(','));
+    let config = match database.contains("://") {
+        true => config.storage(PostgresStorage::connect(&database).await.unwrap()),
+        false => config.storage(SqliteStorage::open(database).unwrap()),
+    };
+    let config = config.kind(Fan::kind(Fan::default).index(BOUGHT)).build().unwrap();
+    drop(ClusterActor::start_member(config).await.unwrap().0.ended().await);
+}
+
+struct Process(Child);
+
+impl Process {
+    fn start(database: &Database, listen: &str, seeds: &[String]) -> Self {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["killed::member", "--exact", "--nocapture"]).stdin(Stdio::piped()).stdout(Stdio::null());
+        command.env("TICKETS", &database.address).env("LISTEN", listen).env("SEEDS", seeds.join(","));
+        Self(command.spawn().unwrap())
+    }
+
+    fn kill(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// Whether the buyer has got the ticket.
+async fn buy(context: &ClusterContext, buyer: u64, ticket: i64) -> bool {
+    let buyer = BuyerClient::new(context, buyer.to_string()).deadline(PATIENCE);
+    match buyer.once(ticket.to_string()).buy(ticket).await {
+        Ok(()) => true,
+        Err(RequestError::Rejected(error)) if error.code == ErrorCode::FailedPrecondition => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+on_each_database!(all_agrees_after_kills_and_schema_changes);
+
+async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
+    database.run("CREATE TABLE tickets (ticket BIGINT UNIQUE, buyer TEXT, bills INT DEFAULT 0)").await;
+    // No outgoing connection takes a port of this address while its member restarts.
+    let host = if cfg!(target_os = "linux") { "127.0.0.2" } else { "127.0.0.1" };
+    let seeds = [(); 3].map(|()| format!("{host}:{}", free_port()));
+    let mut members = seeds.each_ref().map(|listen| Process::start(database, listen, &seeds));
+    let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).seeds(seeds.clone());
+    let (_client, context) =
+        ClusterActor::start_client(config.request_timeout(PATIENCE).build().unwrap()).await.unwrap();
+    eventually("all have joined", async || context.topology().members().len() == 3).await;
+
+    let (tries, is_open, sold) = (Cell::new(0), Cell::new(true), RefCell::new(BTreeMap::new()));
+    let buyers = (0..BUYERS).map(async |buyer| {
+        while is_open.get() {
+            // Each third ticket is wanted twice.
+            let ticket = tries.replace(tries.get() + 1) * 3 / 4;
+            if buy(&context, buyer, ticket).await {
+                assert!(sold.borrow_mut().insert(ticket, buyer).is_none_or(|first| first == buyer), "sold twice");
+            }
+        }
+    });
+    let go_on = async || {
+        let until = tries.get() + 30;
+        eventually("more is bought", async || tries.get() > until).await;
+    };
+    let faults = async {
+        let changes = ["ADD price INT DEFAULT 5", "RENAME bills TO billed", "RENAME billed TO bills", "DROP price"];
+        for (change, node) in changes.into_iter().zip([0, 1, 2, 0]) {
+            database.run(&format!("ALTER TABLE tickets {change}")).await;
+            go_on().await;
+            let before = context.topology();
+            members[node].kill();
+            members[node] = Process::start(database, &seeds[node], &seeds);
+            let is_replaced = || context.topology().members().len() == 3 && context.topology().hash() != before.hash();
+            eventually("it is replaced", async || is_replaced()).await;
+        }
+        go_on().await;
+        is_open.set(false);
+    };
+    tokio::join!(join_all(buyers), faults);
+    eventually("all is billed", async || database.number("SELECT min(bills) FROM tickets").await == 1).await;
+    let mut sold = sold.into_inner();
+    assert_eq!(sold.len() as i64, (tries.get() - 1) * 3 / 4 + 1, "a ticket was refused to all");
+
+    // A process that stalls while it writes to SQLite holds up all others.
+    if database.is_postgres() {
+        let owner = context.owner(("buyer", "0")).unwrap();
+        let stale = &mut members[seeds.iter().position(|seed| seed == owner.address.as_str()).unwrap()];
+        assert!(BuyerClient::new(&context, "0").stall().await.is_err());
+        assert!(buy(&context, 0, 1_000_000).await);
+        sold.insert(1_000_000, 0);
+        signal("-CONT", stale.0.id());
+        eventually("the stale member ends", async || stale.0.try_wait().unwrap().is_some()).await;
+    }
+
+    assert_eq!(database.number("SELECT count(*) FROM tickets WHERE bills <= 1").await, sold.len() as i64);
+    assert_eq!(context.find(BOUGHT).count().await, Ok(BUYERS));
+    for buyer in 0..BUYERS {
+        let own: Vec<i64> = sold.keys().copied().filter(|ticket| sold[ticket] == buyer).collect();
+        let (sum, name) = (own.iter().sum(), buyer.to_string());
+        assert_eq!(database.number(&format!("SELECT sum(ticket) FROM tickets WHERE buyer = '{name}'")).await, sum);
+        let found = context.find(BOUGHT).equal(own.len() as u64).page(10).await.unwrap().grains;
+        assert_eq!(found.iter().find(|found| found.grain_name() == name).unwrap().sum().await, Ok(sum));
+    }
+}
