@@ -57,7 +57,7 @@ use crate::call::{
     Deadline, Earlier, Envelope, ErrorCode, GrainError, KEYED, Origin, Reply, ReplyTo, Running, TICKET, WAKE,
 };
 use crate::request::GrainRef;
-use crate::storage::{Commit, GrainStorage, Order, StorageError, version};
+use crate::storage::{Commit, GrainStorage, Order, Sql, StorageError, version};
 use crate::sync::lock;
 
 /// As the documents have them, apart from that of a message.
@@ -89,8 +89,10 @@ struct Inner {
     has_saved: bool,
     /// The grain has loaded its [`State`](crate::State).
     has_state: bool,
-    /// The activation ends since the SQL of a stored call was refused. Other calls may wait behind that one.
-    wakes_next: bool,
+    /// The grain has opened [`Rows`](crate::Rows).
+    has_collections: bool,
+    /// The database has refused the SQL of the last turn.
+    is_refused: bool,
     /// Calls that have a [`TICKET`] in the mailbox, in their order.
     ready: VecDeque<(Cause, Envelope)>,
     copies: Copies,
@@ -380,24 +382,23 @@ impl Commits {
     /// Ends a turn whose SQL the database has refused, as if its method had returned this error.
     fn refused(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>, commit: &Commit, refusal: GrainError) {
         if !refusal.is_final() {
-            tracing::warn!(identity = %self.grain, error = %refusal, "a turn was not stored");
+            let statements: Vec<_> = commit.sql.iter().take(10).map(Sql::text).collect();
+            tracing::warn!(identity = %self.grain, error = %refusal, ?statements, "a turn was not stored");
         }
-        // What it has changed in memory ends with the activation.
-        self.is_over.store(true, Ordering::Release);
-        // No turn has begun after it: the others are changes without a method.
+        inner.is_refused = true;
+        // No turn has begun after it: the others have only waited for its end.
         let Some(mut waiting) = inner.pipeline.refused(commit).into_iter().next() else { return };
         waiting.answer = Err(refusal);
         let turn = Whole::new(waiting.cause.take().map(|cause| *cause));
-        inner.wakes_next = turn.stored_call().is_some();
         let changes = turn.end(&self.grain, &self.cluster.life().metrics, &mut inner.queue, &mut waiting);
         self.add(inner, changes, waiting);
     }
 
-    /// Has the next activation go on with the stored calls, if one of them has ended this one.
-    pub(crate) fn wake_next(&self) {
-        if self.lock().wakes_next {
-            self.wake_anywhere(ClusterIdentity::clone(&self.grain));
-        }
+    /// Whether the SQL of the last turn was refused, so that the grain has to be made anew. It may then load again.
+    pub(crate) fn take_refusal(&self) -> bool {
+        let mut inner = self.lock();
+        inner.has_state &= !inner.is_refused;
+        take(&mut inner.is_refused)
     }
 
     /// Sends a commit to the storage, which has as much time as the callers that wait for it.
@@ -429,10 +430,6 @@ impl Commits {
         if grain == *self.grain {
             return self.look(Due::default());
         }
-        self.wake_anywhere(grain);
-    }
-
-    fn wake_anywhere(&self, grain: ClusterIdentity) {
         let cluster = self.cluster.clone();
         self.cluster.life().runtime.spawn(async move { wake(cluster, grain, &Due::default()).await });
     }

@@ -92,6 +92,9 @@ pub enum FindError {
     /// The caller's fault: this is not the [`next`](Page::next) of a page.
     #[error("the cursor is not the `next` of a page")]
     InvalidCursor,
+    /// No member has a storage that can find grains. Asking again does not help.
+    #[error("grains cannot be found: {0}")]
+    Unsupported(String),
     /// No member with a storage was reached, or the storage has failed. Asking again may help.
     #[error("the query has failed: {0}")]
     Failed(String),
@@ -196,6 +199,19 @@ fn hex(bytes: &[u8]) -> String {
     text
 }
 
+impl<C, K> Clone for Find<C, K> {
+    fn clone(&self) -> Self {
+        let Self { cluster, question, prefix, cursor, .. } = self;
+        Self {
+            cluster: cluster.clone(),
+            question: question.clone(),
+            prefix: prefix.clone(),
+            cursor: cursor.clone(),
+            ..*self
+        }
+    }
+}
+
 impl<C, K> fmt::Debug for Find<C, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Find").field(&self.question).finish()
@@ -204,18 +220,18 @@ impl<C, K> fmt::Debug for Find<C, K> {
 
 impl From<RequestError> for FindError {
     fn from(error: RequestError) -> Self {
-        Self::Failed(match error {
-            RequestError::UnknownKind { .. } => "no member has a storage".into(),
-            RequestError::Rejected(error) => error.message,
-            other => other.to_string(),
-        })
+        match error {
+            RequestError::UnknownKind { .. } => Self::Unsupported("no member has a storage".into()),
+            RequestError::Rejected(error) if error.code == ErrorCode::Internal => Self::Unsupported(error.message),
+            other => Self::Failed(other.to_string()),
+        }
     }
 }
 
 impl From<FindError> for GrainError {
     fn from(error: FindError) -> Self {
         let code = match error {
-            FindError::UnknownIndex(_) => ErrorCode::Internal,
+            FindError::UnknownIndex(_) | FindError::Unsupported(_) => ErrorCode::Internal,
             FindError::InvalidCursor => ErrorCode::InvalidArgument,
             FindError::Incomplete(_) | FindError::Failed(_) => ErrorCode::Aborted,
         };

@@ -256,13 +256,15 @@ impl GrainContext {
         })
     }
 
-    /// Cancels what was spawned, and waits until it has ended. From now on nothing is spawned.
+    /// As [`cancel_work`](Self::cancel_work), and from now on nothing is spawned.
     pub(crate) async fn end_work(&self) {
-        let tasks = {
-            let mut background = lock(&self.background);
-            background.ended = true;
-            background.tasks.take()
-        };
+        lock(&self.background).ended = true;
+        self.cancel_work().await;
+    }
+
+    /// Cancels what was spawned, and waits until it has ended.
+    pub(crate) async fn cancel_work(&self) {
+        let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;
         }

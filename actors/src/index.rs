@@ -24,7 +24,7 @@ use gristmill_core::{KindName, Member};
 use gristmill_messages::StableHasher;
 use prost::Message;
 
-pub(crate) use self::status::{Status, outdate_unknown, stored_indexes};
+pub(crate) use self::status::{Status, stored_indexes};
 use crate::key::{Key, behind, bytes_of};
 use crate::storage::{Record, RowChange};
 
@@ -57,13 +57,17 @@ pub(crate) const INDEXES: &str = "gristmill/index/";
 /// state alone, not on a clock. **When you change the function or `K`, change the name, too.**
 pub struct Index<C, S, K> {
     name: &'static str,
-    values: Values<S, K>,
+    values: Values<One<S, K>, Many<S, K>>,
     client: PhantomData<fn() -> C>,
 }
 
-enum Values<S, K> {
-    One(fn(&S) -> Option<K>),
-    Many(fn(&S) -> Vec<K>),
+type One<S, K> = fn(&S) -> Option<K>;
+type Many<S, K> = fn(&S) -> Vec<K>;
+
+#[derive(Clone, Copy)]
+enum Values<O, M> {
+    One(O),
+    Many(M),
 }
 
 impl<C, S, K> Index<C, S, K> {
@@ -83,6 +87,14 @@ impl<C, S, K> Index<C, S, K> {
         IndexId { kind: kind.into(), name: self.name.into() }
     }
 }
+
+impl<C, S, K> Clone for Index<C, S, K> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<C, S, K> Copy for Index<C, S, K> {}
 
 impl<C, S, K> fmt::Debug for Index<C, S, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -161,6 +173,10 @@ impl AnyIndex {
         };
         let decode = |data| Some(Box::new(S::decode(data).ok()?) as Box<dyn Any>);
         Self { prefix: id.keys().start, id, state: type_name::<S>(), decode, values: Arc::new(values) }
+    }
+
+    pub(crate) fn can_read(&self, record: &Record) -> bool {
+        (self.decode)(record.data.clone()).is_some()
     }
 }
 

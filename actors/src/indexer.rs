@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -36,6 +37,20 @@ const AGAIN: Duration = Duration::from_secs(1);
 pub(crate) async fn keep_indexes(node: Arc<Node>, storage: Arc<dyn GrainStorage>) {
     let indexer = Indexer { node, storage };
     tokio::join!(indexer.outdate(), indexer.update());
+}
+
+/// Outdates the indexes of this member's kinds that its program lacks, as after a rollback, unless that is done.
+pub(crate) async fn outdate_unknown(node: &Node, storage: &dyn GrainStorage) -> Result<(), StorageError> {
+    let is_done = || node.has_checked_indexes.load(Ordering::Acquire);
+    if !is_done() {
+        for index in stored_indexes(storage).await? {
+            if !is_done() && node.me.kinds.contains(&*index.kind) && !node.me.kinds.contains(&index.marker()) {
+                Status::outdate(storage, &index).await?;
+            }
+        }
+        node.has_checked_indexes.store(true, Ordering::Release);
+    }
+    Ok(())
 }
 
 struct Indexer {
@@ -75,7 +90,7 @@ impl Indexer {
                 Err(error)
                     if !failed && *error != StorageError::StaleWriter && !self.node.config.indexes.is_empty() =>
                 {
-                    tracing::warn!(%error, "no index is built until the storage answers");
+                    tracing::warn!(%error, "an index was not built, and is tried again");
                 }
                 _ => {}
             }
@@ -85,9 +100,11 @@ impl Indexer {
     }
 
     async fn update_once(&self) -> Result<(), StorageError> {
+        outdate_unknown(&self.node, &*self.storage).await?;
+        let mut built = Ok(());
         for index in &self.node.config.indexes {
             if self.is_in_charge(&index.id) && self.is_everywhere(&index.id) {
-                self.build(index).await?;
+                built = built.and(self.build(index).await);
             }
         }
         for index in stored_indexes(&*self.storage).await? {
@@ -98,7 +115,7 @@ impl Indexer {
                 tracing::info!(%index, "an index that no member has was removed");
             }
         }
-        Ok(())
+        built
     }
 
     async fn build(&self, index: &AnyIndex) -> Result<(), StorageError> {
@@ -146,6 +163,11 @@ impl Indexer {
     async fn add(&self, index: &AnyIndex, names: &[String], status: &mut Status<'_>) -> Result<(), StorageError> {
         let read = || async {
             let records = self.storage.load_many(&index.id.kind, names).await?;
+            let mut states = records.iter().flatten().filter(|record| record.has_state()).peekable();
+            if states.peek().is_some() && !states.any(|record| index.can_read(record)) {
+                let AnyIndex { id, state, .. } = index;
+                return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the states are none")));
+            }
             let mut entries = BTreeSet::new();
             for (name, record) in names.iter().zip(records) {
                 entries.extend(index::entries([index], name, record.as_ref()).into_iter().map(|entry| (entry, name)));
@@ -154,8 +176,11 @@ impl Indexer {
         };
         let (mut written, mut exist) = (read().await?, true);
         while !written.is_empty() {
-            let rows = written.iter().map(|(entry, name)| (entry.clone(), index::change(name, exist))).collect();
-            status.write(rows).await?;
+            let rows: Vec<_> =
+                written.iter().map(|(entry, name)| (entry.clone(), index::change(name, exist))).collect();
+            for rows in rows.chunks(TOGETHER) {
+                status.write(rows.into()).await?;
+            }
             let right = read().await?;
             written.retain(|entry| right.contains(entry) != exist);
             exist = !exist;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::call::{ErrorCode, GrainError};
-use crate::commits::{Commits, rows};
+use crate::commits::Commits;
 use crate::grain::GrainContext;
 use crate::key::{Key, bytes_of, span};
 use crate::storage::{Order, RowChange, StorageError};
@@ -67,8 +67,8 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
             return Err(StorageError::Invalid(format!("the name of rows has 1 to 100 bytes and no NUL: {name:?}")));
         }
         let commits = context.commits().ok_or(StorageError::NoStorage)?;
-        commits.learn_version().await.map_err(StorageError::of_reading)?;
-        Ok(Self { place: Some((Arc::clone(commits), rows::collection(commits.grain(), name))), types: PhantomData })
+        let prefix = commits.open_collection(name).await.map_err(StorageError::of_reading)?;
+        Ok(Self { place: Some((Arc::clone(commits), prefix)), types: PhantomData })
     }
 
     /// Adds a row, or replaces the one with this key. The turn fails if the key has more than about 1,000 bytes.

@@ -3,7 +3,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,11 +11,12 @@ use gristmill_messages::{ActivationId, ClusterIdentity};
 use prost::Message;
 
 use crate::ClusterContext;
-use crate::commits::{Commits, NewData, Whole};
+use crate::commits::{Commits, Whole};
 use crate::event::ClusterEvent;
 use crate::gossip::GossipUpdate;
 use crate::grain::GrainContext;
 use crate::index::{self, AnyIndex};
+use crate::indexer::outdate_unknown;
 use crate::storage::{Commit, GrainStorage, Record, StorageError, version};
 
 /// The state of a grain: a prost message that is saved with each change, and found by the next activation, wherever
@@ -68,7 +68,7 @@ use crate::storage::{Commit, GrainStorage, Record, StorageError, version};
 /// A grain has one state: several values go into its message. Two activations of a grain may overlap after a partition.
 /// Then neither overwrites what the other has saved: see [`StorageError::StaleWriter`].
 ///
-/// `SCHEMA` is the version of the message, 1 if you do not say. Make it greater when the message gets a field that must
+/// `SCHEMA` is the version of the message, from 1, the default. Make it greater when the message gets a field that must
 /// not be lost, as in `State<Balance, 2>`. A member that still runs the old program then refuses to activate the grain,
 /// instead of saving it without that field.
 pub struct State<T, const SCHEMA: u32 = 1> {
@@ -134,31 +134,34 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
         }
         let mut value = self.value.clone();
         change(&mut value);
-        self.replace(value, true).await
+        let record = Record { version: version(), schema: SCHEMA, data: value.encode_to_vec().into() };
+        self.replace(value, Some(record)).await
     }
 
     /// Removes the stored state. The state is the default value then. Otherwise as [`save`](Self::save).
+    /// The grain stays among those that are [found](crate::ClusterContext::find_all) only if it has rows.
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn clear(&mut self) -> Result<(), StorageError> {
+        let has_rows = self.place.as_ref().ok_or(StorageError::NotLoaded)?.commits.has_rows().await;
+        let record = has_rows.map_err(StorageError::of_reading)?.then(|| Record::without_state(version()));
         if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
             self.value = T::default();
-            place.save_with_turn(None);
+            place.save_with_turn(record);
             return Ok(());
         }
-        self.replace(T::default(), false).await
+        self.replace(T::default(), record).await
     }
 
-    async fn replace(&mut self, value: T, keep: bool) -> Result<(), StorageError> {
+    async fn replace(&mut self, value: T, record: Option<Record>) -> Result<(), StorageError> {
         let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
         let commits = Arc::clone(&place.commits);
         let _alone = commits.write().await;
         if commits.is_over() {
             return Err(StorageError::StaleWriter);
         }
-        let version = keep.then(version);
-        let record = version.map(|version| Record { version, schema: SCHEMA, data: value.encode_to_vec().into() });
+        let version = record.as_ref().map(|record| record.version);
         let mut unsure = Unsure(Some((place.cluster.clone(), place.activation)));
         let mut replaced = place.replace(record).await.map_err(StorageError::after_activation);
         match &replaced {
@@ -201,13 +204,10 @@ impl Place {
         if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
             return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
         }
-        let node = self.cluster.life();
-        if !node.has_checked_indexes.load(Ordering::Acquire) {
-            index::outdate_unknown(self.commits.storage(), &node.me).await?;
-            node.has_checked_indexes.store(true, Ordering::Release);
-        }
+        let commits = Arc::clone(&self.commits);
+        outdate_unknown(self.cluster.life(), commits.storage()).await?;
         // The version that is loaded has to be the last one.
-        self.commits.settled().await;
+        let _alone = commits.write().await;
         let before = self.commits.known_version();
         let value = self.load(known).await?;
         if let Some(before) = before.filter(|before| *before != self.commits.version()) {
@@ -235,14 +235,13 @@ impl Place {
     fn save_with_turn(&mut self, record: Option<Record>) {
         let entries = self.entries_of(record.as_ref());
         let rows = index::changes(&self.commits.grain().identity, &self.entries, &entries);
-        (self.entries, self.is_saved) = (entries, record.is_some());
-        let state = record.map_or(NewData::Cleared, |Record { schema, data, .. }| NewData::Saved { schema, data });
-        self.commits.turn(|turn| turn.save(state, rows));
+        (self.entries, self.is_saved) = (entries, record.iter().any(Record::has_state));
+        self.commits.turn(|turn| turn.save(record.into(), rows));
     }
 
     async fn replace(&mut self, record: Option<Record>) -> Result<(), StorageError> {
         let (storage, grain, old) = (self.commits.storage(), self.commits.grain(), self.commits.version());
-        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.is_some());
+        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.iter().any(Record::has_state));
         let rows = index::changes(&grain.identity, &self.entries, &entries);
         if rows.is_empty() {
             // The storage may have no commits.

@@ -161,7 +161,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         })
     }
 
-    /// What [`load`](Self::load) returns for each of these grains of a kind, in their order.
+    /// What [`load`](Self::load) returns for each of these grains of a kind, in their order. A storage whose commits
+    /// overlap waits for those that have begun to change one of these records: the build of an index relies on it.
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
         let load = move |name| async move { self.load(&ClusterIdentity::new(kind, name)).await };
         Box::pin(try_join_all(names.iter().map(load)))

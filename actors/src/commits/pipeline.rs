@@ -31,6 +31,13 @@ pub(crate) enum NewData {
     Cleared,
 }
 
+/// Without its version: the commit gives it one.
+impl From<Option<Record>> for NewData {
+    fn from(record: Option<Record>) -> Self {
+        record.map_or(Self::Cleared, |Record { schema, data, .. }| Self::Saved { schema, data })
+    }
+}
+
 /// Turns of one activation that have ended and are not known to be stored, in their order. `C` is whoever waits for the
 /// end of one.
 ///
@@ -188,19 +195,15 @@ impl<C> Pipeline<C> {
     /// The commit is not stored, or that is not known: returns all that wait.
     pub(crate) fn failed(&mut self) -> Settled<C> {
         self.is_void = true;
-        Settled { waiting: self.take_all(), wakes: HashSet::new() }
+        let batches = self.under_way.take().map(|batch| *batch).into_iter().chain(take(&mut self.next));
+        Settled { waiting: batches.flat_map(|batch| batch.waiting).collect(), wakes: HashSet::new() }
     }
 
-    /// The database has refused the SQL of this commit. Returns all that wait, first the turn with the SQL. Nothing of
-    /// theirs is stored, but another commit may follow.
+    /// The database has refused the SQL of this commit. Returns all that wait for it, first its turn. Later commits go
+    /// on, since they have no turn that has run on top of it.
     pub(crate) fn refused(&mut self, commit: &Commit) -> Vec<C> {
         self.version = commit.state.as_ref().map(|state| state.old);
-        self.take_all()
-    }
-
-    fn take_all(&mut self) -> Vec<C> {
-        let batches = self.under_way.take().map(|batch| *batch).into_iter().chain(take(&mut self.next));
-        batches.flat_map(|batch| batch.waiting).collect()
+        self.under_way.take().unwrap_or_default().waiting
     }
 }
 
@@ -288,7 +291,7 @@ mod tests {
         assert_eq!(pipeline.stored().waiting, [1]);
         let commit = pipeline.next_commit(&grain(), 11).unwrap();
         assert_eq!(commit, Commit { sql, ..replaces(Some(10), record(11, b"b")) });
-        assert_eq!(pipeline.refused(&commit), [2, 3]);
+        assert_eq!(pipeline.refused(&commit), [2]);
         assert_eq!(pipeline.known_version(), Some(Some(10)));
     }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Commits;
+use super::{Commits, rows};
 use crate::storage::{Order, RowChange, Sql, SqlRow, StorageError};
 
 impl Commits {
@@ -18,6 +18,19 @@ impl Commits {
             pipeline.set_version(pipeline.known_version().unwrap_or(version));
         }
         Ok(())
+    }
+
+    /// Returns how the keys of a collection begin.
+    pub(crate) async fn open_collection(&self, name: &str) -> Result<Bytes, StorageError> {
+        self.learn_version().await?;
+        self.lock().has_collections = true;
+        Ok(rows::collection(&self.grain, name))
+    }
+
+    /// Whether a collection of the grain has a row.
+    pub(crate) async fn has_rows(&self) -> Result<bool, StorageError> {
+        let has_collections = self.lock().has_collections;
+        Ok(has_collections && !self.read_rows(rows::collections(&self.grain), Order::Ascending, 1).await?.is_empty())
     }
 
     /// The first rows of a range, as they will be when the running turn is stored.

@@ -143,6 +143,11 @@ pub(crate) fn collection(grain: &ClusterIdentity, name: &str) -> Bytes {
     vec![b'C'].grain(grain).name(name).into()
 }
 
+pub(crate) fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
+    let start = Bytes::from(vec![b'C'].grain(grain));
+    start.clone()..end_of(&start)
+}
+
 /// The mark behind a call in a queue.
 pub(crate) fn mark(call: &[u8]) -> Bytes {
     call.to_vec().bytes(&[1]).into()

@@ -11,7 +11,7 @@ use super::queue::{Queue, failed};
 use super::{Changes, NewData, StoredAnswer, StoredCall, Waiting, rows};
 use crate::call::{GrainError, Reply};
 use crate::metrics::Metrics;
-use crate::storage::{RowChange, Sql};
+use crate::storage::{Record, RowChange, Sql};
 
 /// Calls that one turn may send.
 pub(super) const CALLS: usize = 1_000;
@@ -72,6 +72,9 @@ impl Whole {
 
     pub(crate) fn change_row(&mut self, key: Bytes, change: RowChange) -> Result<(), GrainError> {
         self.grow(key.len() + change.len())?;
+        if matches!((&self.state, &change), (Some(NewData::Cleared), RowChange::Set(_))) {
+            self.state = Some(Some(Record::without_state(0)).into());
+        }
         self.rows.insert(key, change);
         Ok(())
     }

@@ -58,6 +58,7 @@ pub(super) struct Cell<G> {
     this: Weak<Self>,
     context: GrainContext,
     settings: Arc<KindSettings>,
+    make: Make<G>,
     /// Set under the lock. The task then ends at its next poll.
     stopped: AtomicBool,
     inner: Mutex<Inner<G>>,
@@ -83,7 +84,7 @@ struct Inner<G> {
 }
 
 enum Start<G> {
-    Activate(Make<G>),
+    Activate,
     Resume(Box<G>),
 }
 
@@ -126,10 +127,11 @@ impl<G: Grain> Cell<G> {
             this: Weak::clone(this),
             context,
             settings,
+            make,
             work: Mutex::default(),
             inner: Mutex::new(Inner {
                 mailbox: VecDeque::new(),
-                cold: Some(Start::Activate(make)),
+                cold: Some(Start::Activate),
                 waker: None,
                 parked: false,
                 activated: false,
@@ -174,7 +176,7 @@ impl<G: Grain> Cell<G> {
     async fn live(&self, start: Start<G>) -> End {
         let grain = match start {
             Start::Resume(grain) => grain,
-            Start::Activate(make) => match self.activate(make).await {
+            Start::Activate => match self.activate().await {
                 Ok(grain) => grain,
                 Err(refusal) => return End::NotActivated(refusal),
             },
@@ -221,7 +223,12 @@ impl<G: Grain> Cell<G> {
                 Ok(answer) => {
                     match self.context.known_commits().filter(|commits| commits.has_sql()) {
                         // Boxed, since its room would be in every task.
-                        Some(commits) => Box::pin(self.end_turn_with_sql(commits, answer)).await,
+                        Some(commits) => {
+                            turn.grain = Box::pin(self.end_turn_with_sql(commits, turn.grain.take(), answer)).await;
+                            if turn.grain.is_none() {
+                                return End::Deactivated(DeactivationReason::Stopped);
+                            }
+                        }
                         None => turn.answer = self.end_turn(answer),
                     }
                     continue;
@@ -284,8 +291,16 @@ impl<G: Grain> Cell<G> {
         None
     }
 
-    /// Returns when it is known whether the database takes the statements.
-    async fn end_turn_with_sql(&self, commits: &Commits, answer: Result<Reply, GrainError>) {
+    /// Returns when it is known whether the database takes the statements, with the grain that goes on.
+    ///
+    /// After a refusal that is a new one, since the fields of the old one have the changes of the turn. The activation
+    /// stays: refusals may be frequent, and the callers in the mailbox would have to try again after each.
+    async fn end_turn_with_sql(
+        &self,
+        commits: &Commits,
+        grain: Option<Box<G>>,
+        answer: Result<Reply, GrainError>,
+    ) -> Option<Box<G>> {
         let ended = || async {
             let known = commits.learn_version().await.map_err(|error| error.of_reading().into());
             self.end_turn(known.and(answer));
@@ -295,15 +310,29 @@ impl<G: Grain> Cell<G> {
         if let Err(broken) = self.run(None, &mut self.running(false), ended).await {
             self.end_turn(Err(GrainError::internal(format!("the storage {broken}"))));
         }
+        if !commits.take_refusal() || commits.is_over() {
+            return grain;
+        }
+        self.context.cancel_work().await;
+        drop(grain);
+        let grain = self.make_grain().await.ok().and_then(Result::ok);
+        if grain.is_none() {
+            commits.end().await;
+        }
+        grain
     }
 
-    async fn activate(&self, make: Make<G>) -> Result<Box<G>, Unresolved> {
+    async fn make_grain(&self) -> Result<Result<Box<G>, GrainError>, Broken> {
         self.await_lease().await;
         let activation = async {
-            let mut grain = Box::new(make());
+            let mut grain = Box::new((self.make)());
             grain.on_activate(&self.context).await.map(|()| grain)
         };
-        let refusal = match self.run(self.settings.activation_timeout, &mut self.running(true), || activation).await {
+        self.run(self.settings.activation_timeout, &mut self.running(true), || activation).await
+    }
+
+    async fn activate(&self) -> Result<Box<G>, Unresolved> {
+        let refusal = match self.make_grain().await {
             Ok(Ok(grain)) => {
                 self.lock().activated = true;
                 self.context.activated();
@@ -668,7 +697,6 @@ impl<G: Grain> Drop for Task<G> {
         self.start = None;
         cell.close().waker = None;
         cell.context.cluster.ended(ended);
-        cell.context.known_commits().into_iter().for_each(|commits| commits.wake_next());
         serve_backlog(cell.context.cluster.life(), &cell.context.identity);
     }
 }

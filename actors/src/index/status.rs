@@ -1,7 +1,6 @@
 //! Whether an index is complete, in a record of the kind `gristmill` that is named like the index's marker.
 
 use bytes::Bytes;
-use gristmill_core::Member;
 use gristmill_messages::ClusterIdentity;
 
 use super::IndexId;
@@ -67,14 +66,4 @@ pub(crate) async fn stored_indexes(storage: &dyn GrainStorage) -> Result<Vec<Ind
         Err(StorageError::NoList) => Ok(Vec::new()),
         names => Ok(names?.iter().filter_map(|name| IndexId::parse(name)).collect()),
     }
-}
-
-/// Outdates the indexes of a member's kinds that its program does not have, as after a rollback.
-pub(crate) async fn outdate_unknown(storage: &dyn GrainStorage, member: &Member) -> Result<(), StorageError> {
-    for index in stored_indexes(storage).await? {
-        if member.kinds.contains(&*index.kind) && !member.kinds.contains(&index.marker()) {
-            Status::outdate(storage, &index).await?;
-        }
-    }
-    Ok(())
 }

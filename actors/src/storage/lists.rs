@@ -30,5 +30,8 @@ pub(super) async fn count_names(storage: &dyn GrainStorage, kind: &str) -> Resul
 
 /// As a query of the user, since it may take as long.
 async fn count(storage: &dyn GrainStorage, sql: Sql) -> Result<u64, StorageError> {
-    storage.select(&sql).await?.first().map_or(Ok(0), |row| row.get("count"))
+    match storage.select(&sql).await {
+        Err(StorageError::Statement(too_slow)) => Err(StorageError::Unavailable(too_slow)),
+        rows => rows?.first().map_or(Ok(0), |row| row.get("count")),
+    }
 }

@@ -14,7 +14,6 @@ const TRIED_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Patience {
     /// As long as the storage is busy.
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(super) until: Instant,
     /// As long as the storage is not reached, or locked.
     pub(super) outage: Instant,

@@ -18,6 +18,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use deadpool_postgres::Pool;
 use gristmill_messages::ClusterIdentity;
+use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
@@ -27,6 +29,7 @@ use self::joint::{Request as _, Waiting};
 use self::own::{Select, Transaction};
 use self::scan::Scan;
 use self::statement::{Database, Statement, Values};
+use crate::storage::patience::Patience;
 use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
 /// Keeps all that is stored in a PostgreSQL database, which all members reach: in its tables `gristmill_state`,
@@ -36,6 +39,8 @@ pub struct PostgresStorage {
     database: Arc<Database>,
     commits: Arc<Waiting<Commit>>,
     scans: Arc<Waiting<Scan>>,
+    /// Queries of the user leave half of the connections to commits.
+    queries: Arc<Semaphore>,
     /// Databases of before may have none, and not allow to make them.
     has_rows: bool,
 }
@@ -85,8 +90,9 @@ impl PostgresStorage {
     }
 
     async fn with(connections: Connections) -> Result<Self, StorageError> {
+        let queries = Arc::new(Semaphore::new(connections.most().div_ceil(2)));
         let database = Arc::new(Database::new(connections));
-        let mut storage = Self { database, commits: Arc::default(), scans: Arc::default(), has_rows: false };
+        let mut storage = Self { database, queries, commits: Arc::default(), scans: Arc::default(), has_rows: false };
         storage.create_tables().await.map_err(|error| match error {
             StorageError::Unavailable(text) => StorageError::Failed(text),
             other => other,
@@ -339,7 +345,7 @@ impl GrainStorage for PostgresStorage {
 
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
         const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
-            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name LIMIT 1) AS found
+            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
             ON TRUE ORDER BY number";
         Box::pin(async move {
             let rows = self.read(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
@@ -362,7 +368,10 @@ impl GrainStorage for PostgresStorage {
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         Box::pin(async move {
             sql.check()?;
-            self.database.run(Select(sql.clone())).await
+            let until = Patience::of_caller().until;
+            let place = timeout_at(until, Arc::clone(&self.queries).acquire_owned()).await.ok().and_then(Result::ok);
+            let _place = place.ok_or_else(|| StorageError::Unavailable("other queries take too long".into()))?;
+            self.database.run(Select { sql: sql.clone(), until, _place }).await
         })
     }
 

@@ -19,9 +19,11 @@ use crate::storage::StorageError;
 pub struct Sql {
     text: Cow<'static, str>,
     values: Vec<SqlValue>,
+    /// A value could not be bound.
+    overflows: bool,
 }
 
-/// A value of a statement or of a row. PostgreSQL returns all values but `NULL` as text.
+/// A value of a statement or of a row. A database may return any value but `NULL` as text.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum SqlValue {
@@ -57,12 +59,15 @@ pub trait FromSqlValue: Sized {
 impl Sql {
     /// A statement without values yet. Input of users belongs into [`bind`](Self::bind), never into the text.
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
-        Self { text: text.into(), values: Vec::new() }
+        Self { text: text.into(), values: Vec::new(), overflows: false }
     }
 
-    /// Adds the next value.
-    pub fn bind(mut self, value: impl Into<SqlValue>) -> Self {
-        self.values.push(value.into());
+    /// Adds the next value. With a `u64` that fits no `BIGINT` the statement fails.
+    pub fn bind(mut self, value: impl TryInto<SqlValue>) -> Self {
+        match value.try_into() {
+            Ok(value) => self.values.push(value),
+            Err(_) => self.overflows = true,
+        }
         self
     }
 
@@ -82,6 +87,9 @@ impl Sql {
     /// Refuses what could end the transaction of a commit, or change a connection that other grains use.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         const VERBS: [&str; 9] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE", "CALL", "VALUES"];
+        if self.overflows {
+            return Err(StorageError::Statement("a number fits no BIGINT: bind it as text".into()));
+        }
         let mut rest = self.text();
         let verb = loop {
             rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '(');
@@ -90,7 +98,9 @@ impl Sql {
                 Some("/*") => "*/",
                 _ => break rest.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default(),
             };
-            rest = rest.split_once(end_of_comment).unwrap_or_default().1;
+            let (comment, behind) = rest.get(2..).and_then(|rest| rest.split_once(end_of_comment)).unwrap_or_default();
+            // Only PostgreSQL nests comments.
+            rest = if end_of_comment == "*/" && comment.contains("/*") { "" } else { behind };
         };
         if VERBS.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
             return Ok(());
@@ -185,10 +195,11 @@ values! {
     Time: SystemTime;
 }
 
-/// A number that fits no `BIGINT` is sent as text, so that the database decides.
-impl From<u64> for SqlValue {
-    fn from(value: u64) -> Self {
-        i64::try_from(value).map_or_else(|_| Self::Text(value.to_string()), Self::Integer)
+impl TryFrom<u64> for SqlValue {
+    type Error = std::num::TryFromIntError;
+
+    fn try_from(value: u64) -> Result<Self, Self::Error> {
+        value.try_into().map(Self::Integer)
     }
 }
 

@@ -17,6 +17,7 @@ use gristmill_messages::ClusterIdentity;
 use rusqlite::{Connection, OptionalExtension as _, Row};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use self::writer::{Taken, Waiting, Writer};
 use crate::storage::patience::Patience;
@@ -60,6 +61,7 @@ impl SqliteStorage {
         // So that it stays the same file when the process changes its directory.
         let path: Arc<Path> = std::path::absolute(path.into()).map_err(failed)?.into();
         let mut writer = file::open(&path)?;
+        own::guard(&mut writer).map_err(failed)?;
         writer.busy_handler(Some(wait_for_others)).map_err(failed)?;
         let ((reads, reads_end), (queries, queries_end)) = (start_reader(&path)?, start_reader(&path)?);
         let ((changes, to_change), written) = (mpsc::channel(), Arc::clone(&path));
@@ -122,7 +124,8 @@ impl SqliteStorage {
 }
 
 fn start_reader(path: &Path) -> Result<(mpsc::Sender<Read>, JoinHandle<()>), StorageError> {
-    let connection = file::connect(path).map_err(|error| failed(file::told(path, &error)))?;
+    let mut connection = file::connect(path).map_err(|error| failed(file::told(path, &error)))?;
+    own::guard(&mut connection).map_err(failed)?;
     let (reads, to_read) = mpsc::channel::<Read>();
     Ok((reads, start(move || to_read.into_iter().for_each(|read| read(&connection)))?))
 }
@@ -282,7 +285,9 @@ impl GrainStorage for SqliteStorage {
         let sql = sql.clone();
         Box::pin(async move {
             sql.check()?;
-            let rows = ask(&self.queries, move |connection| own::select(connection, &sql)).await?;
+            let limit =
+                Patience::of_caller().until.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
+            let rows = ask(&self.queries, move |connection| own::select(connection, &sql, limit)).await?;
             rows.map_err(|error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error)))
         })
     }

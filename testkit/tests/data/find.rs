@@ -2,8 +2,8 @@ use std::cell::Cell;
 
 use futures_util::future::{join_all, try_join_all};
 use gristmill::{
-    ClusterConfig, ClusterContext, Find, FindError, GrainClient as _, GrainContext, GrainError, GrainStorage as _,
-    Index, Kind, MemoryStorage, State, Turn,
+    ClusterConfig, ClusterContext, Commit, Find, FindError, GrainClient as _, GrainContext, GrainError,
+    GrainStorage as _, Index, Kind, MemoryStorage, NewState, Rows, Sql, State, StateChange, Turn,
 };
 use gristmill_testkit::TestCluster;
 
@@ -27,6 +27,8 @@ trait Auction {
     /// Without a turn.
     async fn tag(&mut self, tag: String) -> Result<(), GrainError>;
     async fn forget(&mut self) -> Result<(), GrainError>;
+    /// Adds a row, or removes it.
+    async fn note(&mut self, exists: bool, turn: &Turn) -> Result<(), GrainError>;
 }
 
 #[derive(Default)]
@@ -45,6 +47,16 @@ impl Auction for House {
 
     async fn tag(&mut self, tag: String) -> Result<(), GrainError> {
         Ok(self.0.save(|lot| lot.tags.push(tag)).await?)
+    }
+
+    async fn note(&mut self, exists: bool, turn: &Turn) -> Result<(), GrainError> {
+        let notes = Rows::<u8, ()>::open(turn, "notes").await?;
+        if exists {
+            notes.insert(turn, &0, &())
+        } else {
+            notes.remove(turn, &0)
+        }
+        Ok(())
     }
 
     async fn forget(&mut self) -> Result<(), GrainError> {
@@ -101,6 +113,11 @@ async fn queries(context: &ClusterContext) {
     lot("c").once("as a turn").forget().await.unwrap();
     assert_eq!(found(context.find(ENDS)).await, "afd");
     assert_eq!(found(context.find_all()).await, "adef");
+    for (has_rows, all) in [(true, "adef"), (false, "ade")] {
+        lot("f").note(has_rows).await.unwrap();
+        lot("f").forget().await.unwrap();
+        assert_eq!(found(context.find_all()).await, all);
+    }
 
     assert_eq!(context.find(ENDS).after("ä!").page(1).await.unwrap_err(), FindError::InvalidCursor);
     assert_eq!(found(context.find(ENDS).equal(255).after("00")).await, "d", "a cursor does not leave the range");
@@ -134,7 +151,7 @@ async fn an_index_is_built_while_grains_change(database: &Database) {
     let is_built = Cell::new(false);
     let changes = ends.iter_mut().zip(0..).step_by(20).map(async |(ends, lot)| {
         while !is_built.get() {
-            *ends = end_at(lot, (*ends + GRAINS - 1) % (3 * GRAINS) + 1).await.unwrap();
+            *ends = end_at(lot, *ends + GRAINS).await.unwrap();
         }
     });
     let update = async {
@@ -192,4 +209,20 @@ async fn indexes_that_cannot_work_are_refused() {
     let cluster = TestCluster::builder().kind(house().index(of_text)).start().await;
     let error = AuctionClient::new(cluster.member(0).context(), "a").end_at(1).await.unwrap_err();
     assert!(error.to_string().contains("the index auction/text reads a alloc::string::String"), "{error}");
+}
+
+/// Otherwise it would keep an entry that this commit has just tried to remove.
+#[tokio::test]
+async fn a_build_waits_for_commits_under_way() {
+    let Some(database) = Database::postgres("under_way").await else { return };
+    database.run("INSERT INTO gristmill_state VALUES ('auction', 'a', 1, 1, '')").await;
+    let change = StateChange { grain: ("auction", "a").into(), old: Some(1), new: NewState::Version(2) };
+    let mut slow = Commit::new(Some(change), vec![]);
+    slow.sql.push(Sql::new("SELECT pg_sleep(0.5)"));
+    let has_begun = "SELECT count(*) FROM gristmill_state WHERE NOT xmax = '0' OR version = 2";
+    let (stored, read) = tokio::join!(database.storage().commit(&slow), async {
+        eventually("it has begun", async || database.number(has_begun).await == 1).await;
+        database.storage().load_many("auction", &["a".into(), "b".into()]).await.unwrap()
+    });
+    assert_eq!((stored, read[0].as_ref().unwrap().version, &read[1]), (Ok(()), 2, &None));
 }

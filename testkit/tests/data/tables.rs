@@ -95,7 +95,7 @@ on_each_database!(
 );
 
 async fn a_violated_constraint_refuses_only_its_call(database: &Database) {
-    let (_cluster, [alice, bob]) = start(database).await;
+    let (cluster, [alice, bob]) = start(database).await;
     assert_eq!(bob.book(7).await, Ok(1));
     let (mut answers, _) = tokio::join!(join_all((0..20).map(|seat| alice.book(seat))), async {
         alice.seats().await.unwrap();
@@ -110,6 +110,7 @@ async fn a_violated_constraint_refuses_only_its_call(database: &Database) {
     database.run("DELETE FROM seats WHERE seat = 7").await;
     assert_eq!(rejection(alice.once("key").book(7).await), refusal, "the refusal is the stored answer");
     assert_eq!(alice.seats().await, Ok(19));
+    assert_eq!(cluster.member(0).context().metrics().unwrap().retries, 0, "the mailbox outlives a refusal");
 }
 
 async fn a_refused_stored_call_sends_its_other(database: &Database) {
@@ -128,8 +129,19 @@ async fn a_refused_stored_call_sends_its_other(database: &Database) {
 
 async fn a_wrong_statement_stores_nothing(database: &Database) {
     let (_cluster, [alice, _]) = start(database).await;
-    let wrong =
-        ["DELETE FROM chairs", "SELECT FROM FROM", "SELECT $1", "/**/ COMMIT", "SELECT 1; COMMIT", "", "SELECT \0"];
+    let wrong = [
+        "DELETE FROM chairs",
+        "SELECT FROM FROM",
+        "SELECT $1",
+        "/**/ COMMIT",
+        "/* /* */ SELECT */ COMMIT",
+        "/*/ SELECT */ COMMIT",
+        "SELECT 1; PRAGMA query_only = ON",
+        "WITH RECURSIVE endless (n) AS (SELECT 1 UNION ALL SELECT n FROM endless) SELECT count(*) FROM endless",
+        "SELECT 1; COMMIT",
+        "",
+        "SELECT \0",
+    ];
     for text in wrong {
         let error = rejection(alice.execute(text.into()).await);
         assert!(error.code == ErrorCode::Internal && error.message.starts_with("a statement has failed"), "{error}");
@@ -137,6 +149,7 @@ async fn a_wrong_statement_stores_nothing(database: &Database) {
     }
     let changes = Sql::new("INSERT INTO seats VALUES (1, 'alice') RETURNING seat");
     assert!(matches!(database.storage().select(&changes).await, Err(StorageError::Statement(_))));
+    assert!(database.storage().select(&Sql::new("SELECT $1").bind(u64::MAX)).await.is_err());
     assert_eq!(alice.execute("SELECT * FROM seats".into()).await, Ok(()));
     assert_eq!(alice.seats().await, Ok(1));
 }
@@ -160,7 +173,6 @@ async fn an_existing_row_moves_in(database: &Database) {
     let (_cluster, [alice, _]) = start(database).await;
     database.run("INSERT INTO seats VALUES (1, 'alice')").await;
     assert_eq!(alice.book(2).await, Ok(2));
-    database.run("DROP TABLE gristmill_state; DROP TABLE gristmill_rows").await;
     assert_eq!(database.number("SELECT sum(seat) FROM seats").await, 3);
 }
 

@@ -62,6 +62,14 @@ impl Connections {
         Self::Own(own)
     }
 
+    /// How many there may be.
+    pub(super) fn most(&self) -> usize {
+        match self {
+            Self::Own(own) => own.most,
+            Self::Pool(pool) => pool.status().max_size,
+        }
+    }
+
     /// Waits for a connection.
     ///
     /// # Errors

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
@@ -18,10 +20,11 @@ use super::statement::{Failure, Fault, Job, Statement, TRANSFER, in_time};
 use crate::storage::sql::time;
 use crate::storage::{Sql, SqlRow, SqlValue, StorageError};
 
-/// A statement that waits for a lock, such as that of `ALTER TABLE`, gives its connection back and is tried again.
-const WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'";
+/// A statement that waits for a lock, such as that of `ALTER TABLE`, gives its connection back and is tried again. The
+/// server ends a slow one before this process would give it up, so that its outcome is known.
+const WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
 
-const READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '30s';
+const READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms';
     SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; SET LOCAL cursor_tuple_fraction = 1";
 
 /// A commit with statements of the user.
@@ -32,7 +35,12 @@ pub(super) struct Transaction {
 }
 
 /// A query of the user.
-pub(super) struct Select(pub(super) Sql);
+pub(super) struct Select {
+    pub(super) sql: Sql,
+    /// When its caller gives up.
+    pub(super) until: Instant,
+    pub(super) _place: OwnedSemaphorePermit,
+}
 
 impl Job for Transaction {
     type Answer = ();
@@ -70,10 +78,11 @@ impl Job for Select {
     async fn run(&self, client: &Client, mark: &str) -> Result<Vec<SqlRow>, Failure> {
         // Only a simple query returns text, and only an extended one takes values: a cursor joins both.
         let (declare, mut found) = (format!("{mark}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
-        let begin = async { client.batch_execute(READ).await };
+        let left = self.until.saturating_duration_since(Instant::now()).min(TRANSFER / 2).as_millis().max(1);
+        let begin = async { client.batch_execute(&format!("{READ}; SET LOCAL statement_timeout = {left}")).await };
         in_time(Statement::limit(0), begin).await.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
         let fetch = client.simple_query("FETCH ALL FROM gristmill").map(|all| all.map(|all| found = all));
-        let steps = vec![execute(client, &declare, &self.0).boxed(), fetch.boxed()];
+        let steps = vec![execute(client, &declare, &self.sql).boxed(), fetch.boxed()];
         if let Some((_, error)) = in_time(TRANSFER, commit_all(client, steps)).await?? {
             return Err(of_user(error));
         }
@@ -131,11 +140,14 @@ fn of_user(error: Error) -> Failure {
     let failure = Failure::from(&error);
     let Some(told) = error.as_db_error() else { return StorageError::Statement(super::causes(&error)).into() };
     let (class, problem) = (told.code().code().get(..2).unwrap_or_default(), told.message().to_owned());
+    if *told.code() == SqlState::QUERY_CANCELED {
+        return StorageError::Statement(problem).into();
+    }
     // The server lacks resources, is stopped, or is damaged.
     if matches!(failure.fault, Fault::Again(_)) && !failure.closes || ["53", "57", "58", "XX"].contains(&class) {
         return failure;
     }
-    if class != "23" && *told.code() != SqlState::RAISE_EXCEPTION {
+    if class != "23" && told.routine() != Some("exec_stmt_raise") {
         return StorageError::Statement(problem).into();
     }
     let column = told.table().zip(told.column()).map(|(table, column)| format!("{table}.{column}"));

@@ -1,15 +1,41 @@
 //! Statements of the user.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, Error, ErrorCode, Result};
 
 use crate::storage::sql::time;
 use crate::storage::{Sql, SqlRow, SqlValue, StorageError};
 
-/// Runs a statement to its end, and returns its rows.
-pub(super) fn run(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
+/// Keeps the settings of a connection as they are. A `PRAGMA` acts when it is parsed, even behind another statement.
+pub(super) fn guard(connection: &mut Connection) -> Result<()> {
+    connection.authorizer(Some(|asked: AuthContext<'_>| match asked.action {
+        AuthAction::Pragma { pragma_name, pragma_value: Some(_) } if pragma_name != "wal_checkpoint" => {
+            Authorization::Deny
+        }
+        _ => Authorization::Allow,
+    }))?;
+    connection.progress_handler(10_000, Some(|| ENDS.get().is_some_and(|ends| ends <= Instant::now())))
+}
+
+thread_local! {
+    /// When the statement of the user is interrupted that runs on this thread.
+    static ENDS: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Runs a statement to its end, and returns its rows. Others wait meanwhile, so its time has a limit.
+pub(super) fn run(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
+    ENDS.set(Some(Instant::now() + limit));
+    let rows = rows(connection, sql);
+    ENDS.set(None);
+    rows
+}
+
+fn rows(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
     let mut statement = bound(connection, sql)?;
     let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
     while let Some(row) = rows.next()? {
@@ -22,11 +48,11 @@ pub(super) fn run(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
 }
 
 /// As [`run`], if the statement changes nothing.
-pub(super) fn select(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
+pub(super) fn select(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
     if !connection.prepare_cached(sql.text())?.readonly() {
         return Err(wrong("a query only reads: hand changes to Turn::execute".into()));
     }
-    run(connection, sql)
+    run(connection, sql, limit)
 }
 
 /// What the error of a statement means. None if it is one of the file.
@@ -36,15 +62,23 @@ pub(super) fn refusal(error: &Error) -> Option<StorageError> {
         Some(ErrorCode::ConstraintViolation) => {
             let name = match problem.split_once(" constraint failed") {
                 Some((sort, "")) => sort,
-                Some((_, name)) => name.trim_start_matches(": ").trim_start_matches("index '").trim_end_matches('\''),
+                Some((_, name)) => match name.strip_prefix(": index ") {
+                    Some(quoted) => quoted.trim_matches('\''),
+                    None => name.trim_start_matches(": "),
+                },
                 // The words of a trigger.
                 None => &problem,
             };
             Some(StorageError::Constraint { name: name.into(), problem })
         }
-        None | Some(ErrorCode::Unknown | ErrorCode::TypeMismatch | ErrorCode::TooBig) => {
-            Some(StorageError::Statement(problem))
-        }
+        None
+        | Some(
+            ErrorCode::Unknown
+            | ErrorCode::TypeMismatch
+            | ErrorCode::TooBig
+            | ErrorCode::AuthorizationForStatementDenied,
+        ) => Some(StorageError::Statement(problem)),
+        Some(ErrorCode::OperationInterrupted) => Some(StorageError::Statement("it has taken too long".into())),
         Some(_) => None,
     }
 }

@@ -19,6 +19,9 @@ const TOGETHER: usize = 1_000;
 /// the file, or put another one in its place, can hardly go wrong.
 const IDLE: Duration = Duration::from_secs(1);
 
+/// How long a statement of the user may take, as in PostgreSQL.
+const STATEMENT: Duration = Duration::from_secs(2);
+
 /// A part of a transaction. Returns None if a condition does not hold.
 type Change = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send>;
 
@@ -75,9 +78,17 @@ impl Writer<'_> {
 
     /// Ends a transaction that has begun, and tells the callers.
     fn finish(&self, mut changes: Vec<Waiting>) {
-        let outcomes = match self.commit(&changes) {
-            Ok(outcomes) => outcomes,
-            // A deferred constraint, or one with `ON CONFLICT ROLLBACK`: halves find the change that violates it.
+        let mut outcomes = Vec::with_capacity(changes.len());
+        let outcomes = match self.commit(&changes, &mut outcomes) {
+            Ok(()) => outcomes,
+            // A statement has undone the changes of others, too: it was interrupted, or has `ON CONFLICT ROLLBACK`.
+            Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
+                if outcomes.len() < changes.len() =>
+            {
+                drop(changes.remove(outcomes.len()).caller.send(Err(error)));
+                return self.write(changes, None);
+            }
+            // A deferred constraint: halves find the change that violates it.
             Err(StorageError::Constraint { .. }) if changes.len() > 1 => {
                 let second = changes.split_off(changes.len() / 2);
                 return [changes, second].into_iter().for_each(|half| self.write(half, None));
@@ -90,8 +101,7 @@ impl Writer<'_> {
         }
     }
 
-    fn commit(&self, changes: &[Waiting]) -> Result<Vec<Outcome>, StorageError> {
-        let mut outcomes = Vec::with_capacity(changes.len());
+    fn commit(&self, changes: &[Waiting], outcomes: &mut Vec<Outcome>) -> Result<(), StorageError> {
         for change in changes {
             match self.whole(change) {
                 // Some errors, such as a full disk, undo the whole transaction.
@@ -99,7 +109,7 @@ impl Writer<'_> {
                 outcome => outcomes.push(outcome),
             }
         }
-        let Err(error) = self.connection.execute_batch("COMMIT") else { return Ok(outcomes) };
+        let Err(error) = self.connection.execute_batch("COMMIT") else { return Ok(()) };
         if !self.connection.is_autocommit() {
             drop(self.connection.execute_batch("ROLLBACK"));
         }
@@ -129,7 +139,7 @@ impl Writer<'_> {
         let taken = taken.ok_or(StorageError::StaleWriter)?;
         for sql in sql {
             let refusal = |error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error));
-            own::run(self.connection, sql).map_err(refusal)?;
+            own::run(self.connection, sql, STATEMENT).map_err(refusal)?;
         }
         Ok(taken)
     }
