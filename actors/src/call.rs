@@ -162,6 +162,10 @@ impl Running {
         result
     }
 
+    pub(crate) fn is_grain() -> bool {
+        RUNNING.with_borrow(Option::is_some)
+    }
+
     /// When the caller of the running grain gives up.
     pub(crate) fn deadline() -> Option<Instant> {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))

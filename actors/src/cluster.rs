@@ -7,6 +7,7 @@
 //! opposite order, within a bounded time even if no peer answers.
 
 mod actor;
+mod agreement;
 mod claim;
 mod parts;
 mod router;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use gristmill_core::membership::Downing;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName};
-use gristmill_transport::{Network, Secret, TcpNetwork, TransportConfig};
+use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
 
 pub(crate) use self::host::reachable;
 use crate::address::{HOST_AND_PORT, is_certain, is_host_and_port, is_loopback, meant};
@@ -39,6 +39,7 @@ pub struct ClusterConfig {
     pub(crate) provider: Arc<dyn ClusterProvider>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) secret: Option<Secret>,
+    pub(crate) security: Security,
     pub(crate) transport: TransportConfig,
     pub(crate) events: Events,
     pub(crate) health: Health,
@@ -69,6 +70,7 @@ impl ClusterConfig {
                 provider: Arc::new(SeedNodes::new(Vec::<Address>::new())),
                 network: Arc::new(TcpNetwork::default()),
                 secret: None,
+                security: Security::default(),
                 transport: TransportConfig::lan(),
                 events: Events::new(DEFAULT_EVENT_BUFFER),
                 health: Health::default(),
@@ -76,6 +78,7 @@ impl ClusterConfig {
             },
             seeds: Vec::new(),
             blank_secret: false,
+            short_secret: false,
             insecure: false,
             custom_network: false,
             event_buffer: DEFAULT_EVENT_BUFFER,
@@ -119,6 +122,7 @@ pub struct ClusterConfigBuilder {
     /// Those of the provider, if it has any.
     seeds: Vec<Address>,
     blank_secret: bool,
+    short_secret: bool,
     insecure: bool,
     custom_network: bool,
     event_buffer: usize,
@@ -173,12 +177,36 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The shared secret of the cluster's nodes. Each handshake proves it without sending it. An empty one is none; one
-    /// of spaces and newlines alone is refused.
+    /// The shared secret of the cluster's nodes. With it all connections are encrypted, and each handshake proves it
+    /// without sending it. An empty one is none; one of spaces and newlines alone is refused, and one of fewer than 16
+    /// bytes gets a warning in the log.
     pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = secret.as_ref();
         self.blank_secret = !secret.is_empty() && secret.trim_ascii().is_empty();
+        self.short_secret = (1..16).contains(&secret.len());
         self.config.secret = Some(Secret::new(secret));
+        self
+    }
+
+    /// The secret that the cluster had before, with which nodes are accepted, too. To change the secret, restart each
+    /// node with both, and then with the new one alone. An empty or blank one is none.
+    pub fn former_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
+        let secret = Some(secret.as_ref()).filter(|secret| !secret.trim_ascii().is_empty());
+        self.config.security.other_secret = secret.map(Secret::new).unwrap_or_default();
+        self
+    }
+
+    /// Encrypts all connections, and accepts nodes by their certificates. With a [`secret`](Self::secret) as well,
+    /// either is enough. The node does not start with files that its peers would refuse.
+    pub fn certificates(mut self, certificates: Certificates) -> Self {
+        self.config.security.certificates = Some(certificates);
+        self
+    }
+
+    /// Refuses nodes of protocol 4, which does not encrypt. Set it unless such nodes still run: a stranger that claims
+    /// to be one gets a proof from which a weak secret can be guessed.
+    pub const fn require_encryption(mut self) -> Self {
+        self.config.security.requires_encryption = true;
         self
     }
 
@@ -257,7 +285,7 @@ impl ClusterConfigBuilder {
     /// # Errors
     /// The first invalid field.
     pub fn build(self) -> Result<ClusterConfig, ConfigError> {
-        let Self { mut config, seeds, blank_secret, insecure, custom_network, event_buffer } = self;
+        let Self { mut config, seeds, blank_secret, short_secret, insecure, custom_network, event_buffer } = self;
         let Settings { name, timing, request_timeout, .. } = &config.settings;
         check("name", name, is_name(name), NAME_RULE)?;
         let (listen, advertise) = (Address::from(config.listen.as_str()), config.advertise.as_ref());
@@ -275,7 +303,14 @@ impl ClusterConfigBuilder {
         let is_local = is_loopback(&listen) && advertise.is_none_or(is_loopback);
         check("secret", "", !blank_secret, "it has only spaces or newlines: is the file or variable filled?")?;
         let has_secret = config.secret.as_ref().is_some_and(|secret| !secret.is_empty());
-        let is_secure = is_local || insecure || custom_network || has_secret;
+        let encrypts = has_secret || config.security.certificates.is_some();
+        let rule = "it needs a secret or certificates";
+        check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
+        check("former_secret", "set", encrypts || config.security.other_secret.is_empty(), rule)?;
+        if short_secret {
+            tracing::warn!("a secret of fewer than 16 bytes can be guessed: make one with `openssl rand -hex 16`");
+        }
+        let is_secure = is_local || insecure || custom_network || encrypts;
         check(
             "secret",
             "",

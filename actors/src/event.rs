@@ -187,6 +187,14 @@ pub enum ClusterEvent {
         /// That member.
         member: MemberId,
     },
+    /// A member has other values of settings that all need to share. What is promised for partitions and for large
+    /// messages may not hold until all have the same.
+    OtherSettings {
+        /// That member.
+        member: MemberId,
+        /// Each setting with both values, as text.
+        differences: String,
+    },
     /// Calls to grains of this member wait, because other members still run them, or have not confirmed that they do
     /// not. Published twice a second until none waits; the metric `held_identities` tells that, too.
     HandoverPending {
@@ -255,6 +263,7 @@ impl ClusterEvent {
             Self::OtherStorage { member } => {
                 error!(%member, "a member has another storage: grains that move there lose their state")
             }
+            Self::OtherSettings { member, differences } => warn!(%member, differences, "a member has other settings"),
             Self::EvictionsHalted { suspects } => warn!(suspects, "too many suspects: none is declared dead"),
             Self::EvictionsResumed { suspects } => info!(suspects, "suspects are declared dead again"),
             event => debug!(?event, "cluster event"),

@@ -66,6 +66,15 @@ impl Health {
         }
     }
 
+    /// What is wrong although the node serves, a sentence for each: members with other settings than this one.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let Life::Running(context) = &**self.0.load() else { return Vec::new() };
+        let (topology, others) = (context.topology(), context.node().other_settings.load());
+        let warning = |(id, differences)| Some(format!("{}: {differences}", topology.member(id)?.address));
+        others.iter().filter_map(|(id, differences)| warning((*id, differences))).collect()
+    }
+
     pub(crate) fn set(&self, life: Life) {
         self.0.store(Arc::new(life));
     }
@@ -86,7 +95,9 @@ impl Health {
             _ => None,
         };
         let (status, text) = match health {
-            Some(Ok(())) => ("200 OK", "ok".into()),
+            Some(Ok(())) => {
+                ("200 OK", self.warnings().iter().fold("ok".into(), |all: String, next| all + "\nwarning: " + next))
+            }
             Some(Err(reason)) => ("503 Service Unavailable", reason.to_string()),
             None => ("404 Not Found", "ask for /alive or /ready".into()),
         };

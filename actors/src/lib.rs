@@ -130,7 +130,7 @@ pub use gristmill_messages::{
     ActivationEpoch, ActivationId, ClusterIdentity, InvalidId, InvalidIdentity, MemberId, TopologyHash, TopologyVersion,
 };
 #[doc(inline)]
-pub use gristmill_transport::{MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig};
+pub use gristmill_transport::{Certificates, MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig};
 pub use health::Health;
 pub use index::Index;
 pub use key::{Key, TupleKey};

@@ -21,7 +21,7 @@ use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::backlog::{Backlog, Late};
@@ -55,6 +55,12 @@ pub(crate) struct Block {
     pub(crate) until: Timestamp,
 }
 
+/// A publication that waits to be sent to its topic.
+pub(crate) struct Publication {
+    pub(crate) batch: bytes::Bytes,
+    pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, crate::RequestError>>,
+}
+
 /// One node of a cluster.
 pub(crate) struct Node {
     pub(crate) me: Member,
@@ -78,6 +84,10 @@ pub(crate) struct Node {
     pub(crate) runtime: Handle,
     /// For the blocked members of the view; written by the member list alone, before the view.
     pub(crate) blocks: ArcSwap<BTreeMap<MemberId, Block>>,
+    /// The members with other settings than this one, and how they differ.
+    pub(crate) other_settings: ArcSwap<BTreeMap<MemberId, String>>,
+    /// By topic, while this node publishes there.
+    pub(crate) publications: DashMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
@@ -164,6 +174,8 @@ impl Node {
             runtime: Handle::current(),
             metrics: Metrics::new(metrics),
             blocks: ArcSwap::default(),
+            other_settings: ArcSwap::default(),
+            publications: DashMap::new(),
             retry_budget: Mutex::default(),
             parts: OnceLock::new(),
             next_request: AtomicU64::new(1),

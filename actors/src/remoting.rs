@@ -54,6 +54,10 @@ impl Remoting {
         &self.dialer.network
     }
 
+    pub(crate) fn frame_limit(&self) -> usize {
+        self.dialer.local.config().frame_limit
+    }
+
     /// The endpoint of a member, created if there is none.
     pub(crate) fn endpoint(&self, member: MemberId, address: &Address) -> Arc<Endpoint> {
         if let Some(endpoint) = self.endpoints.get(&member) {

@@ -71,7 +71,10 @@ use crate::storage::{Commit, GrainStorage, Record, StorageError, version};
 /// `SCHEMA` is the version of the message, from 1, the default. Make it greater when the message gets a field that must
 /// not be lost, as in `State<Balance, 2>`. A member that still runs the old program then refuses to activate the grain,
 /// instead of saving it without that field.
-pub struct State<T, const SCHEMA: u32 = 1> {
+///
+/// `READS` is the greatest schema that it loads. So that no call fails during an update, first deploy the new field as
+/// `State<Balance, 1, 2>` without using it, and then `State<Balance, 2>`. A stored schema never goes down.
+pub struct State<T, const SCHEMA: u32 = 1, const READS: u32 = SCHEMA> {
     value: T,
     /// None before it is loaded.
     place: Option<Place>,
@@ -84,24 +87,28 @@ struct Place {
     cluster: ClusterContext,
     activation: ActivationId,
     is_saved: bool,
+    /// With which it is saved.
+    schema: u32,
     /// Of the state in memory, in the indexes of its kind.
     entries: BTreeSet<Bytes>,
 }
 
-impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
+impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T, SCHEMA, READS> {
     /// Loads the state of a grain; the default value if none was saved. To be called in `on_activate`.
     ///
     /// # Errors
     /// With `?` the grain does not activate. If the storage has failed, its callers try again, as after an
     /// overload.
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
+        const { assert!(READS >= SCHEMA, "a state reads the schema that it writes: `State<T, 1, 2>`") }
         let commits = Arc::clone(context.commits().ok_or(StorageError::NoStorage)?);
         let (cluster, activation) = (context.cluster.clone(), context.activation);
         if commits.has_state() {
             return Err(StorageError::LoadedTwice);
         }
-        let mut place = Place { commits, cluster, activation, is_saved: false, entries: BTreeSet::new() };
-        let value = place.load_first(SCHEMA).await.map_err(|error| match error {
+        let mut place =
+            Place { commits, cluster, activation, is_saved: false, schema: SCHEMA, entries: BTreeSet::new() };
+        let value = place.load_first(READS).await.map_err(|error| match error {
             StorageError::Failed(failure) => StorageError::Unavailable(failure),
             other => other,
         })?;
@@ -126,15 +133,16 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
     /// # Errors
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
+        let schema = self.place.as_ref().map_or(SCHEMA, |place| place.schema);
         if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
             change(&mut self.value);
             // The commit gives it a version.
-            place.save_with_turn(Some(Record { version: 0, schema: SCHEMA, data: self.value.encode_to_vec().into() }));
+            place.save_with_turn(Some(Record { version: 0, schema, data: self.value.encode_to_vec().into() }));
             return Ok(());
         }
         let mut value = self.value.clone();
         change(&mut value);
-        let record = Record { version: version(), schema: SCHEMA, data: value.encode_to_vec().into() };
+        let record = Record { version: version(), schema, data: value.encode_to_vec().into() };
         self.replace(value, Some(record)).await
     }
 
@@ -170,7 +178,7 @@ impl<T: Message + Default + Clone, const SCHEMA: u32> State<T, SCHEMA> {
                 commits.saved(version);
             }
             Err(StorageError::NotSaved(_)) => {}
-            Err(error) => match place.load(SCHEMA).await {
+            Err(error) => match place.load(READS).await {
                 Ok(stored) => {
                     self.value = stored;
                     if matches!(error, StorageError::Failed(_)) && commits.version() == version {
@@ -228,6 +236,7 @@ impl Place {
             Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
         };
         (self.entries, self.is_saved) = (self.entries_of(record.as_ref()), record.iter().any(Record::has_state));
+        self.schema = self.schema.max(record.as_ref().map_or(0, |record| record.schema));
         self.commits.loaded(record.map(|record| record.version));
         Ok(value)
     }
@@ -297,7 +306,7 @@ impl Drop for Unsure {
     }
 }
 
-impl<T, const SCHEMA: u32> Deref for State<T, SCHEMA> {
+impl<T, const SCHEMA: u32, const READS: u32> Deref for State<T, SCHEMA, READS> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -306,13 +315,13 @@ impl<T, const SCHEMA: u32> Deref for State<T, SCHEMA> {
 }
 
 /// The default value, which cannot be saved: see [`load`](Self::load).
-impl<T: Default, const SCHEMA: u32> Default for State<T, SCHEMA> {
+impl<T: Default, const SCHEMA: u32, const READS: u32> Default for State<T, SCHEMA, READS> {
     fn default() -> Self {
         Self { value: T::default(), place: None }
     }
 }
 
-impl<T: fmt::Debug, const SCHEMA: u32> fmt::Debug for State<T, SCHEMA> {
+impl<T: fmt::Debug, const SCHEMA: u32, const READS: u32> fmt::Debug for State<T, SCHEMA, READS> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.value.fmt(f)
     }

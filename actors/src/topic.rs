@@ -8,6 +8,7 @@
 
 mod actor;
 mod delivery;
+mod publisher;
 mod queue;
 
 use std::fmt;
@@ -22,11 +23,11 @@ use futures_util::Stream;
 use futures_util::future::join_all;
 use gristmill_core::topic::{Config, PublishReceipt};
 use gristmill_messages::cluster::{
-    ClusterTopology, PubSubBatchTransport, PubSubEnvelope, PublishResponse, SubscribeRequest, SubscribeResponse,
-    SubscriberIdentity, TopologyRequest, UnsubscribeRequest, UnsubscribeResponse, subscriber_identity,
+    ClusterTopology, PubSubBatchTransport, PubSubEnvelope, SubscribeRequest, SubscribeResponse, SubscriberIdentity,
+    TopologyRequest, UnsubscribeRequest, UnsubscribeResponse, subscriber_identity,
 };
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ClusterIdentity, InvalidId, MemberId, full_name};
+use gristmill_messages::{ClusterIdentity, MemberId, full_name};
 use gristmill_transport::Lane;
 use prost::{Message, Name};
 use tokio::sync::mpsc;
@@ -216,13 +217,9 @@ impl ClusterContext {
         if messages > limit {
             return Err(RequestError::BatchTooLong { messages, limit });
         }
-        let topic = self.grain((TOPIC_KIND, topic.into()));
-        let response: PublishResponse = topic.request(batch).await?;
-        let unexpected = |error: InvalidId| RequestError::UnexpectedReply {
-            expected: PublishResponse::full_name(),
-            problem: error.to_string(),
-        };
-        PublishReceipt::try_from(response).map_err(unexpected)
+        let encoded = batch.encode_to_vec().into();
+        drop(batch);
+        publisher::publish(self, topic.into(), encoded).await
     }
 
     async fn set_subscribed(

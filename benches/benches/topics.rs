@@ -1,17 +1,15 @@
 //! Messages from a publisher to 1, 10 and 100 subscribers in another process, over loopback: a topic, beside NATS core.
 //!
-//! `nats-server` has to be installed; it is started on a free port. Both sides publish from one task. The topic's
+//! NATS needs the feature `nats` and the program `nats-server`. Both sides publish from one task. The topic's
 //! publisher has up to [`IN_FLIGHT`] receipts outstanding; NATS has none. A message is lost if it has not arrived a
 //! second after the last one that did.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use gristmill::{
     Call, ClusterActor, ClusterConfig, ClusterContext, Grain, GrainContext, GrainError, Kind, PublishReceipt, Reply,
 };
@@ -51,39 +49,28 @@ impl Grain for Subscriber {
         }
         let Subscribe { topic, subscribers, nats } = call.decode()?;
         RECEIVED.store(0, Ordering::Relaxed);
-        let client = if nats.is_empty() { None } else { Some(async_nats::connect(&nats).await.unwrap()) };
-        for _ in 0..subscribers {
-            if let Some(client) = &client {
-                let mut messages = client.subscribe(topic.clone()).await.unwrap();
-                tokio::spawn(async move {
-                    let mut last = 0;
-                    while let Some(message) = messages.next().await {
-                        count(&message.payload, &mut last);
-                    }
-                });
-            } else {
-                let mut messages = context.cluster().subscribe::<Echo>(&topic).await.unwrap();
-                tokio::spawn(async move {
-                    let mut last = 0;
-                    while let Some(message) = messages.next().await {
-                        count(&message.unwrap().payload, &mut last);
-                    }
-                });
+        if nats.is_empty() {
+            for _ in 0..subscribers {
+                let messages = context.cluster().subscribe::<Echo>(&topic).await.unwrap();
+                tokio::spawn(count(messages.map(|message| message.unwrap().payload)));
             }
-        }
-        if let Some(client) = client {
-            client.flush().await.unwrap();
+        } else {
+            #[cfg(feature = "nats")]
+            nats::subscribe(&nats, &topic, subscribers).await;
         }
         Reply::empty()
     }
 }
 
-fn count(payload: &[u8], last: &mut u64) {
-    let number = u64::from_be_bytes(payload[..8].try_into().unwrap());
-    if number <= std::mem::replace(last, number) && OUT_OF_ORDER.fetch_add(1, Ordering::Relaxed) == 0 {
-        eprintln!("messages are out of order, the first is {number}");
+async fn count(mut payloads: impl Stream<Item = Bytes> + Unpin) {
+    let mut last = 0;
+    while let Some(payload) = payloads.next().await {
+        let number = u64::from_be_bytes(payload[..8].try_into().unwrap());
+        if number <= std::mem::replace(&mut last, number) && OUT_OF_ORDER.fetch_add(1, Ordering::Relaxed) == 0 {
+            eprintln!("messages are out of order, the first is {number}");
+        }
+        RECEIVED.fetch_add(1, Ordering::Relaxed);
     }
-    RECEIVED.fetch_add(1, Ordering::Relaxed);
 }
 
 fn payload(number: u64) -> Bytes {
@@ -132,34 +119,50 @@ async fn topic(context: &ClusterContext, topic: &str, messages: u64) {
     }
 }
 
-async fn nats(client: &async_nats::Client, subject: &str, messages: u64) {
-    for number in 1..=messages {
-        client.publish(subject.to_owned(), payload(number)).await.unwrap();
+#[cfg(feature = "nats")]
+mod nats {
+    use std::net::TcpListener;
+    use std::process::{Child, Command, Stdio};
+
+    use super::{Duration, StreamExt as _, count, payload};
+
+    pub(crate) async fn subscribe(server: &str, subject: &str, subscribers: u32) {
+        let client = async_nats::connect(server).await.unwrap();
+        for _ in 0..subscribers {
+            tokio::spawn(count(client.subscribe(subject.to_owned()).await.unwrap().map(|message| message.payload)));
+        }
+        client.flush().await.unwrap();
     }
-    client.flush().await.unwrap();
-}
 
-struct NatsServer(Child, String);
+    pub(crate) async fn publish(client: &async_nats::Client, subject: &str, messages: u64) {
+        for number in 1..=messages {
+            client.publish(subject.to_owned(), payload(number)).await.unwrap();
+        }
+        client.flush().await.unwrap();
+    }
 
-impl NatsServer {
-    async fn start() -> (Self, async_nats::Client) {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
-        let mut command = Command::new("nats-server");
-        command.args(["-a", "127.0.0.1", "-p", &port]).stderr(Stdio::null());
-        let server = Self(command.spawn().expect("nats-server is installed"), format!("127.0.0.1:{port}"));
-        loop {
-            match async_nats::connect(&server.1).await {
-                Ok(client) => return (server, client),
-                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+    pub(crate) struct NatsServer(Child, pub(crate) String);
+
+    impl NatsServer {
+        pub(crate) async fn start() -> (Self, async_nats::Client) {
+            let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
+            let mut command = Command::new("nats-server");
+            command.args(["-a", "127.0.0.1", "-p", &port]).stderr(Stdio::null());
+            let server = Self(command.spawn().expect("nats-server is installed"), format!("127.0.0.1:{port}"));
+            loop {
+                match async_nats::connect(&server.1).await {
+                    Ok(client) => return (server, client),
+                    Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
+                }
             }
         }
     }
-}
 
-impl Drop for NatsServer {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
+    impl Drop for NatsServer {
+        fn drop(&mut self) {
+            drop(self.0.kill());
+            drop(self.0.wait());
+        }
     }
 }
 
@@ -171,7 +174,8 @@ fn main() {
         let other = OtherProcess::start("serve");
         let config = ClusterConfig::builder("bench").seeds([other.said.as_str()]).build().unwrap();
         let (_cluster, context) = ClusterActor::start_member(config).await.unwrap();
-        let (server, client) = NatsServer::start().await;
+        #[cfg(feature = "nats")]
+        let (server, client) = nats::NatsServer::start().await;
         for (subscribers, messages) in CASES {
             let expected = messages * u64::from(subscribers);
             // The topic lives with the publisher, with the subscribers, or is a subject of NATS.
@@ -187,12 +191,18 @@ fn main() {
                         *case == "NATS" || here == (*case == "topic here")
                     });
                     let name = name.unwrap();
-                    let result = if *case == "NATS" {
-                        subscribe(&context, &name, subscribers, &server.1).await;
-                        measure(&context, expected, nats(&client, &name, messages)).await
-                    } else {
-                        subscribe(&context, &name, subscribers, "").await;
-                        measure(&context, expected, topic(&context, &name, messages)).await
+                    let result = match *case {
+                        #[cfg(not(feature = "nats"))]
+                        "NATS" => continue,
+                        #[cfg(feature = "nats")]
+                        "NATS" => {
+                            subscribe(&context, &name, subscribers, &server.1).await;
+                            measure(&context, expected, nats::publish(&client, &name, messages)).await
+                        }
+                        _ => {
+                            subscribe(&context, &name, subscribers, "").await;
+                            measure(&context, expected, topic(&context, &name, messages)).await
+                        }
                     };
                     results.push(result);
                 }

@@ -91,6 +91,9 @@ pub const TOPOLOGY: &str = "topology";
 /// The key under which each member tells which storage its grains have.
 pub const STORAGE: &str = "gristmill:storage";
 
+/// The key under which each member tells those of its settings that all need to share.
+pub const SETTINGS: &str = "gristmill:settings";
+
 type Outbox = crate::Outbox<Effect, Event>;
 
 /// The gossip of one member.

@@ -1,27 +1,31 @@
 //! The handshake that opens each connection, for both of its sides.
 //!
+//! With a secret or a certificate, in protocol 5 ([`Opening`]):
+//!
 //! ```text
 //! initiator                                          acceptor
 //!   ConnectRequest   cluster, member, versions, lane,
 //!                    nonce, expected member  ------>   version and cluster fit?
-//!                    <------  ConnectChallenge  nonce, member, address, version, proof
-//!   knows the secret, is the expected one?
-//!   ConnectProof     proof                   ------>   knows the secret? admitted by the shell?
-//!                    <------  ConnectResponse   accepted
+//!                    <------  ConnectChallenge  nonce, member, address, version
+//!   ================ TLS 1.3, with certificates where a side has one ================
+//!   ConnectProof                             ------>   a secret fits, or the certificate?
+//!   the same? the expected one?   <------  ConnectProof
+//!                    <------  ConnectResponse   admitted by the shell
 //! ```
+//!
+//! In protocol 4, and between nodes that have neither, there is no TLS, and the acceptor's proof is in its challenge
+//! ([`Handshake`]).
 //!
 //! Either side may send a `ConnectResponse` with a [`Refusal`] instead of its next frame; that ends the handshake.
 //!
-//! When [`Event::Established`] comes on both sides, both know the same secret, name the same cluster, and saw the same
+//! When [`Event::Established`] comes on both sides, both belong to the cluster, give it one name, and saw the same
 //! frames: each proves it by an HMAC-SHA256 over the transcript, with a label of its own, so that no proof can be sent
 //! back, and with the nonces of both, so that none can be used twice. Only a peer that proved the secret learns whether
 //! it is admitted. An initiator that meets another member than the expected one learns from a proof which one it is
 //! ([`Event::MetAnother`]); the word of a stranger is never more than a [`Refusal`].
 //!
-//! The bytes that follow are not protected. An attacker that can change packets can take over an established
-//! connection. One that can read a handshake, or connect to a node, can guess a weak secret, since the acceptor proves
-//! first. Use TLS against the first, and a secret of 128 random bits against the second. Without a secret the flow is
-//! the same with an empty one, and proves nothing.
+//! With TLS the transcript ends with a value that only the two ends of the session have, so no proof can be passed on
+//! to another session. `docs/guide/security.md` says what an attacker can still do.
 //!
 //! The shell draws the nonce, sends each [`Effect::Send`], decodes at most 4 KiB for each frame, answers
 //! [`Effect::Admit`], and gives up after a deadline of its choice.
@@ -62,10 +66,12 @@
 //! ```
 
 mod handshake;
+mod opening;
 mod refusal;
 mod transcript;
 
 pub use handshake::{Effect, Event, Handshake, Input};
+pub use opening::{Channel, Opening, Policy};
 pub use refusal::{Refusal, RefusalKind};
 
 use alloc::string::String;
@@ -76,8 +82,11 @@ use gristmill_messages::{MemberId, remote::Lane};
 
 use crate::Address;
 
-/// The protocol version of this build, the only one that it speaks.
-pub const VERSION: u32 = 4;
+/// The protocol version of this build.
+pub const VERSION: u32 = 5;
+
+/// The version before, which it speaks, too.
+pub const OLDEST_VERSION: u32 = 4;
 
 /// Bytes of an encoded handshake frame, at most.
 pub const MAX_FRAME: usize = 4 * 1024;

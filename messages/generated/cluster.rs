@@ -691,6 +691,41 @@ impl ::prost::Name for PublishResponse {
         "/cluster.PublishResponse".into()
     }
 }
+/// Since protocol 5: publications of one node in their order, each an encoded PubSubBatchTransport.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Publications {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub batch: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+impl ::prost::Name for Publications {
+    const NAME: &'static str = "Publications";
+    const PACKAGE: &'static str = "cluster";
+    fn full_name() -> ::prost::alloc::string::String {
+        "cluster.Publications".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/cluster.Publications".into()
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PublicationsResponse {
+    /// The receipt of the last publication.
+    #[prost(message, optional, tag = "1")]
+    pub last: ::core::option::Option<PublishResponse>,
+    /// For each subscriber that has failed there: how many publications it took, from the first on.
+    #[prost(uint32, repeated, tag = "2")]
+    pub taken: ::prost::alloc::vec::Vec<u32>,
+}
+impl ::prost::Name for PublicationsResponse {
+    const NAME: &'static str = "PublicationsResponse";
+    const PACKAGE: &'static str = "cluster";
+    fn full_name() -> ::prost::alloc::string::String {
+        "cluster.PublicationsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/cluster.PublicationsResponse".into()
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum DeliveryStatus {

@@ -68,12 +68,12 @@ impl ::prost::Name for ConnectRequest {
         "/remote.ConnectRequest".into()
     }
 }
-/// The accepting side proves that it knows the secret.
+/// The first frame of the accepting side.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectChallenge {
     #[prost(bytes = "bytes", tag = "1")]
     pub nonce: ::prost::bytes::Bytes,
-    /// HMAC-SHA256 over the transcript so far, keyed with the shared secret.
+    /// HMAC-SHA256 over the transcript so far, keyed with the shared secret. Since protocol 5 it is empty if TLS follows.
     #[prost(bytes = "bytes", tag = "2")]
     pub proof: ::prost::bytes::Bytes,
     #[prost(string, tag = "3")]
@@ -95,6 +95,7 @@ impl ::prost::Name for ConnectChallenge {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectProof {
+    /// One HMAC. In TLS several: the first with an empty key, then one for each secret.
     #[prost(bytes = "bytes", tag = "1")]
     pub proof: ::prost::bytes::Bytes,
 }

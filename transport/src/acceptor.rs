@@ -1,21 +1,27 @@
-use std::collections::VecDeque;
+mod handshakes;
+
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_core::Address;
-use gristmill_core::session::{Handshake, Refusal, RefusalKind};
-use tokio::sync::{Semaphore, oneshot, watch};
+use gristmill_core::session::{Opening, Refusal, RefusalKind};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::handshakes::{Handshakes, Place};
 use crate::config::Local;
 use crate::dial::{nonce, shake_hands};
 use crate::network::{Listener, Stream};
-use crate::{Connection, Handler};
+use crate::sync::lock;
+use crate::{ConnectError, Connection, Handler};
 
 /// The pause after a failed accept, as when the process has too many files open.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Refusals that are logged in a second: strangers must not flood the log.
+const LOGGED: u32 = 10;
 
 /// Accepts connections until it is shut down or dropped.
 ///
@@ -34,7 +40,7 @@ impl Acceptor {
         let address = listener.local_address();
         let (stop, stopped) = watch::channel(None);
         let connections = Arc::new(Semaphore::new(local.config().max_connections));
-        let node = Node { local, handler, connections, stopped };
+        let node = Node { local, handler, connections, stopped, logged: Arc::new(Mutex::new((Instant::now(), 0))) };
         Self { address, stop, task: tokio::spawn(accept(listener, node)) }
     }
 
@@ -66,9 +72,22 @@ struct Node {
     /// A permit for each connection that may still be accepted.
     connections: Arc<Semaphore>,
     stopped: watch::Receiver<Option<String>>,
+    /// When the current second began, and the refusals since.
+    logged: Arc<Mutex<(Instant, u32)>>,
 }
 
 impl Node {
+    fn log_refusal(&self, from: &str, reason: &str) {
+        let (since, count) = &mut *lock(&self.logged);
+        if since.elapsed() >= Duration::from_secs(1) {
+            (*since, *count) = (Instant::now(), 0);
+        }
+        *count += 1;
+        if *count <= LOGGED {
+            tracing::warn!(from, reason, "a connection was refused");
+        }
+    }
+
     /// Waits for the end of the acceptor, and returns the reason.
     async fn stopped(&mut self) -> String {
         match self.stopped.wait_for(Option::is_some).await {
@@ -79,13 +98,13 @@ impl Node {
 }
 
 async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
-    let mut handshakes = VecDeque::new();
+    let mut handshakes = Handshakes::new(node.local.config().max_handshakes);
     let mut peers = JoinSet::new();
     loop {
         while peers.try_join_next().is_some() {}
         let next = async {
             match listener.accept().await {
-                Ok(stream) => Some(stream),
+                Ok(stream) => Some((stream, handshakes.enter().await)),
                 Err(error) => {
                     tracing::warn!(address = %listener.local_address(), %error, "cannot accept connections");
                     sleep(PAUSE).await;
@@ -96,17 +115,8 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
         tokio::select! {
             biased;
             _ = node.stopped() => break,
-            accepted = next => if let Some(stream) = accepted {
-                if handshakes.len() >= node.local.config().max_handshakes {
-                    handshakes.retain(|handshake: &oneshot::Sender<()>| !handshake.is_closed());
-                }
-                // Silent strangers must not keep out peers, whose handshakes take milliseconds.
-                if handshakes.len() >= node.local.config().max_handshakes {
-                    handshakes.pop_front();
-                }
-                let (handshake, given_up) = oneshot::channel();
-                handshakes.push_back(handshake);
-                peers.spawn(receive(stream, node.clone(), given_up));
+            accepted = next => if let Some((stream, place)) = accepted {
+                peers.spawn(receive(stream, node.clone(), place));
             },
         }
     }
@@ -115,30 +125,42 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
 }
 
 /// One peer, from its handshake to its end.
-async fn receive(mut stream: Stream, mut node: Node, mut given_up: oneshot::Receiver<()>) {
+async fn receive(stream: Stream, mut node: Node, handshake: Arc<Place>) {
     let remote = stream.remote.clone();
     let mut place = None;
-    let machine = Handshake::acceptor(node.local.peer().clone(), nonce());
+    let machine = Opening::acceptor(node.local.peer().clone(), node.local.policy(), nonce());
     let admit = |peer: &_| {
         node.handler.admit(peer)?;
         let full = |_| Refusal::new(RefusalKind::Overloaded, "too many connections");
         place = Some(Arc::clone(&node.connections).try_acquire_owned().map_err(full)?);
         Ok(())
     };
-    let opening = timeout(node.local.config().handshake_timeout, shake_hands(&mut stream, &remote, machine, admit));
+    let mut has_spoken = false;
+    let advanced = || {
+        has_spoken = true;
+        handshake.advance();
+    };
+    let opening = shake_hands(stream, &remote, &node.local, machine, admit, advanced);
     let mut stopping = node.clone();
     let opened = tokio::select! {
         _ = stopping.stopped() => return,
-        _ = &mut given_up => return node.handler.refused(&remote, "too many handshakes"),
-        opened = opening => opened,
+        () = handshake.pushed_out() => Err("the handshake stood still while others waited"),
+        opened = timeout(node.local.config().handshake_timeout, opening) => {
+            opened.map_err(|_| "the handshake took too long")
+        }
     };
-    drop(given_up);
-    let (peer, mut decoder) = match opened {
-        Ok(Ok(opened)) => opened,
-        Ok(Err(error)) => return node.handler.refused(&remote, &error.to_string()),
-        Err(_) => return node.handler.refused(&remote, "the handshake took too long"),
+    drop(handshake);
+    let opened = opened.map_err(|reason| (reason.into(), true));
+    let (peer, stream, decoder) = match opened.and_then(|opened| opened.map_err(|error| explained(&error, has_spoken)))
+    {
+        Ok(opened) => opened,
+        Err((reason, is_unusual)) => {
+            if is_unusual {
+                node.log_refusal(&remote, &reason);
+            }
+            return node.handler.refused(&remote, &reason);
+        }
     };
-    decoder.set_limit(node.local.config().frame_limit);
     let connection = Connection::start(peer, &node.local, stream, decoder, Arc::clone(&node.handler));
     tokio::select! {
         reason = node.stopped() => {
@@ -148,4 +170,16 @@ async fn receive(mut stream: Stream, mut node: Node, mut given_up: oneshot::Rece
         _ = connection.closed() => {}
     }
     drop(place);
+}
+
+/// The reason in words, and whether it is worth a warning. A probe of the port is not, nor a peer that looks for the
+/// member that was here before.
+fn explained(error: &ConnectError, has_spoken: bool) -> (String, bool) {
+    match error {
+        ConnectError::Lost { source, .. } => (format!("{error}: {source}"), has_spoken),
+        ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. } => {
+            (error.to_string(), refusal.kind != RefusalKind::WrongMember)
+        }
+        _ => (error.to_string(), true),
+    }
 }

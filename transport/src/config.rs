@@ -1,9 +1,10 @@
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use gristmill_core::session::LocalPeer;
+use gristmill_core::session::{LocalPeer, Policy, Secret};
 
 use crate::frame::PREFIX;
+use crate::tls::{Certificates, Renewed, Tls};
 
 /// Limits and timers of all connections of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,8 +25,8 @@ pub struct TransportConfig {
     pub stall_timeout: Duration,
     /// For connecting and the handshake together. Default 5 s.
     pub handshake_timeout: Duration,
-    /// Accepted sockets without a finished handshake, at most. One more, and the oldest is closed. Default
-    /// 512 (a process may often open no more than 1,024 files).
+    /// Accepted sockets without a finished handshake, at most. Further ones wait until one ends or stalls.
+    /// Default 512 (a process may often open no more than 1,024 files).
     pub max_handshakes: usize,
     /// Accepted connections, at most; more are refused as overloaded. Default 16,384 (two lanes of 1,000 members, and
     /// 14,000 clients).
@@ -100,14 +101,34 @@ impl TransportConfig {
 /// 512 MiB: what a tokio semaphore counts on every platform.
 const MAX_SIZE: usize = 512 * 1024 * 1024;
 
-/// The field of a [`TransportConfig`] that is out of its range.
+/// The field of a [`TransportConfig`] that is out of its range, or the file of [`Certificates`] that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(String);
 
+/// What a node accepts and demands beside its secret.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Security {
+    /// See [`Policy::other_secret`].
+    pub other_secret: Secret,
+    /// By which peers are accepted, too.
+    pub certificates: Option<Certificates>,
+    /// See [`Policy::requires_encryption`].
+    pub requires_encryption: bool,
+}
+
 /// What a node's connections know of it. A clone shares it.
 #[derive(Debug, Clone)]
-pub struct Local(Arc<(LocalPeer, TransportConfig)>);
+pub struct Local(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    peer: LocalPeer,
+    config: TransportConfig,
+    policy: Policy,
+    tls: Tls,
+}
 
 impl Local {
     /// Combines the node's side of each handshake with its limits.
@@ -115,20 +136,46 @@ impl Local {
     /// # Errors
     /// See [`TransportConfig::validate`].
     pub fn new(peer: LocalPeer, config: TransportConfig) -> Result<Self, InvalidConfig> {
+        Self::with_security(peer, config, Security::default())
+    }
+
+    /// As [`new`](Self::new), with more than a secret.
+    ///
+    /// # Errors
+    /// Also if the certificates cannot be read, or peers with the same ones would refuse them.
+    pub fn with_security(peer: LocalPeer, config: TransportConfig, security: Security) -> Result<Self, InvalidConfig> {
         config.validate()?;
-        Ok(Self(Arc::new((peer, config))))
+        let mut policy = Policy::default();
+        policy.other_secret = security.other_secret;
+        policy.has_certificate = security.certificates.is_some();
+        policy.requires_encryption = security.requires_encryption;
+        let tls = match security.certificates {
+            Some(files) => {
+                Tls::Certified(Box::new(Renewed::new(files, peer.address.is_some()).map_err(InvalidConfig)?))
+            }
+            None => Tls::Anonymous(OnceLock::new()),
+        };
+        Ok(Self(Arc::new(Shared { peer, config, policy, tls })))
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.0.policy
+    }
+
+    pub(crate) fn tls(&self) -> &Tls {
+        &self.0.tls
     }
 
     /// The node's side of each handshake.
     #[must_use]
     pub fn peer(&self) -> &LocalPeer {
-        &self.0.0
+        &self.0.peer
     }
 
     /// The limits.
     #[must_use]
     pub fn config(&self) -> &TransportConfig {
-        &self.0.1
+        &self.0.config
     }
 }
 

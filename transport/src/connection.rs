@@ -21,8 +21,12 @@
 //!   back and forth over several hops can still fill both windows, and then end by their deadlines.
 //! - A silent peer is only noticed while something is sent to it; membership probes do that.
 
+mod calls;
+mod gate;
 mod pace;
+mod queue;
 mod reader;
+mod requests;
 mod traffic;
 mod writer;
 
@@ -35,8 +39,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use gristmill_core::session::Peer;
-use gristmill_messages::remote::DisconnectRequest;
-use gristmill_messages::remote::frame::MessageType;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -45,7 +47,8 @@ use crate::config::Local;
 use crate::frame::{Decoder, FrameError, name_len};
 use crate::network::Stream;
 use crate::{Handler, Outcome, Request};
-use traffic::{Answer, Refused, Traffic};
+use calls::Answer;
+use traffic::{Farewell, Refused, Traffic};
 
 /// Why a connection ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -88,7 +91,7 @@ impl CloseReason {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The connection ended before the request was sent. It did not run; a retry over another connection is safe.
+    /// The connection ended before the peer read the request. It did not run; a retry over another connection is safe.
     #[error("not sent, the connection is gone: {reason}")]
     NotSent {
         /// Why the connection ended.
@@ -387,12 +390,16 @@ impl Shared {
     }
 
     fn close(&self, reason: CloseReason) {
-        let farewell = reason.is_orderly().then(|| reason.to_string());
+        self.close_after(reason, None);
+    }
+
+    fn close_after(&self, reason: CloseReason, last_read_by_peer: Option<u64>) {
+        let names_last_request = self.peer.version >= 5;
+        let farewell = reason.is_orderly().then(|| Farewell { reason: reason.to_string(), names_last_request });
         if self.reason.set(reason).is_err() {
             return;
         }
-        let farewell = farewell.map(|reason| MessageType::DisconnectRequest(DisconnectRequest { reason }).into());
-        self.traffic.close(farewell);
+        self.traffic.close(farewell, last_read_by_peer);
         self.closing.notify_one();
     }
 }
@@ -404,7 +411,14 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     let reader = tasks.spawn(reader::read(Arc::clone(&shared), stream.reader, decoder, Arc::clone(&handler)));
     tasks.spawn({
         let shared = Arc::clone(&shared);
-        async move { writer::write(&shared, stream.writer).await }
+        async move {
+            let reason = writer::write(&shared, stream.writer).await;
+            if matches!(reason, CloseReason::Network(_)) && !shared.is_closed() {
+                // The reader ends the connection, after the answers and the farewell that have arrived before.
+                tokio::time::sleep(shared.local.config().sweep_interval).await;
+            }
+            reason
+        }
     });
     let reason = tokio::select! {
         ended = tasks.join_next() => match ended {
@@ -423,7 +437,16 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     if flushed.await.is_err() {
         tasks.shutdown().await;
     }
-    tracing::debug!(peer = %shared.peer.member, lane = ?shared.peer.lane, %reason, "connection ended");
+    let Peer { member: peer, lane, .. } = &shared.peer;
+    match &reason {
+        CloseReason::Requested(_) | CloseReason::ByPeer(_) => {
+            tracing::debug!(%peer, ?lane, %reason, "connection ended")
+        }
+        CloseReason::Network(io::ErrorKind::InvalidData) => {
+            tracing::warn!(%peer, ?lane, "a connection was ended, since its bytes were altered")
+        }
+        _ => tracing::info!(%peer, ?lane, %reason, "a connection was lost"),
+    }
     handler.disconnected(&shared.peer, &reason);
     shared.ended.send_replace(true);
 }

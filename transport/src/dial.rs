@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use gristmill_core::Outbox;
-use gristmill_core::session::{Effect, Event, Handshake, Input, MAX_FRAME, Nonce, Peer, Refusal, RefusalKind};
+use gristmill_core::session::{Effect, Event, Input, MAX_FRAME, Nonce, Opening, Peer, Refusal, RefusalKind};
 use gristmill_messages::MemberId;
 use gristmill_messages::remote::Lane;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -100,10 +100,9 @@ pub async fn dial(
     let after = local.config().handshake_timeout;
     let attempt = async {
         let unreachable = |source| ConnectError::Unreachable { address: address.into(), source };
-        let mut stream = network.connect(address).await.map_err(unreachable)?;
-        let handshake = Handshake::initiator(local.peer().clone(), lane, expected, nonce());
-        let (peer, mut decoder) = shake_hands(&mut stream, address, handshake, |_| Ok(())).await?;
-        decoder.set_limit(local.config().frame_limit);
+        let stream = network.connect(address).await.map_err(unreachable)?;
+        let handshake = Opening::initiator(local.peer().clone(), local.policy(), lane, expected, nonce());
+        let (peer, stream, decoder) = shake_hands(stream, address, local, handshake, |_| Ok(()), || {}).await?;
         Ok(Connection::start(peer, local, stream, decoder, handler))
     };
     let timed_out = |_| ConnectError::TimedOut { address: address.into(), after };
@@ -115,20 +114,22 @@ pub(crate) fn nonce() -> Nonce {
     Nonce::new(rand::random())
 }
 
-/// Performs a handshake of either side. The decoder holds the bytes that came behind it.
+/// Performs a handshake of either side. `advanced` is called after each step of the peer. Returns the stream, which
+/// may be encrypted now, and a decoder with the bytes that came behind the handshake.
 pub(crate) async fn shake_hands(
-    stream: &mut Stream,
+    mut stream: Stream,
     address: &str,
-    mut handshake: Handshake,
+    local: &Local,
+    mut handshake: Opening,
     mut admit: impl FnMut(&Peer) -> Result<(), Refusal>,
-) -> Result<(Peer, Decoder), ConnectError> {
+    mut advanced: impl FnMut(),
+) -> Result<(Peer, Stream, Decoder), ConnectError> {
     let address = || address.to_owned();
     let lost = |source| ConnectError::Lost { address: address(), source };
     let mut decoder = Decoder::new(MAX_FRAME);
     let mut out = Outbox::new();
-    let mut input = Input::Start;
+    handshake.handle(Input::Start, &mut out);
     loop {
-        handshake.handle(input, &mut out);
         let mut answer = None;
         let mut bytes = BytesMut::new();
         for effect in out.drain_effects() {
@@ -139,22 +140,38 @@ pub(crate) async fn shake_hands(
                 Effect::Admit(peer) => answer = Some(Input::Admission(admit(&peer))),
             }
         }
-        let written = stream.writer.write_all(&bytes).await;
+        let written = stream.writer.write_all(&bytes).await.and(stream.writer.flush().await);
         if let Some(event) = out.drain_events().next() {
+            decoder.set_limit(local.config().frame_limit);
             return match event {
-                Event::Established(peer) => written.map(|()| (peer, decoder)).map_err(lost),
+                Event::Established(peer) => written.map(|()| (peer, stream, decoder)).map_err(lost),
                 Event::Refused(refusal) => Err(ConnectError::Refused { address: address(), refusal }),
                 Event::RefusedByPeer(refusal) => Err(ConnectError::RefusedByPeer { address: address(), refusal }),
                 Event::MetAnother(met) => Err(ConnectError::MetAnother { address: address(), met }),
             };
         }
         written.map_err(lost)?;
-        stream.writer.flush().await.map_err(lost)?;
-        input = match answer {
-            Some(answer) => answer,
-            None => receive(stream, &mut decoder).await.map_err(lost)?,
-        };
+        if let Some(answer) = answer {
+            handshake.handle(answer, &mut out);
+        } else if !handshake.wants_tls() {
+            handshake.handle(receive(&mut stream, &mut decoder).await.map_err(lost)?, &mut out);
+        } else if decoder.restart() {
+            // Boxed, since it is large, and would stay in the task of the connection.
+            let encrypted = Box::pin(local.tls().encrypt(stream, handshake.is_initiator())).await;
+            let channel;
+            (stream, channel) = encrypted.map_err(|error| lost(no_tls(&error)))?;
+            handshake.encrypted(channel, &mut out);
+        } else {
+            // They would pass for bytes of the TLS session.
+            let refusal = Refusal::new(RefusalKind::Malformed, "bytes in plain text before TLS");
+            handshake.handle(Input::Refuse(refusal), &mut out);
+        }
+        advanced();
     }
+}
+
+fn no_tls(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("no TLS session, as with a node that lacks the secret: {error}"))
 }
 
 async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> io::Result<Input> {

@@ -22,8 +22,9 @@
 //! Numbers are big-endian. A long call or reply is sent in parts, so that other frames need not wait behind it. Each
 //! part is a frame that begins with `03`, the last one with `04`. `05` tells the
 //! receiver to drop the parts that it has. `06` and a number of 4 bytes tell the sender how many parts were read; it
-//! waits for that before it sends many more. Any other frame is a
-//! [`remote::Frame`]; protobuf never begins with a byte below 8.
+//! waits for that before it sends many more. Since protocol 5, `07` and an id of 8 bytes come before the last frame
+//! of a connection: no request with a greater id was read. Any other frame is a [`remote::Frame`]; protobuf never
+//! begins with a byte below 8.
 //!
 //! A length is checked against the limit before anything is reserved for it, and memory grows with the bytes that
 //! arrive, not with the length that is claimed.
@@ -48,6 +49,7 @@ const PART: u8 = 3;
 const LAST_PART: u8 = 4;
 const DROP_PARTS: u8 = 5;
 const PARTS_READ: u8 = 6;
+const LAST_READ: u8 = 7;
 
 /// Calls and replies with a longer message are sent in parts of this size.
 pub(crate) const PART_SIZE: usize = 64 * 1024;
@@ -224,6 +226,13 @@ pub(crate) fn put_part(long: &mut Long, out: &mut Vec<u8>) -> bool {
     is_last
 }
 
+/// Tells the receiver that its later requests were not read.
+pub(crate) fn put_last_read(id: u64, out: &mut Vec<u8>) {
+    out.put_u32(9);
+    out.put_u8(LAST_READ);
+    out.put_u64(id);
+}
+
 /// Tells the receiver to drop the parts that it has.
 pub(crate) fn put_drop_parts(out: &mut Vec<u8>) {
     out.put_u32(1);
@@ -348,6 +357,8 @@ pub struct Decoder {
     parts_read: u32,
     /// The encoded names of grains that requests were for, one behind the other.
     names: Vec<u8>,
+    /// The last request that a peer has read which closes the connection.
+    last_read: Option<u64>,
     limit: usize,
 }
 
@@ -356,7 +367,7 @@ impl Decoder {
     #[must_use]
     pub fn new(limit: usize) -> Self {
         let (buffer, copies, parts) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
-        Self { buffer, copies, parts, parts_read: 0, names: Vec::new(), limit }
+        Self { buffer, copies, parts, parts_read: 0, names: Vec::new(), last_read: None, limit }
     }
 
     /// Changes the limit for the frames to come.
@@ -381,6 +392,15 @@ impl Decoder {
         &mut self.names
     }
 
+    pub(crate) const fn last_read(&self) -> Option<u64> {
+        self.last_read
+    }
+
+    /// Forgets all that it has read. Returns whether no bytes were left.
+    pub(crate) fn restart(&mut self) -> bool {
+        std::mem::replace(self, Self::new(self.limit)).buffer.is_empty()
+    }
+
     /// The next complete frame, or `None` when more bytes are needed.
     ///
     /// # Errors
@@ -398,6 +418,11 @@ impl Decoder {
                     Some(whole) => whole,
                     None => continue,
                 },
+                Some(&LAST_READ) => {
+                    self.last_read = Some(body.get(1..).unwrap_or_default().try_get_u64().map_err(malformed)?);
+                    self.buffer.advance(PREFIX + length);
+                    continue;
+                }
                 _ if length <= COPY_UP_TO => {
                     if self.copies.capacity() < length {
                         self.copies = BytesMut::with_capacity(COPY_UP_TO);

@@ -57,9 +57,10 @@ mod dial;
 mod outcome;
 mod request;
 mod sync;
+mod tls;
 
 pub use acceptor::Acceptor;
-pub use config::{InvalidConfig, Local, TransportConfig};
+pub use config::{InvalidConfig, Local, Security, TransportConfig};
 pub use connection::{CallError, CloseReason, Connection, PendingCall};
 pub use dial::{ConnectError, dial};
 pub use gristmill_core::session::{LocalPeer, Peer, Refusal, RefusalKind, Secret};
@@ -67,3 +68,4 @@ pub use gristmill_messages::remote::Lane;
 pub use network::{Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwork};
 pub use outcome::Outcome;
 pub use request::{Handler, IncomingRequest, Request, Responder, Target};
+pub use tls::Certificates;

@@ -57,7 +57,6 @@ impl Actor for ClusterActor {
         let failed = |error: StartError| {
             health.set(health::Life::Ended);
             events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
-            // Not boxed twice: `ClusterActor::start` downcasts it.
             Err(error.into())
         };
         let checks = match &config.health_checks {

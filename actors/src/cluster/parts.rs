@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::agreement::{compare_settings, shared_settings};
 use crate::cluster::claim::{Claimant, Refusal};
 use crate::cluster::router::Router;
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
@@ -49,7 +50,7 @@ pub(super) struct Started {
     parts: Vec<(&'static str, ActorCell)>,
     /// None for a client.
     acceptor: Option<Acceptor>,
-    /// Forgets peers, and renews the claim on the storage.
+    /// Forgets peers, compares settings, and renews the claim on the storage.
     tasks: JoinSet<()>,
 }
 
@@ -84,7 +85,7 @@ impl Started {
             address,
             secret: config.secret.clone().unwrap_or_default(),
         };
-        let local = Local::new(local, config.transport.clone())
+        let local = Local::with_security(local, config.transport.clone(), config.security.clone())
             .map_err(|error| StartError::Part { part: "remoting", reason: error.to_string() })?;
         let node = Arc::new_cyclic(|node| {
             let router = Arc::new(Router::new(Weak::clone(node)));
@@ -145,6 +146,7 @@ impl Started {
             NotJoined::Client(reason) => StartError::NoMember(reason),
         })?;
         if node.role == Role::Member {
+            self.tasks.spawn(compare_settings(Arc::clone(&node), shared_settings(&self.config)));
             if let Some(storage) = &node.config.storage {
                 let mut claimant = Claimant::new(Arc::clone(&node), Arc::clone(storage));
                 claimant.settle().await.map_err(|refusal| match refusal {

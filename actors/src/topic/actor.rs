@@ -11,8 +11,8 @@ use gristmill_core::topic::{self, DeliveryStatus, Effect, Event, Input, Subscrib
 use gristmill_core::{Member, Outbox, RequestId};
 use gristmill_messages::TopologyVersion;
 use gristmill_messages::cluster::{
-    PubSubBatchTransport, PublishResponse, SubscribeRequest, SubscribeResponse, SubscriberIdentity, UnsubscribeRequest,
-    UnsubscribeResponse,
+    PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscribeResponse,
+    SubscriberIdentity, UnsubscribeRequest, UnsubscribeResponse,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::timeout;
@@ -21,7 +21,7 @@ use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall, Kind};
 use crate::node::TOPIC_KIND;
 use crate::timer::Timer;
-use crate::topic::queue::{SubscriberQueue, deliver};
+use crate::topic::queue::{Outcome, SubscriberQueue, deliver};
 use crate::topic::{ASKED_WITHIN, CONFIG};
 
 /// Bytes of the publications under way, unless a single one has more.
@@ -38,7 +38,7 @@ pub(super) struct TopicActor;
 
 pub(super) enum TopicMessage {
     Call(HostedCall),
-    Delivered(Subscriber, Vec<(RequestId, DeliveryStatus)>),
+    Delivered(Subscriber, Vec<Outcome>),
     Timer(TimerEpoch),
     /// Stop if there are no subscribers.
     Look,
@@ -57,6 +57,7 @@ pub(super) struct TopicState {
     open: HashMap<RequestId, Open, FnvBuildHasher>,
     /// Of the publications in `open`.
     bytes: usize,
+    publications: usize,
     queues: BTreeMap<Subscriber, SubscriberQueue>,
     /// Version of the topology that was last followed.
     seen: TopologyVersion,
@@ -68,8 +69,14 @@ pub(super) struct TopicState {
 /// An unanswered request.
 struct Open {
     answer: Answer,
-    /// An encoded publication; empty for other requests.
-    batch: Bytes,
+    /// Encoded publications, which count as one for the state machine; none for other requests.
+    batch: Arc<[Bytes]>,
+    /// Of [`Publications`]: how many of them each subscriber took that did not take all.
+    taken: Option<BTreeMap<Subscriber, u32>>,
+}
+
+fn size(batch: &[Bytes]) -> usize {
+    batch.iter().map(Bytes::len).sum()
 }
 
 impl Actor for TopicActor {
@@ -91,6 +98,7 @@ impl Actor for TopicActor {
             out: Outbox::new(),
             open: HashMap::default(),
             bytes: 0,
+            publications: 0,
             queues: BTreeMap::new(),
             seen: TopologyVersion::default(),
             is_owner: true,
@@ -122,7 +130,12 @@ impl Actor for TopicActor {
                 });
             }
             TopicMessage::Delivered(subscriber, outcomes) => {
-                for (publication, status) in outcomes {
+                for (publication, count, status) in outcomes {
+                    if status != DeliveryStatus::Delivered
+                        && let Some(Open { taken: Some(taken), .. }) = state.open.get_mut(&publication)
+                    {
+                        taken.insert(subscriber.clone(), u32::try_from(count).unwrap_or_default());
+                    }
                     let subscriber = subscriber.clone();
                     state.step(&myself, Input::Delivered { publication, subscriber, status });
                 }
@@ -153,6 +166,7 @@ enum Asked {
     Subscribe(Subscriber),
     Unsubscribe(Subscriber),
     Publish(Bytes),
+    PublishMany(Vec<Bytes>),
 }
 
 impl Asked {
@@ -165,6 +179,9 @@ impl Asked {
             subscriber(call.decode::<SubscribeRequest>()?.subscriber).map(Self::Subscribe)
         } else if call.is::<UnsubscribeRequest>() {
             subscriber(call.decode::<UnsubscribeRequest>()?.subscriber).map(Self::Unsubscribe)
+        } else if call.is::<Publications>() {
+            // Only this crate encodes them.
+            Ok(Self::PublishMany(call.decode::<Publications>()?.batch))
         } else {
             // Sent on as it is. It must decode, since subscribers get it together with others.
             call.decode::<PubSubBatchTransport>()?;
@@ -196,16 +213,19 @@ impl TopicState {
             return answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
         }
         let request = self.context.cluster().node().request_id();
+        let taken = matches!(asked, Asked::PublishMany(_)).then(BTreeMap::new);
         let (batch, input) = match asked {
-            Asked::Subscribe(subscriber) => (Bytes::new(), Input::Subscribe { request, subscriber }),
-            Asked::Unsubscribe(subscriber) => (Bytes::new(), Input::Unsubscribe { request, subscriber }),
-            Asked::Publish(batch) => (batch, Input::Publish { publication: request }),
+            Asked::Subscribe(subscriber) => (Vec::new(), Input::Subscribe { request, subscriber }),
+            Asked::Unsubscribe(subscriber) => (Vec::new(), Input::Unsubscribe { request, subscriber }),
+            Asked::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
+            Asked::PublishMany(batch) => (batch, Input::Publish { publication: request }),
         };
-        if self.bytes > 0 && self.bytes + batch.len() > MAX_BYTES {
+        let (bytes, publications) = (self.bytes + size(&batch), self.publications + batch.len());
+        if self.bytes > 0 && bytes > MAX_BYTES || publications > CONFIG.max_publications {
             return answer.refuse(NotDeliveredReason::Overloaded);
         }
-        self.bytes += batch.len();
-        self.open.insert(request, Open { answer, batch });
+        (self.bytes, self.publications) = (bytes, publications);
+        self.open.insert(request, Open { answer, batch: batch.into(), taken });
         self.step(myself, input);
     }
 
@@ -230,7 +250,7 @@ impl TopicState {
     fn perform(&mut self, myself: &ActorRef<TopicMessage>, effect: Effect) {
         match effect {
             Effect::Deliver { publication, subscriber } => {
-                let Some(batch) = self.open.get(&publication).map(|open| open.batch.clone()) else { return };
+                let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
                 let open = || {
                     let (myself, of) = (myself.clone(), subscriber.clone());
                     SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
@@ -241,11 +261,18 @@ impl TopicState {
             }
             Effect::Answer { request, answer } => {
                 let Some(open) = self.open.remove(&request) else { return };
-                self.bytes -= open.batch.len();
+                self.bytes -= size(&open.batch);
+                self.publications -= open.batch.len();
                 let reply = match answer {
                     topic::Answer::Subscribed => Reply::message(&SubscribeResponse {}),
                     topic::Answer::Unsubscribed => Reply::message(&UnsubscribeResponse {}),
-                    topic::Answer::Published(receipt) => Reply::message(&PublishResponse::from(&receipt)),
+                    topic::Answer::Published(receipt) => match (PublishResponse::from(&receipt), open.taken) {
+                        (response, None) => Reply::message(&response),
+                        (last, Some(taken)) => {
+                            let taken = receipt.failed.iter().map(|(failed, _)| *taken.get(failed).unwrap_or(&0));
+                            Reply::message(&PublicationsResponse { last: Some(last), taken: taken.collect() })
+                        }
+                    },
                     topic::Answer::Overloaded => return open.answer.refuse(NotDeliveredReason::Overloaded),
                 };
                 open.answer.send(reply);

@@ -26,14 +26,18 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Bounded by the publications that may be under way in a topic: those that have timed out are dropped.
 pub(super) struct SubscriberQueue(mpsc::UnboundedSender<Publication>);
 
-type Publication = (Instant, RequestId, Bytes);
+/// Those of one call.
+type Publication = (Instant, RequestId, Arc<[Bytes]>);
+
+/// What has become of the publications of one call: how many were taken, and the status of the last.
+pub(super) type Outcome = (RequestId, usize, DeliveryStatus);
 
 impl SubscriberQueue {
     /// Ends when `delivered` returns false.
     pub(super) fn open(
         context: &GrainContext,
         subscriber: &Subscriber,
-        delivered: impl Fn(Vec<(RequestId, DeliveryStatus)>) -> bool + Send + 'static,
+        delivered: impl Fn(Vec<Outcome>) -> bool + Send + 'static,
     ) -> Self {
         let (sender, mut publications) = mpsc::unbounded_channel::<Publication>();
         let (cluster, topic) = (context.cluster().clone(), context.identity().identity.clone());
@@ -47,14 +51,15 @@ impl SubscriberQueue {
                 if queue.is_empty() {
                     continue;
                 }
-                let mut bytes = 0;
+                let (mut bytes, mut count) = (0, 0);
                 let fits = queue.iter().take_while(|(.., data)| {
-                    bytes += data.len();
-                    bytes <= BATCH_BYTES
+                    bytes += data.iter().map(Bytes::len).sum::<usize>();
+                    count += data.len();
+                    bytes <= BATCH_BYTES && count <= BATCH
                 });
                 let fits = fits.count().max(1);
-                let (ids, batch): (Vec<_>, Vec<_>) = queue.drain(..fits).map(|(_, id, data)| (id, data)).unzip();
-                let (taken, failure) = if silent_until.is_some_and(|until| Instant::now() < until) {
+                let batch = queue.iter().take(fits).flat_map(|(.., data)| data.iter().cloned()).collect();
+                let (mut taken, failure) = if silent_until.is_some_and(|until| Instant::now() < until) {
                     (0, DeliveryStatus::Overloaded)
                 } else {
                     let (taken, failure) = deliver(&cluster, &subscriber, &topic, batch).await;
@@ -65,8 +70,12 @@ impl SubscriberQueue {
                     silent_until = (taken == 0 && is_stuck).then(|| Instant::now() + CONFIG.delivery_timeout);
                     (taken, failure)
                 };
-                let status = |at| if at < taken { DeliveryStatus::Delivered } else { failure };
-                if !delivered(ids.into_iter().enumerate().map(|(at, id)| (id, status(at))).collect()) {
+                let outcomes = queue.drain(..fits).map(|(_, id, data)| {
+                    let own = taken.min(data.len());
+                    taken -= own;
+                    (id, own, if own == data.len() { DeliveryStatus::Delivered } else { failure })
+                });
+                if !delivered(outcomes.collect()) {
                     return;
                 }
             }
@@ -74,7 +83,7 @@ impl SubscriberQueue {
         Self(sender)
     }
 
-    pub(super) fn deliver(&self, publication: RequestId, batch: Bytes) {
+    pub(super) fn deliver(&self, publication: RequestId, batch: Arc<[Bytes]>) {
         // The task ends only with the topic.
         drop(self.0.send((Instant::now(), publication, batch)));
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use gristmill_messages::{MemberId, StableHasher, number};
 use prost::{DecodeError, Message, Name};
 
-use super::{HEARTBEAT, STORAGE, TOPOLOGY};
+use super::{HEARTBEAT, SETTINGS, STORAGE, TOPOLOGY};
 use crate::member::text;
 
 text! {
@@ -22,7 +22,7 @@ impl GossipKey {
     /// Whether it is one of the cluster's own, which no user may write.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
-        matches!(self.as_str(), HEARTBEAT | TOPOLOGY | STORAGE)
+        matches!(self.as_str(), HEARTBEAT | TOPOLOGY | STORAGE | SETTINGS)
     }
 }
 

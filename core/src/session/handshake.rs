@@ -1,13 +1,14 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::fmt::Display;
+use core::ops::RangeInclusive;
 
 use gristmill_messages::MemberId;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::{ConnectChallenge, ConnectProof, ConnectRequest, ConnectResponse, Lane};
 
 use super::transcript::{ACCEPTOR, INITIATOR, Transcript};
-use super::{LocalPeer, Nonce, Peer, Refusal, RefusalKind, VERSION};
+use super::{LocalPeer, Nonce, OLDEST_VERSION, Peer, Refusal, RefusalKind};
 use crate::{Address, Outbox};
 
 /// What a handshake is told.
@@ -46,12 +47,25 @@ pub enum Event {
     MetAnother(Peer),
 }
 
-/// One handshake, of either side.
+/// One handshake in plain text, of either side. By itself it speaks protocol 4: see [`Opening`](super::Opening).
 #[derive(Debug)]
 pub struct Handshake {
-    local: LocalPeer,
-    state: State,
+    pub(super) local: LocalPeer,
+    pub(super) state: State,
+    versions: RangeInclusive<u32>,
 }
+
+/// What the first frames of both sides have said, of which nothing is proven yet.
+#[derive(Debug)]
+pub(super) struct Greeted {
+    pub(super) transcript: Transcript,
+    pub(super) peer: Peer,
+    /// The acceptor is the member that the initiator has asked for.
+    pub(super) is_expected: bool,
+}
+
+/// The next state, or the event that ends the handshake.
+pub(super) type Next = Result<State, Event>;
 
 /// | state | legal next states |
 /// | --- | --- |
@@ -63,12 +77,12 @@ pub struct Handshake {
 /// | `AwaitingAdmission` | `Ended` |
 /// | `Ended` | none |
 #[derive(Debug)]
-enum State {
+pub(super) enum State {
     Initiating(ConnectRequest),
     AwaitingChallenge(ConnectRequest),
     AwaitingResponse(Peer),
     AwaitingRequest(Nonce),
-    AwaitingProof { transcript: Transcript, peer: Peer, is_expected: bool },
+    AwaitingProof(Greeted),
     AwaitingAdmission(Peer),
     Ended,
 }
@@ -81,26 +95,40 @@ impl Handshake {
             cluster_name: local.cluster.clone(),
             member_id: local.member.to_string(),
             address: text(local.address.as_ref()),
-            min_version: VERSION,
-            max_version: VERSION,
+            min_version: OLDEST_VERSION,
+            max_version: OLDEST_VERSION,
             lane: lane.into(),
             nonce: nonce.bytes().to_vec().into(),
             expected_member_id: text(expected.as_ref()),
         };
-        Self { local, state: State::Initiating(request) }
+        Self { local, state: State::Initiating(request), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
     /// The side that was connected to.
     #[must_use]
     pub const fn acceptor(local: LocalPeer, nonce: Nonce) -> Self {
-        Self { local, state: State::AwaitingRequest(nonce) }
+        Self { local, state: State::AwaitingRequest(nonce), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
     /// Takes one step. After the [`Event`], every input is ignored.
     pub fn handle(&mut self, input: Input, out: &mut Outbox<Effect, Event>) {
-        match self.step(input, out) {
+        let next = self.step(input, out);
+        self.go_on(next, out);
+    }
+
+    /// To be called before the first input.
+    pub(super) fn speak(&mut self, versions: RangeInclusive<u32>) {
+        if let State::Initiating(request) = &mut self.state {
+            (request.min_version, request.max_version) = versions.clone().into_inner();
+        }
+        self.versions = versions;
+    }
+
+    pub(super) fn go_on(&mut self, next: Next, out: &mut Outbox<Effect, Event>) {
+        match next {
             Ok(next) => self.state = next,
             Err(event) => {
+                self.state = State::Ended;
                 let refusal = match &event {
                     Event::Refused(refusal) => Some(refusal.clone()),
                     Event::MetAnother(peer) => {
@@ -117,8 +145,7 @@ impl Handshake {
         }
     }
 
-    /// The next state, or the event that ends the handshake.
-    fn step(&mut self, input: Input, out: &mut Outbox<Effect, Event>) -> Result<State, Event> {
+    fn step(&mut self, input: Input, out: &mut Outbox<Effect, Event>) -> Next {
         let state = core::mem::replace(&mut self.state, State::Ended);
         match (state, input) {
             (State::Ended, _) => Ok(State::Ended),
@@ -143,23 +170,23 @@ impl Handshake {
         }
     }
 
-    fn received(&self, state: State, frame: MessageType, out: &mut Outbox<Effect, Event>) -> Result<State, Event> {
+    pub(super) fn received(&self, state: State, frame: MessageType, out: &mut Outbox<Effect, Event>) -> Next {
         match (state, frame) {
             (State::AwaitingRequest(nonce), MessageType::ConnectRequest(request)) => {
-                self.requested(&request, nonce, out)
+                let (mut challenge, greeted) = self.read_request(&request, nonce)?;
+                // Also for an initiator that expects another member, and so learns which one is here.
+                challenge.proof = greeted.transcript.proof(ACCEPTOR, &self.local.secret).into();
+                out.effect(Effect::Send(MessageType::ConnectChallenge(challenge)));
+                Ok(State::AwaitingProof(greeted))
             }
             (State::AwaitingChallenge(request), MessageType::ConnectChallenge(challenge)) => {
                 self.challenged(&request, &challenge, out)
             }
-            (State::AwaitingProof { transcript, peer, is_expected }, MessageType::ConnectProof(proof)) => {
+            (State::AwaitingProof(Greeted { transcript, peer, is_expected }), MessageType::ConnectProof(proof)) => {
                 if !transcript.verify(INITIATOR, &self.local.secret, &proof.proof) {
                     return Err(refused(RefusalKind::Secret, "the initiator's proof does not fit"));
                 }
-                if !is_expected {
-                    return Err(refused(RefusalKind::WrongMember, format!("this is {}", self.local.member)));
-                }
-                out.effect(Effect::Admit(peer.clone()));
-                Ok(State::AwaitingAdmission(peer))
+                self.ask_admission(peer, is_expected, out)
             }
             (state, MessageType::ConnectResponse(response)) => match (state, Refusal::read(&response)) {
                 (State::AwaitingResponse(peer), None) => Err(Event::Established(peer)),
@@ -172,16 +199,27 @@ impl Handshake {
         }
     }
 
-    fn requested(
+    pub(super) fn ask_admission(&self, peer: Peer, is_expected: bool, out: &mut Outbox<Effect, Event>) -> Next {
+        if !is_expected {
+            return Err(refused(RefusalKind::WrongMember, format!("this is {}", self.local.member)));
+        }
+        out.effect(Effect::Admit(peer.clone()));
+        Ok(State::AwaitingAdmission(peer))
+    }
+
+    /// Returns the challenge without a proof.
+    pub(super) fn read_request(
         &self,
         request: &ConnectRequest,
         nonce: Nonce,
-        out: &mut Outbox<Effect, Event>,
-    ) -> Result<State, Event> {
+    ) -> Result<(ConnectChallenge, Greeted), Event> {
         // The version first: the other fields may have another meaning in a later one.
-        let (min, max) = (request.min_version, request.max_version);
-        if !(min..=max).contains(&VERSION) {
-            let detail = format!("{VERSION} is spoken here, {min} to {max} there");
+        let ((min, max), (oldest, newest)) =
+            ((request.min_version, request.max_version), self.versions.clone().into_inner());
+        let version = max.min(newest);
+        if version < min.max(oldest) {
+            let why = if version == OLDEST_VERSION && oldest > version { ", which does not encrypt" } else { "" };
+            let detail = format!("{oldest} to {newest} is spoken here, {min} to {max} there{why}");
             return Err(refused(RefusalKind::Version, detail));
         }
         let member: MemberId = request.member_id.parse().map_err(malformed)?;
@@ -190,21 +228,32 @@ impl Handshake {
         if request.cluster_name != self.local.cluster {
             return Err(refused(RefusalKind::ClusterName, format!("this is {:?}", self.local.cluster)));
         }
-        let mut challenge = ConnectChallenge {
+        let challenge = ConnectChallenge {
             nonce: nonce.bytes().to_vec().into(),
             member_id: self.local.member.to_string(),
             address: text(self.local.address.as_ref()),
-            version: VERSION,
+            version,
             ..ConnectChallenge::default()
         };
         let transcript = Transcript::new(request, &challenge);
-        challenge.proof = transcript.proof(ACCEPTOR, &self.local.secret).into();
-        // An initiator that expects another member gets the challenge all the same, and learns from the proof which one
-        // is here.
         let is_expected = [String::new(), challenge.member_id.clone()].contains(&request.expected_member_id);
-        out.effect(Effect::Send(MessageType::ConnectChallenge(challenge)));
-        let peer = Peer { member, address: address(&request.address), lane, version: VERSION };
-        Ok(State::AwaitingProof { transcript, peer, is_expected })
+        let peer = Peer { member, address: address(&request.address), lane, version };
+        Ok((challenge, Greeted { transcript, peer, is_expected }))
+    }
+
+    pub(super) fn read_challenge(
+        &self,
+        request: &ConnectRequest,
+        challenge: &ConnectChallenge,
+    ) -> Result<Greeted, Event> {
+        check_nonce(&challenge.nonce)?;
+        let (member, version) = (challenge.member_id.parse::<MemberId>().map_err(malformed)?, challenge.version);
+        if !self.versions.contains(&version) {
+            return Err(refused(RefusalKind::Version, format!("{version} was not offered")));
+        }
+        let peer = Peer { member, address: address(&challenge.address), lane: request.lane(), version };
+        let is_expected = [String::new(), member.to_string()].contains(&request.expected_member_id);
+        Ok(Greeted { transcript: Transcript::new(request, challenge), peer, is_expected })
     }
 
     fn challenged(
@@ -212,19 +261,15 @@ impl Handshake {
         request: &ConnectRequest,
         challenge: &ConnectChallenge,
         out: &mut Outbox<Effect, Event>,
-    ) -> Result<State, Event> {
-        check_nonce(&challenge.nonce)?;
-        let member: MemberId = challenge.member_id.parse().map_err(malformed)?;
-        if challenge.version != VERSION {
-            return Err(refused(RefusalKind::Version, format!("{} was not offered", challenge.version)));
+    ) -> Next {
+        let Greeted { transcript, peer, is_expected } = self.read_challenge(request, challenge)?;
+        if challenge.proof.is_empty() {
+            return Err(refused(RefusalKind::Secret, "the acceptor asks for a secret or a certificate"));
         }
-        let transcript = Transcript::new(request, challenge);
         if !transcript.verify(ACCEPTOR, &self.local.secret, &challenge.proof) {
-            return Err(refused(RefusalKind::Secret, "the acceptor's proof does not fit"));
+            return Err(refused(RefusalKind::Secret, "the acceptor's proof does not fit, or a frame was altered"));
         }
-        let peer = Peer { member, address: address(&challenge.address), lane: request.lane(), version: VERSION };
-        let is_expected = [String::new(), member.to_string()].contains(&request.expected_member_id);
-        if !is_expected || member == self.local.member {
+        if !is_expected || peer.member == self.local.member {
             return Err(Event::MetAnother(peer));
         }
         let proof = transcript.proof(INITIATOR, &self.local.secret).into();
@@ -233,11 +278,11 @@ impl Handshake {
     }
 }
 
-fn refused(kind: RefusalKind, detail: impl Display) -> Event {
+pub(super) fn refused(kind: RefusalKind, detail: impl Display) -> Event {
     Event::Refused(Refusal::new(kind, detail))
 }
 
-fn malformed(detail: impl Display) -> Event {
+pub(super) fn malformed(detail: impl Display) -> Event {
     refused(RefusalKind::Malformed, detail)
 }
 

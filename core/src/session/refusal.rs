@@ -38,10 +38,12 @@ pub enum RefusalKind {
     Overloaded,
     /// A reason that this version does not know. Retry with backoff.
     Other,
+    /// A certificate is missing, or is not one of the cluster. Permanent, until it is replaced.
+    Certificate,
 }
 
-/// Each kind but `Other`, on the wire and in words.
-const KINDS: [(RefusalKind, connect_response::Refusal, &str); 8] = {
+/// Each kind but `Other`, on the wire and in words. The peer reads the first kind with that value.
+const KINDS: [(RefusalKind, connect_response::Refusal, &str); 9] = {
     use connect_response::Refusal as Wire;
     [
         (RefusalKind::Version, Wire::Version, "no protocol version in common"),
@@ -52,6 +54,7 @@ const KINDS: [(RefusalKind, connect_response::Refusal, &str); 8] = {
         (RefusalKind::WrongMember, Wire::WrongMember, "another member"),
         (RefusalKind::ShuttingDown, Wire::ShuttingDown, "shutting down"),
         (RefusalKind::Overloaded, Wire::Overloaded, "overloaded"),
+        (RefusalKind::Certificate, Wire::Secret, "no valid certificate"),
     ]
 };
 

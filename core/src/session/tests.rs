@@ -99,7 +99,7 @@ fn kind(event: &Event) -> Option<RefusalKind> {
 
 #[test]
 fn both_sides_learn_about_each_other() {
-    let peer = |member, address| Peer { member, address, lane: Lane::Control, version: VERSION };
+    let peer = |member, address| Peer { member, address, lane: Lane::Control, version: OLDEST_VERSION };
     let expected = [Event::Established(peer(BOB, Some("bob:1".into()))), Event::Established(peer(ALICE, None))];
     assert_eq!(run_untampered(local(BOB)), expected);
     assert_eq!(run(alice(Some(BOB)), acceptor(local(BOB)), &Ok(()), |frame| frame), expected);
@@ -116,8 +116,8 @@ fn golden_frames_and_proofs_never_change() {
         cluster_name: "shop".into(),
         member_id: "0000000000000000000000000000000a".into(),
         address: "".into(),
-        min_version: VERSION,
-        max_version: VERSION,
+        min_version: OLDEST_VERSION,
+        max_version: OLDEST_VERSION,
         lane: Lane::Control.into(),
         nonce: vec![1; 16].into(),
         expected_member_id: "".into(),
@@ -171,10 +171,17 @@ fn another_cluster_or_oneself_is_refused() {
 
 #[test]
 fn no_common_version_is_refused() {
-    let later =
-        ConnectRequest { min_version: VERSION + 1, max_version: 9, member_id: "?".into(), ..ConnectRequest::default() };
+    let later = ConnectRequest {
+        min_version: OLDEST_VERSION + 1,
+        max_version: 9,
+        member_id: "?".into(),
+        ..ConnectRequest::default()
+    };
     let (_, events) = step(&mut acceptor(local(BOB)), received(MessageType::ConnectRequest(later)));
-    let refusal = Refusal::new(RefusalKind::Version, format!("{VERSION} is spoken here, {} to 9 there", VERSION + 1));
+    let refusal = Refusal::new(
+        RefusalKind::Version,
+        format!("{OLDEST_VERSION} is spoken here, {} to 9 there", OLDEST_VERSION + 1),
+    );
     assert_eq!(events, [Event::Refused(refusal)]);
 
     let MessageType::ConnectRequest(request) = sent(&mut alice(None), Input::Start) else { panic!() };
@@ -188,7 +195,7 @@ fn initiator_learns_which_other_member_it_met() {
         assert!(!matches!(frame, MessageType::ConnectProof(_)));
         frame
     });
-    let bob = Peer { member: BOB, address: Some("bob:1".into()), lane: Lane::Control, version: VERSION };
+    let bob = Peer { member: BOB, address: Some("bob:1".into()), lane: Lane::Control, version: OLDEST_VERSION };
     assert_eq!(events[0], Event::MetAnother(bob));
     assert_eq!(kind(&events[1]), Some(RefusalKind::WrongMember));
 }
@@ -288,7 +295,7 @@ fn tampered(frame: MessageType, which: u8) -> MessageType {
             match which {
                 0 => request.member_id = MemberId::new(0xbad).to_string(),
                 1 => request.address = "evil:1".into(),
-                2 => request.max_version = VERSION + 1,
+                2 => request.max_version = OLDEST_VERSION + 1,
                 3 => request.lane = Lane::Data.into(),
                 4 => request.nonce = flip(&request.nonce),
                 5 => request.expected_member_id = BOB.to_string(),
@@ -331,7 +338,7 @@ fn any_frame() -> impl Strategy<Value = Option<MessageType>> {
             expected_member_id: expected,
             nonce,
             min_version: version,
-            max_version: VERSION,
+            max_version: OLDEST_VERSION,
             lane,
             ..ConnectRequest::default()
         })

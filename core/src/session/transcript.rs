@@ -10,6 +10,9 @@ use super::Secret;
 pub(super) const INITIATOR: &[u8] = b"gristmill handshake, initiator";
 pub(super) const ACCEPTOR: &[u8] = b"gristmill handshake, acceptor";
 
+/// Bytes of a proof.
+pub(super) const PROOF: usize = 32;
+
 /// The frames of both sides. Each field is preceded by its length, so that no two transcripts have the same bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Transcript(Vec<u8>);
@@ -42,7 +45,7 @@ impl Transcript {
         self.mac(prover, secret).verify_slice(proof).is_ok()
     }
 
-    fn field(&mut self, bytes: &[u8]) {
+    pub(super) fn field(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(&(bytes.len() as u64).to_be_bytes());
         self.0.extend_from_slice(bytes);
     }

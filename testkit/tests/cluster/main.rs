@@ -15,3 +15,4 @@ mod placement;
 mod requests;
 mod superseding;
 mod topics;
+mod updates;

@@ -317,3 +317,22 @@ async fn messages_of_a_publisher_arrive_in_order() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_publications_keep_order_and_own_receipts() {
+    let cluster = TestCluster::builder().members(2).start().await;
+    for owner in [0, 1] {
+        let topic = cluster.owned_by(owner, "topic").next().unwrap().identity;
+        let mut stream = cluster.member(1).context().subscribe::<u32>(&topic).await.unwrap();
+        let publish = |number: u32| cluster.member(0).context().publish(&topic, number);
+        publish(0).await.unwrap();
+        // The stream is full in the middle of a call.
+        for (receipt, number) in futures_util::future::join_all((1..1_100).map(publish)).await.into_iter().zip(1..) {
+            let receipt = receipt.unwrap();
+            assert_eq!((receipt.delivered, receipt.failed.len()), if number < 1_024 { (1, 0) } else { (0, 1) });
+        }
+        for number in 0..1_024 {
+            assert_eq!(stream.next().await, Some(Ok(number)));
+        }
+    }
+}

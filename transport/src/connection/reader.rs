@@ -1,3 +1,4 @@
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -5,7 +6,8 @@ use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::traffic::{Answer, Arrived, Incoming};
+use super::calls::Answer;
+use super::traffic::{Arrived, Incoming};
 use super::{CloseReason, Shared};
 use crate::frame::{Decoder, Frame};
 use crate::{Connection, Handler, IncomingRequest, Outcome, Request, Responder};
@@ -25,7 +27,7 @@ pub(super) async fn read(
 ) -> CloseReason {
     handler.connected(&Connection { shared: Arc::clone(&shared) });
     let reason = serve(&shared, &mut *reader, &mut decoder, &*handler).await;
-    shared.close(reason);
+    shared.close_after(reason, decoder.last_read());
     let reason = shared.reason();
     if reason.is_orderly() {
         // Closing a socket with unread bytes resets the connection, and what was written last is lost.
@@ -48,10 +50,11 @@ async fn serve(
 ) -> CloseReason {
     let mut arrived = Arrived::default();
     while !shared.is_closed() {
-        if let Err(reason) = dispatch(shared, decoder, handler, &mut arrived) {
+        let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut arrived)));
+        shared.traffic.handed_over(decoder.parts_read());
+        if let Err(reason) = dispatched.unwrap_or(Err(CloseReason::HandlerPanicked)) {
             return reason;
         }
-        shared.traffic.confirm(decoder.parts_read());
         decoder.buffer().reserve(READ);
         match reader.read_buf(decoder.buffer()).await {
             Ok(0) => return CloseReason::EndOfStream,

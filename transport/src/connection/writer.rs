@@ -4,7 +4,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::traffic::{Batch, Traffic};
+use super::traffic::Traffic;
 use super::{CloseReason, Shared};
 
 /// Writes what is queued until the connection ends, and returns why it did.
@@ -19,9 +19,9 @@ async fn write_batches(
     writer: &mut (dyn AsyncWrite + Send + Unpin),
     stall_timeout: Duration,
 ) -> Result<(), CloseReason> {
-    let mut batch = Batch::default();
+    let mut batch = Vec::new();
     while traffic.next(&mut batch).await? {
-        write_all(writer, &batch.bytes, stall_timeout).await?;
+        write_all(writer, &batch, stall_timeout).await?;
     }
     let _ = timeout(stall_timeout, writer.shutdown()).await;
     Ok(())

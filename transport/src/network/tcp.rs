@@ -12,7 +12,7 @@ use super::{BoxFuture, Listener, Network, Stream};
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// Connections that wait to be accepted, at most.
-const BACKLOG: u32 = 1024;
+const BACKLOG: u32 = 4096;
 
 /// TCP without Nagle's algorithm, on which vanished peers are noticed.
 ///

@@ -44,7 +44,10 @@ pub(crate) async fn another_cluster_or_secret_is_refused(net: Net) {
     for secret in [Secret::default(), Secret::new(b"sesame")] {
         let other = dial_as(LocalPeer { secret, ..peer(ALICE) }).await.unwrap_err();
         assert!(other.is_permanent());
-        assert!(matches!(&other, ConnectError::Refused { refusal, .. } if refusal.kind == RefusalKind::Secret));
+        let (ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. }) = other else {
+            panic!("{other}")
+        };
+        assert_eq!(refusal.kind, RefusalKind::Secret);
     }
     bob.assert_serves().await;
 }

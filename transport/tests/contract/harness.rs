@@ -191,8 +191,12 @@ impl Bob {
     }
 
     pub(crate) fn listening(net: &Net, config: TransportConfig, listener: Box<dyn Listener>) -> Self {
-        let (handler, watch) = script();
-        let acceptor = Acceptor::start(listener, local(BOB, &config), handler);
+        Self::with(net, local(BOB, &config), listener)
+    }
+
+    pub(crate) fn with(net: &Net, local: Local, listener: Box<dyn Listener>) -> Self {
+        let ((handler, watch), config) = (script(), local.config().clone());
+        let acceptor = Acceptor::start(listener, local, handler);
         let address = acceptor.address().to_string();
         Self { net: net.clone(), acceptor, address, watch, config }
     }
@@ -233,8 +237,8 @@ pub(crate) async fn assert_echoes(connection: &Connection) {
     assert!(matches!(&outcome, Outcome::Response { data, .. } if **data == *b"ping"), "{outcome:?}");
 }
 
-/// A peer that writes what the test wants.
-pub(crate) struct Raw(Stream, Decoder);
+/// A peer of protocol 4 that writes what the test wants.
+pub(crate) struct Raw(pub(crate) Stream, Decoder);
 
 impl Raw {
     pub(crate) async fn write(&mut self, bytes: &[u8]) {

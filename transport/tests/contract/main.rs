@@ -7,6 +7,7 @@ mod handshakes;
 mod harness;
 mod limits;
 mod long;
+mod security;
 
 macro_rules! contract {
     ($($module:ident: $($name:ident),+ $(,)?;)+) => {

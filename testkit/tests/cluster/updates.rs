@@ -1,0 +1,95 @@
+//! What changes in rolling restarts: secrets, certificates, settings and schemas.
+
+use gristmill::{
+    Certificates, ClusterConfigBuilder, ClusterEvent, GrainContext, GrainError, Kind, State, TransportConfig,
+};
+use gristmill_testkit::TestCluster;
+
+#[gristmill::grain]
+trait Counter {
+    async fn add(&mut self) -> Result<u64, GrainError>;
+}
+
+#[derive(Default)]
+struct Sum<const SCHEMA: u32, const READS: u32>(State<u64, SCHEMA, READS>);
+
+impl<const SCHEMA: u32, const READS: u32> Counter for Sum<SCHEMA, READS> {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        self.0 = State::load(context).await?;
+        Ok(())
+    }
+
+    async fn add(&mut self) -> Result<u64, GrainError> {
+        self.0.save(|sum| *sum += 1).await?;
+        Ok(*self.0)
+    }
+}
+
+fn counter<const SCHEMA: u32, const READS: u32>() -> Kind {
+    Sum::<SCHEMA, READS>::kind(Sum::default)
+}
+
+type Program<'a> = &'a dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder;
+
+/// Replaces three members by each program in turn, and calls all grains after each step.
+async fn roll(programs: &[Program<'_>]) -> TestCluster {
+    let mut cluster = TestCluster::builder().members(0).start().await;
+    for (program, sum) in programs.iter().flat_map(|program| [program; 3]).zip(1..) {
+        let newest = cluster.add_member_with(program).await;
+        if let Some(oldest) = newest.checked_sub(3) {
+            cluster.shutdown(oldest).await.unwrap();
+        }
+        cluster.eventually("all agree", TestCluster::all_agree).await;
+        for name in 0..30 {
+            assert_eq!(CounterClient::new(cluster.member(newest).context(), name.to_string()).add().await, Ok(sum));
+        }
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_change_in_two_rolling_restarts() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/certificates");
+    let certificates = || Certificates::new(folder, "shop.internal");
+    let member = |config: ClusterConfigBuilder| config.kind(counter::<1, 1>());
+    roll(&[
+        &|config| member(config).secret("old"),
+        &|config| member(config).secret("new").former_secret("old").require_encryption(),
+        &|config| member(config).secret("new"),
+        &|config| member(config).secret("new").certificates(certificates()),
+        &|config| member(config).certificates(certificates()),
+    ])
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schema_read_first_fails_no_call() {
+    let reads = |config: ClusterConfigBuilder| config.kind(counter::<1, 2>());
+    let old = |config: ClusterConfigBuilder| config.kind(counter::<1, 1>());
+    let mut cluster = roll(&[&old, &reads, &|config| config.kind(counter::<2, 2>()), &reads]).await;
+    let last = cluster.add_member_with(old).await;
+    for node in last - 3..last {
+        cluster.shutdown(node).await.unwrap();
+    }
+    let error = CounterClient::new(cluster.member(last).context(), "0").add().await.unwrap_err();
+    assert!(error.to_string().contains("the state has schema 2"), "the schema went down: {error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_settings_are_told_while_they_last() {
+    let mut cluster = TestCluster::builder().start().await;
+    let config = gristmill::ClusterConfig::builder("test").timing(gristmill::Timing::test()).listen("other:0");
+    let config = config.network(std::sync::Arc::new(cluster.network().host("other")));
+    let config = config.transport(TransportConfig { window: 7, ..TransportConfig::lan() });
+    let config = config.seeds([cluster.member(0).context().address().clone()]).build().unwrap();
+    let (health, mut events) = (config.health(), config.events());
+    let _other = gristmill::ClusterActor::start_member(config).await.unwrap();
+    let (member, differences) = (cluster.member(0).id(), "window is 16384 there and 7 here".to_owned());
+    let warning = format!("{}: {differences}", cluster.member(0).context().address());
+    cluster.eventually("it is told", |_| health.warnings() == [&*warning]).await;
+    assert_eq!(health.ready(), Ok(()));
+    let event = ClusterEvent::OtherSettings { member, differences };
+    while events.next().await.unwrap() != event {}
+    cluster.shutdown(0).await.unwrap();
+    cluster.eventually("it is over", |_| health.warnings().is_empty()).await;
+}

@@ -1,0 +1,135 @@
+//! The settings of rustls for one key.
+
+use std::sync::{Arc, LazyLock};
+
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+};
+
+#[allow(deprecated, reason = "the successor of ring takes three times as long to build")]
+pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..ring::default_provider() }));
+
+#[derive(Debug, Clone)]
+pub(crate) struct Keys {
+    pub(super) client: Arc<ClientConfig>,
+    pub(super) server: Arc<ServerConfig>,
+}
+
+impl Keys {
+    /// `is_mutual`: the certificate is presented as a client, too, and clients are asked for theirs.
+    pub(super) fn new(
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+        is_mutual: bool,
+    ) -> Result<Self, Error> {
+        let verifier = Arc::new(HasItsKey { asks_clients: is_mutual });
+        let client = ClientConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
+        let client = client.dangerous().with_custom_certificate_verifier(Arc::clone(&verifier) as _);
+        let mut client = match is_mutual {
+            true => client.with_client_auth_cert(chain.clone(), key.clone_key())?,
+            false => client.with_no_client_auth(),
+        };
+        let server = ServerConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
+        let mut server = server.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
+        // Connections last for days, and each is checked anew.
+        (client.resumption, client.enable_sni, server.send_tls13_tickets) = (Resumption::disabled(), false, 0);
+        Ok(Self { client: Arc::new(client), server: Arc::new(server) })
+    }
+
+    /// A random Ed25519 key (RFC 8410), in a certificate without names or a signature: a server has to present one.
+    pub(super) fn anonymous() -> Result<Self, String> {
+        const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
+        const VERSION_AND_SERIAL: &[u8] = b"\xa0\x03\x02\x01\x02\x02\x01\x01";
+        const TIME: &[u8] = b"\x17\x0d700101000000Z";
+        // Each has fewer than 128 bytes, so one byte is its length.
+        let sequence = |parts: &[&[u8]]| [vec![0x30, parts.concat().len() as u8], parts.concat()].concat();
+        let mut seed = [0; 32];
+        CRYPTO.secure_random.fill(&mut seed).map_err(|_| "the system gives no random bytes")?;
+        let key = PrivateKeyDer::Pkcs8(sequence(&[b"\x02\x01\x00", ED25519, b"\x04\x22\x04\x20", &seed]).into());
+        let signer = CRYPTO.key_provider.load_private_key(key.clone_key()).map_err(|error| error.to_string())?;
+        let (public, no_name) = (signer.public_key().ok_or("the key has no public part")?, sequence(&[]));
+        let content = sequence(&[VERSION_AND_SERIAL, ED25519, &no_name, &sequence(&[TIME, TIME]), &no_name, &public]);
+        let certificate = sequence(&[&content, ED25519, b"\x03\x01\x00"]);
+        Self::new(vec![certificate.into()], key, false).map_err(|error| error.to_string())
+    }
+}
+
+/// Checks only that the peer has the key of its certificate: see the [module above](super).
+#[derive(Debug)]
+struct HasItsKey {
+    asks_clients: bool,
+}
+
+/// What both verifiers have in common.
+macro_rules! signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            Err(Error::General("TLS 1.2 was not offered".into()))
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &CRYPTO.signature_verification_algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            CRYPTO.signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for HasItsKey {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+impl ClientCertVerifier for HasItsKey {
+    fn offer_client_auth(&self) -> bool {
+        self.asks_clients
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signatures!();
+}

@@ -1,0 +1,292 @@
+//! Encryption, certificates and hostile peers. Each refusal is logged with its reason, and harms no other connection.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_core::Outbox;
+use gristmill_core::session::{Channel, Effect, Input, Nonce, Opening, Policy};
+use gristmill_transport::frame::{Frame, encode};
+use gristmill_transport::*;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::harness::*;
+
+const CONFIG: TransportConfig = TransportConfig { handshake_timeout: PATIENCE, ..TransportConfig::test() };
+
+thread_local! {
+    /// Each of these tests has one thread.
+    static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Log;
+
+impl io::Write for Log {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        LOG.with_borrow_mut(|log| io::Write::write(log, line))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+async fn is_logged(words: &str) {
+    eventually(words, || LOG.with_borrow(|log| String::from_utf8_lossy(log).contains(words))).await;
+    LOG.take();
+}
+
+fn file(name: &str) -> String {
+    format!("{}/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn shop() -> Certificates {
+    Certificates::new(file(""), "shop.internal")
+}
+
+/// Without a secret.
+fn certified(member: gristmill_messages::MemberId, certificates: Certificates) -> Result<Local, InvalidConfig> {
+    let mut security = Security::default();
+    security.certificates = Some(certificates);
+    Local::with_security(LocalPeer { secret: Secret::default(), ..peer(member) }, CONFIG, security)
+}
+
+async fn start(local: Local) -> Bob {
+    drop(tracing_subscriber::fmt().with_writer(|| Log).try_init());
+    let net = Net::Memory(MemoryNetwork::new());
+    Bob::with(&net, local, net.listen("bob").await)
+}
+
+/// Dials Bob through a relay, which shows `alter` each piece that Alice sends. With `false` the piece is the last.
+async fn relayed(
+    bob: &Bob,
+    pause: Duration,
+    mut alter: impl FnMut(&mut Vec<u8>) -> bool + Send + 'static,
+) -> Result<Connection, ConnectError> {
+    let (mut listener, mut far) = (bob.net.listen("eve").await, bob.connect_raw().await.0);
+    let address = listener.local_address();
+    tokio::spawn(async move {
+        let mut near = listener.accept().await.unwrap();
+        let forth = async {
+            let (mut piece, mut goes_on) = (Vec::with_capacity(1 << 16), true);
+            while goes_on && near.reader.read_buf(&mut piece).await? > 0 {
+                goes_on = alter(&mut piece);
+                far.writer.write_all(&piece).await?;
+                piece.clear();
+                sleep(pause).await;
+            }
+            io::Result::Ok(())
+        };
+        tokio::select! {
+            _ = forth => {}
+            _ = tokio::io::copy(&mut far.reader, &mut near.writer) => {}
+        }
+    });
+    dial(&*bob.net.host("alice"), address.as_str(), Lane::Data, None, &local(ALICE, &CONFIG), script().0).await
+}
+
+/// What Alice sends for a handshake and a call.
+async fn recorded(bob: &Bob) -> Vec<Vec<u8>> {
+    let pieces = Arc::new(Mutex::new(Vec::new()));
+    let recorder = Arc::clone(&pieces);
+    let record = move |piece: &mut Vec<u8>| {
+        recorder.lock().unwrap().push(piece.clone());
+        true
+    };
+    assert_echoes(&relayed(bob, Duration::ZERO, record).await.unwrap()).await;
+    pieces.lock().unwrap().clone()
+}
+
+fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
+    bytes.windows(part.len()).position(|window| window == part)
+}
+
+#[tokio::test]
+async fn a_recording_is_neither_readable_nor_replayable() {
+    let bob = start(local(BOB, &CONFIG)).await;
+    let pieces = recorded(&bob).await;
+    assert!(find(&pieces.concat(), b"shop").is_some() && find(&pieces.concat(), b"ping").is_none());
+    let mut eve = bob.connect_raw().await;
+    eve.write(&pieces[0]).await;
+    eve.frame().await.unwrap();
+    eve.write(&pieces[1..].concat()).await;
+    is_logged("cannot decrypt").await;
+    let mut eve = bob.connect_raw().await;
+    eve.write(&pieces.concat()).await;
+    is_logged("bytes in plain text before TLS").await;
+    bob.assert_serves().await;
+}
+
+#[tokio::test]
+async fn lowered_versions_are_refused() {
+    let mut strict = Security::default();
+    strict.requires_encryption = true;
+    for (security, why) in [(Security::default(), "a frame was altered"), (strict, "which does not encrypt")] {
+        let bob = start(Local::with_security(peer(BOB), CONFIG, security).unwrap()).await;
+        let lower = |piece: &mut Vec<u8>| {
+            // Field 104, `max_version`.
+            find(piece, b"\xc0\x06\x05").into_iter().for_each(|at| piece[at + 2] = 4);
+            true
+        };
+        assert!(relayed(&bob, Duration::ZERO, lower).await.unwrap_err().is_permanent());
+        is_logged(why).await;
+        bob.assert_serves().await;
+    }
+}
+
+#[tokio::test]
+async fn a_cut_or_altered_session_delivers_nothing() {
+    for (cuts, why) in [(true, "the peer hung up"), (false, "its bytes were altered")] {
+        let bob = start(local(BOB, &CONFIG)).await;
+        let harm = move |piece: &mut Vec<u8>| {
+            let is_call = piece.len() > 2_000;
+            if is_call {
+                if cuts { piece.truncate(1_000) } else { piece[1_000] ^= 1 }
+            }
+            !(is_call && cuts)
+        };
+        let connection = relayed(&bob, Duration::ZERO, harm).await.unwrap();
+        let outcome = connection.call(request("echo", vec![7; 2_000]), soon()).await;
+        assert!(matches!(outcome, Err(CallError::ConnectionLost { .. })), "{outcome:?}");
+        is_logged(why).await;
+        bob.assert_serves().await;
+        assert_eq!(bob.watch.request().await.1, "ping");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_stops_halfway_is_dropped() {
+    let bob = start(local(BOB, &TransportConfig::test())).await;
+    let (pieces, mut eve) = (recorded(&bob).await, bob.connect_raw().await);
+    eve.write(&pieces[0]).await;
+    eve.frame().await.unwrap();
+    eve.write(&pieces[1][..20]).await;
+    bob.assert_serves().await;
+    assert_eq!(eve.frame().await, None);
+    is_logged("the handshake took too long").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_pushes_out_no_advancing_handshake() {
+    let bob = Arc::new(start(local(BOB, &TransportConfig { max_handshakes: 4, ..CONFIG })).await);
+    let slow = |bob: Arc<Bob>| async move { relayed(&bob, Duration::from_millis(300), |_| true).await.unwrap() };
+    (0..30).map(|_| slow(Arc::clone(&bob))).collect::<JoinSet<_>>().join_all().await;
+}
+
+#[tokio::test]
+async fn only_certificates_of_the_cluster_are_accepted() {
+    let bob = start(certified(BOB, shop()).unwrap()).await;
+    let spiffe = certified(ALICE, Certificates::new(file(""), "spiffe://example.org/shop")).unwrap();
+    let connection = bob.dial_as(&spiffe).await.0.unwrap();
+    let other =
+        |name| certified(ALICE, shop().authority(file("both.crt")).also_name("mail.internal").certificate(file(name)));
+    for (eve, why) in [
+        (other("foreign.crt").unwrap(), "certificate is of another authority"),
+        (other("mail.crt").unwrap(), "not for shop.internal"),
+        (local(ALICE, &CONFIG), "certificate is missing"),
+    ] {
+        let error = bob.dial_as(&eve).await.0.unwrap_err();
+        assert!(error.is_permanent() && error.to_string().contains(why), "{error}");
+        is_logged(why).await;
+        assert!(start(eve).await.dial_as(&certified(BOB, shop()).unwrap()).await.0.unwrap_err().is_permanent());
+    }
+    assert_echoes(&connection).await;
+}
+
+/// By hand, since a node does not start with one.
+#[tokio::test]
+async fn an_expired_certificate_is_refused() {
+    let bob = start(certified(BOB, shop()).unwrap()).await;
+    let mut opening = Opening::initiator(peer(ALICE), &Policy::default(), Lane::Data, None, Nonce::new([1; 16]));
+    let (mut out, mut eve) = (Outbox::new(), bob.connect_raw().await);
+    let sent = |out: &mut Outbox<_, _>| {
+        let (Some(Effect::Send(frame)), mut bytes) = (out.drain_effects().next(), Vec::new()) else { panic!() };
+        encode(&frame.into(), 4_096, &mut bytes).unwrap();
+        bytes
+    };
+    opening.handle(Input::Start, &mut out);
+    eve.write(&sent(&mut out)).await;
+    let Some(Frame::Other(challenge)) = eve.frame().await else { panic!() };
+    opening.handle(Input::Received(Some(challenge)), &mut out);
+
+    let (mut roots, key) = (RootCertStore::empty(), PrivateKeyDer::from_pem_file(file("tls.key")).unwrap());
+    let [authority, own] = ["ca.crt", "expired.crt"].map(|name| CertificateDer::from_pem_file(file(name)).unwrap());
+    roots.add(authority).unwrap();
+    #[allow(deprecated)] // as ring is
+    let config = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(vec![own], key).unwrap();
+    let (name, socket) = ("shop.internal".try_into().unwrap(), tokio::io::join(eve.0.reader, eve.0.writer));
+    let mut tls = TlsConnector::from(Arc::new(config)).connect(name, socket).await.unwrap();
+    let binding = tls.get_ref().1.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None).unwrap();
+    opening.encrypted(Channel { binding, certificate: None }, &mut out);
+    tls.write_all(&sent(&mut out)).await.unwrap();
+    tls.flush().await.unwrap();
+    is_logged("the initiator's certificate has expired").await;
+    assert_echoes(&bob.dial_as(&certified(ALICE, shop()).unwrap()).await.0.unwrap()).await;
+}
+
+#[test]
+fn files_that_peers_would_refuse_are_named() {
+    for (certificates, why) in [
+        (shop().certificate(file("expired.crt")), "expired.crt: the certificate has expired"),
+        (shop().certificate(file("ca.crt")), "tls.key: it cannot be used with the certificate"),
+        (shop().key(file("ca.crt")), "ca.crt: it has no private key"),
+        (shop().authority(file("none.crt")), "none.crt: "),
+    ] {
+        let error = certified(BOB, certificates).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn certificates_are_renewed_while_connections_stay() {
+    let own = std::env::temp_dir().join(format!("gristmill-renewed-{}.crt", std::process::id()));
+    std::fs::copy(file("foreign.crt"), &own).unwrap();
+    let both = shop().authority(file("both.crt"));
+    let bob = start(certified(BOB, both.clone().certificate(&own)).unwrap()).await;
+    let [lenient, strict] = [both, shop()].map(|certificates| certified(ALICE, certificates).unwrap());
+    let connection = bob.dial_as(&lenient).await.0.unwrap();
+    assert!(bob.dial_as(&strict).await.0.is_err());
+
+    std::fs::write(&own, "-----BEGIN").unwrap();
+    let goes_on = async {
+        while bob.dial_as(&lenient).await.0.is_ok() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        () = goes_on => panic!("a file that is half written was used"),
+        () = is_logged("the former certificates stay in use") => {}
+    }
+    std::fs::copy(file("tls.crt"), &own).unwrap();
+    in_time(async {
+        while bob.dial_as(&strict).await.0.is_err() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    })
+    .await;
+    assert_echoes(&connection).await;
+    std::fs::remove_file(own).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_unread_at_a_close_are_unsent() {
+    let bob = start(local(BOB, &CONFIG)).await;
+    let (connection, _alice) = bob.dial().await;
+    let (accepted, read) = (bob.watch.connected().await, call(&connection, request("hold", ""), soon()));
+    let _held = bob.watch.held().await;
+    let Net::Memory(network) = &bob.net else { panic!() };
+    network.cut("alice", "bob");
+    let unread = call(&connection, request("hold", ""), soon());
+    // The time is paused, so this ends when the call is written.
+    sleep(Duration::from_millis(1)).await;
+    accepted.close("it leaves");
+    assert!(matches!(read.await.unwrap(), Err(CallError::ConnectionLost { .. })));
+    assert!(matches!(unread.await.unwrap(), Err(CallError::NotSent { .. })));
+}
