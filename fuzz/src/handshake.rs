@@ -1,0 +1,192 @@
+//! Both sides of a handshake, with the fuzzer between them: it passes frames on, alters, repeats, reflects and invents
+//! them. A side that has a credential believes nobody who lacks it, and is not lowered to protocol 4.
+//!
+//! Input: a byte of flags for the initiator, one for the acceptor, steps whose number is the side that receives.
+
+use std::collections::VecDeque;
+
+use gristmill_core::Outbox;
+use gristmill_core::session::{
+    Channel, Effect, Event, Handshake, Input, LocalPeer, Nonce, Opening, Peer, Policy, Refusal, RefusalKind, Secret,
+};
+use gristmill_messages::remote::{ConnectRequest, Frame, Lane, frame::MessageType};
+use gristmill_messages::{MemberId, StableHasher};
+use prost::Message;
+
+use crate::script::{step, steps};
+
+// The four lower bits are the numbers of two secrets; 0 is none.
+const CERTIFICATE: u8 = 0x10;
+const STRICT: u8 = 0x20;
+const OLD: u8 = 0x40;
+/// The TLS session of this side ends at a stranger.
+const INTERCEPTED: u8 = 0x80;
+
+/// The next frame of the other side, with the fields of the step's message in place of its own.
+const PASS: u8 = 0;
+const REPEAT: u8 = 1;
+const REFLECT: u8 = 2;
+const INVENT: u8 = 3;
+const ADMIT: u8 = 4;
+const BLOCK: u8 = 5;
+
+pub fn run(input: &[u8]) {
+    play(input);
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let fitting = [[0, 0], [1, 1 | STRICT], [0b0110, 1], [CERTIFICATE; 2], [1 | OLD, 1], [1, 1 | OLD]];
+    let others = [[1, 2], [0, 1], [1, 0], [1, CERTIFICATE], [OLD, CERTIFICATE], [1 | INTERCEPTED, 1]];
+    let mut seeds = Vec::new();
+    for flags in fitting.into_iter().chain(others) {
+        let seed = undisturbed(flags);
+        let is_established = play(&seed).iter().all(|side| matches!(side.end, Some(Event::Established(_))));
+        assert_eq!(is_established, fitting.contains(&flags), "{flags:?}");
+        seeds.push(seed);
+    }
+    let frame = |message| Frame { message_type: Some(message) };
+    let invented: Vec<_> = frames().into_iter().map(frame).collect();
+    let invented = [1, 1, 0, 0, 0].into_iter().zip(&invented).flat_map(|(to, frame)| step(INVENT, to, frame));
+    seeds.push([1, 1].into_iter().chain(invented).collect());
+    let lowered = frame(MessageType::ConnectRequest(ConnectRequest { max_version: 4, ..Default::default() }));
+    seeds.push([vec![1, 1], step(PASS, 1, &lowered), step(PASS, 0, &()), step(PASS, 1, &())].concat());
+    seeds
+}
+
+/// The two frames of an initiator and the three of its acceptor.
+pub fn frames() -> Vec<MessageType> {
+    play(&undisturbed([1, 1])).into_iter().flat_map(|side| side.sent).collect()
+}
+
+fn undisturbed(flags: [u8; 2]) -> Vec<u8> {
+    let steps = [(PASS, 1), (PASS, 0), (PASS, 1), (ADMIT, 1), (PASS, 0), (PASS, 0)];
+    flags.into_iter().chain(steps.into_iter().flat_map(|(action, to)| step(action, to, &()))).collect()
+}
+
+fn play(input: &[u8]) -> Vec<Side> {
+    let Some((flags, script)) = input.split_first_chunk::<2>() else { return Vec::new() };
+    // Nonces repeat here, so secrets must not: a proof that was copied into an input fits no more.
+    let salt = StableHasher::new().field(input).finish();
+    let flags = flags.map(|flags| if flags & OLD == 0 { flags } else { flags & (OLD | 3) });
+    let mut sides = vec![Side::new(0, flags, salt), Side::new(1, flags, salt)];
+    for (action, number, bytes) in steps(script) {
+        let to = usize::from(number % 2);
+        let received = |message_type| {
+            let mut frame = Frame { message_type };
+            match frame.merge(bytes) {
+                Ok(()) => Input::Received(frame.message_type),
+                Err(error) => Input::Refuse(Refusal::new(RefusalKind::Malformed, error)),
+            }
+        };
+        let input = match action % 7 {
+            PASS => received(sides[1 - to].under_way.pop_front()),
+            REPEAT => received(sides[1 - to].sent.get(usize::from(number / 2 % 4)).cloned()),
+            REFLECT => received(sides[to].sent.last().cloned()),
+            INVENT => received(None),
+            ADMIT => Input::Admission(Ok(())),
+            BLOCK => Input::Admission(Err(Refusal::new(RefusalKind::Blocked, "dead"))),
+            _ => Input::Start,
+        };
+        sides[to].handle(input);
+    }
+    sides
+}
+
+enum Machine {
+    Old(Handshake),
+    New(Opening),
+}
+
+struct Side {
+    machine: Machine,
+    index: u8,
+    own: u8,
+    other: u8,
+    sent: Vec<MessageType>,
+    under_way: VecDeque<MessageType>,
+    end: Option<Event>,
+}
+
+impl Side {
+    fn new(index: u8, flags: [u8; 2], salt: u64) -> Self {
+        let (own, other) = (flags[usize::from(index)], flags[usize::from(1 - index)]);
+        let [secret, former_secret] = secrets(own).map(|number| Secret::new(&salt.to_be_bytes().repeat(number.into())));
+        let mut policy = Policy::default();
+        policy.former_secret = former_secret;
+        (policy.has_certificate, policy.requires_encryption) = (own & CERTIFICATE != 0, own & STRICT != 0);
+        let (member, nonce, expected) = (MemberId::new(index.into()), Nonce::new([index; 16]), Some(MemberId::new(1)));
+        let local = LocalPeer { cluster: "shop".into(), member, address: Some("host:1".into()), secret };
+        let machine = match (index, own & OLD) {
+            (0, 0) => Machine::New(Opening::initiator(local, &policy, Lane::Data, expected, nonce)),
+            (_, 0) => Machine::New(Opening::acceptor(local, &policy, nonce)),
+            (0, _) => Machine::Old(Handshake::initiator(local, Lane::Data, expected, nonce)),
+            _ => Machine::Old(Handshake::acceptor(local, nonce)),
+        };
+        let mut side = Self { machine, index, own, other, sent: Vec::new(), under_way: VecDeque::new(), end: None };
+        side.handle(Input::Start);
+        side
+    }
+
+    fn handle(&mut self, input: Input) {
+        let (mut out, channel) = (Outbox::new(), self.channel());
+        match &mut self.machine {
+            Machine::Old(handshake) => handshake.handle(input, &mut out),
+            Machine::New(opening) => {
+                opening.handle(input, &mut out);
+                if opening.wants_tls() {
+                    opening.encrypted(channel, &mut out);
+                }
+            }
+        }
+        assert!(self.end.is_none() || out.is_empty(), "nothing follows the end");
+        for effect in out.drain_effects() {
+            match effect {
+                Effect::Admit(peer) => self.believes(Some(&peer)),
+                Effect::Send(frame) => {
+                    if self.index == 1 && matches!(frame, MessageType::ConnectProof(_)) {
+                        self.believes(None);
+                    }
+                    self.sent.push(frame.clone());
+                    self.under_way.push_back(frame);
+                }
+            }
+        }
+        for event in out.drain_events() {
+            match &event {
+                Event::Established(peer) | Event::MetAnother(peer) => self.believes(Some(peer)),
+                Event::RefusedByPeer(refusal) if refusal.kind == RefusalKind::Blocked => self.believes(None),
+                _ => {}
+            }
+            assert_eq!(self.end.replace(event), None);
+        }
+    }
+
+    fn is_direct(&self) -> bool {
+        (self.own | self.other) & INTERCEPTED == 0
+    }
+
+    fn channel(&self) -> Channel {
+        let checked = if self.is_direct() && self.other & CERTIFICATE != 0 { Ok(()) } else { Err("is missing".into()) };
+        let binding = [if self.is_direct() { 7 } else { self.index }; 32];
+        Channel { binding, certificate: (self.own & CERTIFICATE != 0).then_some(checked) }
+    }
+
+    /// Checks that the side may take its peer for a member. With a certificate, the peer's word is enough.
+    fn believes(&self, peer: Option<&Peer>) {
+        if self.own & !(OLD | INTERCEPTED) == 0 || self.channel().certificate == Some(Ok(())) {
+            return;
+        }
+        let (own, other, either) = (secrets(self.own), secrets(self.other), self.own | self.other);
+        let (version, is_proven) = match either & OLD {
+            0 => (5, self.is_direct() && own.iter().any(|secret| *secret != 0 && other.contains(secret))),
+            _ => (4, either & STRICT == 0 && own[0] != 0 && own[0] == other[0]),
+        };
+        assert!(is_proven, "{:#x} believes {:#x}", self.own, self.other);
+        let (member, address) = (MemberId::new((1 - self.index).into()), Some("host:1".into()));
+        assert!(peer.is_none_or(|peer| *peer == Peer { member, address, lane: Lane::Data, version }), "{peer:?}");
+    }
+}
+
+fn secrets(flags: u8) -> [u8; 2] {
+    [flags & 3, (flags >> 2) & 3]
+}

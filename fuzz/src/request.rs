@@ -1,0 +1,21 @@
+//! The two plain types that `transport/src/frame.rs` takes from its crate. It does not compile if their fields differ.
+
+use std::sync::Arc;
+
+use gristmill_messages::remote::{RequestContext, SystemActor};
+use gristmill_messages::{ActivationId, Payload};
+use smol_str::SmolStr;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Target {
+    Activation(ActivationId),
+    System(SystemActor),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Request {
+    pub target: Target,
+    pub message: SmolStr,
+    pub data: Payload,
+    pub context: Option<Arc<RequestContext>>,
+}
