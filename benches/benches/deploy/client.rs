@@ -1,16 +1,20 @@
-//! A client, which calls grains, publishes on a topic and listens to it.
+//! A client, which calls grains, asks for reminders, publishes on a topic and listens to it.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use gristmill::{ClusterActor, ClusterConfig, ClusterContext, GrainRef, RequestError, Shutdown, Subscription};
-use gristmill_benches::say;
+use gristmill::{ClusterActor, ClusterContext, GrainRef, RequestError, Shutdown, Subscription};
+use gristmill_benches::{say, setting};
 use prost::Message;
 
 use crate::member::Counted;
-use crate::{GRAINS, INTERVAL, end_of_input, now};
+use crate::{GRAINS, PATIENCE, alarm, config, end_of_input, now, version};
+
+/// Answers that a caller keeps, at most.
+const KEPT: usize = 8_192;
 
 /// An answered call.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -29,16 +33,28 @@ pub(crate) struct Answer {
     pub(crate) beyond_drain: f64,
 }
 
+/// A call whose connection ended before the answer, and that may have run.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Unanswered {
+    #[prost(string, tag = "1")]
+    pub(crate) what: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) at: u64,
+    /// That of the client.
+    #[prost(uint32, tag = "3")]
+    pub(crate) protocol: u32,
+}
+
 /// What the callers of a client have seen.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Report {
+    /// In a long run, an even sample of them.
     #[prost(message, repeated, tag = "1")]
     pub(crate) answers: Vec<Answer>,
     #[prost(string, repeated, tag = "2")]
     pub(crate) failed: Vec<String>,
-    /// Calls that a member has not answered before it ended, and that may have run.
-    #[prost(string, repeated, tag = "7")]
-    pub(crate) unanswered: Vec<String>,
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) unanswered: Vec<Unanswered>,
     /// Increments that were lost, or made twice.
     #[prost(uint64, tag = "3")]
     pub(crate) miscounted: u64,
@@ -50,12 +66,30 @@ pub(crate) struct Report {
     /// Those of them that came twice, or after a later one.
     #[prost(uint64, tag = "6")]
     pub(crate) disordered: u64,
-    /// Publications whose outcome is not known.
     #[prost(uint64, tag = "8")]
+    pub(crate) answered: u64,
+    /// The greatest [`Answer::beyond_drain`] of all calls.
+    #[prost(double, tag = "9")]
+    pub(crate) longest: f64,
+    #[prost(uint64, tag = "10")]
+    pub(crate) reminders: u64,
+    /// Publications that were under way when the activation of their topic ended.
+    #[prost(uint64, tag = "11")]
     pub(crate) unsure: u64,
 }
 
 impl Report {
+    pub(crate) fn fail(&mut self, what: impl Display, began: u64, error: &RequestError) {
+        let (at, protocol) = (now(), version::PROTOCOL);
+        let what = format!("client of protocol {protocol}, {what}, after {} us: {error}", at - began);
+        match error {
+            RequestError::UnknownOutcome { detail } if detail.contains("the connection is gone") => {
+                self.unanswered.push(Unanswered { what, at, protocol })
+            }
+            _ => self.failed.push(what),
+        }
+    }
+
     pub(crate) fn add(&mut self, other: Self) {
         self.answers.extend(other.answers);
         self.failed.extend(other.failed);
@@ -64,7 +98,21 @@ impl Report {
         self.published += other.published;
         self.heard += other.heard;
         self.disordered += other.disordered;
+        self.answered += other.answered;
+        self.longest = self.longest.max(other.longest);
+        self.reminders += other.reminders;
         self.unsure += other.unsure;
+    }
+
+    fn note(&mut self, answer: Answer) {
+        self.answered += 1;
+        self.longest = self.longest.max(answer.beyond_drain);
+        if self.answers.len() < KEPT {
+            self.answers.push(answer);
+        } else if let Some(kept) = self.answers.get_mut((answer.at % self.answered) as usize) {
+            // Reservoir sampling; the clock serves as a random number.
+            *kept = answer;
+        }
     }
 }
 
@@ -89,24 +137,22 @@ async fn call(grains: Vec<(usize, GrainRef)>, pause: Duration, stopped: Arc<Atom
                     };
                     let [took, beyond_drain] = [at - began, at - began - drained].map(|time| time as f64 / 1e3);
                     let (grain, activation) = (*grain as u64, counted.activation);
-                    report.answers.push(Answer { grain, activation, at, took, beyond_drain });
+                    report.note(Answer { grain, activation, at, took, beyond_drain });
                 }
                 Err(error) => {
                     *unknown += u64::from(error.may_have_run());
-                    let unanswered = matches!(error, RequestError::UnknownOutcome { .. });
-                    let failed = if unanswered { &mut report.unanswered } else { &mut report.failed };
-                    failed.push(format!("grain {grain} after {} us: {error}", at - began));
+                    report.fail(format_args!("grain {grain}"), began, &error);
                 }
             }
-            tokio::time::sleep(pause).await;
+            if !pause.is_zero() && !stopped.load(Ordering::Relaxed) {
+                tokio::time::sleep(pause).await;
+            }
         }
         if is_last {
             return report;
         }
     }
 }
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 const TOPIC: &str = "news";
 
@@ -129,10 +175,11 @@ async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, st
     let (mut report, mut last) = (Report::default(), None);
     while last.is_none_or(|(last, _)| heard.load(Ordering::Relaxed) <= last) {
         report.published += 1;
-        match context.publish(TOPIC, News { client, number: report.published }).await {
+        let (began, number) = (now(), report.published);
+        match context.publish(TOPIC, News { client, number }).await {
             Ok(_) => {}
-            Err(RequestError::UnknownOutcome { .. }) => report.unsure += 1,
-            Err(error) => report.failed.push(format!("publication {}: {error}", report.published)),
+            Err(RequestError::UnknownOutcome { detail }) if detail.contains("the grain ended") => report.unsure += 1,
+            Err(error) => report.fail(format_args!("publication {number}"), began, &error),
         }
         if last.is_none() && stopped.load(Ordering::Relaxed) {
             last = Some((report.published, Instant::now()));
@@ -162,20 +209,20 @@ async fn listen(mut news: Subscription<News>, client: u64, own: Arc<AtomicU64>) 
 
 /// One of `clients`, which share the callers and the grains. When its standard input ends, it writes its report.
 pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers: usize, seeds: &[&str]) {
-    // On a busy machine a call may take long, which is no failure.
-    let config = ClusterConfig::builder("bench").seeds(seeds.iter().copied()).request_timeout(PATIENCE);
-    let config = config.build().unwrap();
+    let pause = Duration::from_secs(callers as u64).checked_div(setting("RATE", 4_000) as u32).unwrap_or_default();
+    let config = config(seeds).build().unwrap();
     let (node, context) = ClusterActor::start_client(config).await.unwrap();
     let (stopped, own, number) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)), client as u64);
     let news = context.subscribe(TOPIC).await.unwrap();
     let mut tasks = vec![
         tokio::spawn(listen(news, number, Arc::clone(&own))),
         tokio::spawn(publish(context.clone(), number, own, Arc::clone(&stopped))),
+        tokio::spawn(alarm::set(context.clone(), directory.to_owned(), number, Arc::clone(&stopped))),
     ];
     tasks.extend((client..callers).step_by(clients).map(|caller| {
         let grains = (caller..GRAINS).step_by(callers);
         let grains = grains.map(|grain| (grain, context.grain(("counter", grain.to_string())))).collect();
-        tokio::spawn(call(grains, INTERVAL * callers as u32, Arc::clone(&stopped)))
+        tokio::spawn(call(grains, pause, Arc::clone(&stopped)))
     }));
     say("calling");
     end_of_input().await;

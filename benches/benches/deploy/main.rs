@@ -1,18 +1,26 @@
 //! What callers notice when members come and go: a rolling restart of five members, and a sixth one that joins.
 //!
-//! Members and clients are processes. 64 callers share 1,000 grains, some of which save each change in a storage, while
-//! the clients publish on a topic. `LOOP_MS` (300000) is how long members are replaced, `REPS` (10) how often the sixth
-//! one joins. It fails if a grain ran twice at the same time, a call failed, an increment was lost, or a message came
-//! twice or too late. The times depend on the machine and are only printed.
+//! Members and clients are processes with a secret. 64 callers share 1,000 grains, some of which save each change in a
+//! storage, while the clients publish on a topic and ask for reminders. Rolling restarts use PostgreSQL where it is
+//! installed, and then send stored calls, too; all else uses redb. It fails if a grain ran twice at the same time, a
+//! call failed, an increment, a reminder or a stored call was lost, a stored call or a message came twice, or a message
+//! too late. The times depend on the machine and are only printed.
+//!
+//! `LOOP_MS` (300000) is how long members are replaced in each of two orders, `REPS` (10) how often the sixth one
+//! joins, `RATE` (4000) how many calls all callers make in a second at most; 0 is no limit. `DRAIN_MS` (2000) is how
+//! long the slowest grains take to end.
 //!
 //! `PROGRAMS` names builds of this program, separated by commas. Each has a client, and replaces all members of the one
-//! before, until the first one is back. So CI updates members of the first released version, and goes back. A member of
-//! that version ends without an answer to calls that come late: one in 20,000 may get none, and more where all wait for
-//! the processor. That version compiles this program, too: nothing newer may be used here.
+//! before, until the first one is back. So `.ci/update` updates members of the first released version, and goes back.
+//! Its protocol cannot tell which calls a member has left unread at its end: one in 2,000 may get no answer, and more
+//! where all wait for the processor. That version compiles this program, too: what is newer belongs in [`version`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
+mod alarm;
 mod client;
 mod member;
+mod offer;
+mod version;
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -20,22 +28,40 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use gristmill_benches::{OtherProcess, argument, run, setting, wanted};
+use gristmill::{ClusterConfig, ClusterConfigBuilder};
+use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
-use crate::client::{Answer, Report};
+use crate::client::{Answer, Report, Unanswered};
+// With `Folder`, which the server of the tests expects here.
+use crate::version::*;
 
 const MEMBERS: usize = 5;
 const GRAINS: usize = 1_000;
 const CALLERS: usize = 64;
-/// The time between two calls of all callers together: the members must not wait for the processor.
-const INTERVAL: Duration = Duration::from_micros(250);
+const CLUSTER: &str = "bench";
+/// The protocol of the first released version.
+const OLD: u32 = 4;
+/// The file with the address of PostgreSQL, if that is the storage.
+const DATABASE: &str = "database";
+/// On a busy machine a call may take long, which is no failure.
+const PATIENCE: Duration = Duration::from_secs(60);
+
 /// The longest time that a grain takes to save its state.
-const LONGEST_DRAIN: Duration = Duration::from_secs(2);
+fn longest_drain() -> Duration {
+    Duration::from_millis(setting("DRAIN_MS", 2_000))
+}
 
 /// Microseconds by a clock that all processes of the machine share.
 fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as u64
+}
+
+fn config(seeds: &[&str]) -> ClusterConfigBuilder {
+    ClusterConfig::builder(CLUSTER)
+        .secret("known to all nodes of this benchmark")
+        .seeds(seeds.iter().copied())
+        .request_timeout(PATIENCE)
 }
 
 async fn end_of_input() {
@@ -53,15 +79,44 @@ struct Members {
     directory: PathBuf,
     programs: Vec<String>,
     processes: VecDeque<OtherProcess>,
-    started: usize,
+    /// The protocol of each member that [`start`](Self::start) has started.
+    started: Vec<u32>,
+    /// When each of them had ended.
+    ended: Vec<u64>,
 }
 
 impl Members {
     /// Each program replaces all members of the one before.
     fn start(&mut self, listen: &str) {
-        let program = &self.programs[self.started / MEMBERS % self.programs.len()];
-        self.processes.push_back(OtherProcess::start_build(program, &self.argument(&["member", listen])));
-        self.started += 1;
+        let program = &self.programs[self.started.len() / MEMBERS % self.programs.len()];
+        let protocol = OtherProcess::start_build(program, "protocol").said.parse().unwrap();
+        let member = OtherProcess::start_build(program, &self.argument(&["member", listen]));
+        assert_eq!(offer::offer(&member.said), (protocol, protocol > OLD), "the protocol of {program}, and TLS");
+        self.processes.push_back(member);
+        self.started.push(protocol);
+    }
+
+    fn end(&mut self, oldest: OtherProcess) {
+        oldest.end();
+        self.ended.push(now());
+    }
+
+    /// Whether a member ended within 2 s of this failure, and the nearest such member or the client is old.
+    fn excuses(&self, call: &Unanswered) -> bool {
+        let nearest = self.ended.iter().map(|at| at.abs_diff(call.at)).zip(&self.started).min();
+        nearest.is_some_and(|(distance, member)| distance < 2_000_000 && call.protocol.min(*member) == OLD)
+    }
+
+    /// Replaces all members by one of this build, which takes up the stored calls that wait. Counts what went wrong.
+    fn audit(&mut self, case: &str, url: &str) -> u64 {
+        let last = OtherProcess::start(&self.argument(&["last member"]));
+        std::thread::scope(|scope| {
+            for member in self.processes.drain(..) {
+                scope.spawn(|| member.end());
+            }
+        });
+        let (case, directory, url) = (case.to_owned(), self.directory.clone(), url.to_owned());
+        run(async move { audit(&case, &directory, &url, &last.said).await })
     }
 
     /// The folder comes first, and the members that run last.
@@ -77,13 +132,18 @@ impl Members {
 fn calls_during<T>(
     case: &str,
     callers: usize,
+    url: Option<&str>,
     listen: impl Fn(usize) -> String,
     change: impl FnOnce(&mut Members) -> T,
 ) -> (Report, T) {
     let directory = std::env::temp_dir().join(format!("gristmill-deploy-{}", std::process::id()));
     std::fs::create_dir_all(directory.join("grains")).unwrap();
-    let (programs, processes) = (programs(), VecDeque::new());
-    let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started: 0 };
+    std::fs::create_dir_all(directory.join(alarm::FOLDER)).unwrap();
+    if let Some(url) = url {
+        std::fs::write(directory.join(DATABASE), url).unwrap();
+    }
+    let (programs, processes, started, ended) = (programs(), VecDeque::new(), Vec::new(), Vec::new());
+    let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started, ended };
     (0..MEMBERS).for_each(|index| members.start(&listen(index)));
     let [clients, callers] = [programs.len(), callers].map(|number| number.to_string());
     let started = programs.iter().enumerate().map(|(client, program)| {
@@ -97,20 +157,35 @@ fn calls_during<T>(
         let written = std::fs::read(directory.join(format!("client-{client}"))).unwrap();
         report.add(Report::decode(&*written).unwrap());
     }
+    let missed = alarm::missed(&directory);
+    let wrong_payments = url.map_or(0, |url| members.audit(case, url));
+    let unexcused = report.unanswered.extract_if(.., |call| !members.excuses(call));
+    report.failed.extend(unexcused.map(|call| call.what));
+    let old = members.started.iter().filter(|protocol| **protocol == OLD).count();
+    row(case, "members that offered protocol 4, plain", old, "");
+    row(case, &format!("members that offered protocol {PROTOCOL}, with TLS"), members.started.len() - old, "");
     drop(members);
     let overlaps = member::overlaps(&directory.join("grains"));
     std::fs::remove_dir_all(directory).unwrap();
-    row(case, "calls", report.answers.len(), "");
+    row(case, "calls", report.answered, "");
     row(case, "activations that overlapped", overlaps, "0");
     row(case, "failed calls", report.failed.len(), "0");
-    row(case, "calls without an answer", report.unanswered.len(), "0");
+    row(case, "calls in protocol 4 without an answer at the end of a member", report.unanswered.len(), "");
     row(case, "lost increments", report.miscounted, "0");
     row(case, "messages published", report.published, "");
     row(case, "messages heard", report.heard, report.published * programs.len() as u64);
     row(case, "messages heard twice or out of order", report.disordered, "0");
-    row(case, "messages that may have got lost while their topic moved", report.unsure, "");
-    report.failed.iter().chain(&report.unanswered).take(10).for_each(|failed| println!("{failed}"));
+    // An old member ends a topic without the receipts that are due. A client cannot tell whose topic it was, and has
+    // one publication under way when a member joins or leaves.
+    let may_be_unsure = 2 * old * programs.len();
+    row(case, "publications without a receipt when their topic moved", report.unsure, may_be_unsure);
+    row(case, "reminders", report.reminders, "");
+    row(case, "missed reminders", missed, "0");
+    report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
+    report.unanswered.iter().take(10).for_each(|call| println!("in protocol 4: {}", call.what));
+    assert_eq!((missed, wrong_payments), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
+    assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
 }
 
@@ -125,22 +200,24 @@ fn quantile(times: &mut [f64], part: f64) -> f64 {
 
 /// Replaces the members one after the other, without a pause.
 fn rolling_restart(case: &str, stop_first: bool) -> Report {
+    let database = run(database());
+    let url = database.as_ref().map(|(_, url)| url.as_str());
     let until = now() + setting("LOOP_MS", 300_000) * 1_000;
     // Below the ports that the system assigns, so that no other connection takes one while its member restarts.
     let port = |index| 10_000 + (std::process::id() as usize % 2_000) * 10 + index;
     let listen = |index| format!("127.0.0.1:{}", if stop_first { port(index) } else { 0 });
-    let (report, replaced) = calls_during(case, CALLERS, listen, move |members| {
+    let (report, replaced) = calls_during(case, CALLERS, url, listen, move |members| {
         let (mut replaced, programs) = (0, members.programs.len());
         let least = if programs > 1 { MEMBERS * programs } else { 0 };
         while now() < until || replaced < least {
             let old = members.processes.pop_front().unwrap();
             if stop_first {
                 let address = old.said.clone();
-                old.end();
+                members.end(old);
                 members.start(&address);
             } else {
                 members.start("127.0.0.1:0");
-                old.end();
+                members.end(old);
             }
             replaced += 1;
         }
@@ -154,7 +231,7 @@ fn rolling_restart(case: &str, stop_first: bool) -> Report {
         format_args!("{:.1} ms", quantile(&mut beyond, 0.999)),
         "",
     );
-    row(case, "the longest", format_args!("{:.0} ms", quantile(&mut beyond, 1.0)), "1000 ms");
+    row(case, "the longest", format_args!("{:.0} ms", report.longest), "1000 ms");
     report
 }
 
@@ -165,22 +242,22 @@ fn join(case: &str) -> Report {
     let (mut report, joined) = calls_during(
         case,
         GRAINS,
+        None,
         |_| "127.0.0.1:0".to_owned(),
         |members| {
             let join = |_| {
-                std::thread::sleep(LONGEST_DRAIN + 2 * SECOND);
+                std::thread::sleep(longest_drain() + 2 * SECOND);
                 let at = now();
                 let newcomer = members.argument(&["member", "127.0.0.1:0"]);
                 members.processes.push_back(OtherProcess::start_behind(&newcomer));
-                std::thread::sleep(LONGEST_DRAIN + SECOND);
+                std::thread::sleep(longest_drain() + SECOND);
                 members.processes.pop_back().unwrap().end();
                 at..now()
             };
             (0..setting("REPS", 10)).map(join).collect::<Vec<_>>()
         },
     );
-    // Those of each grain stay in their order.
-    report.answers.sort_by_key(|answer| answer.grain);
+    report.answers.sort_by_key(|answer| (answer.grain, answer.at));
     let second = SECOND.as_micros() as u64;
     let (mut ratios, mut waits) = ([vec![], vec![]], vec![]);
     for Range { start, end } in joined {
@@ -215,7 +292,13 @@ fn main() {
             let words: Vec<_> = argument.split('\n').collect();
             let number = |word: &str| word.parse().unwrap();
             match words[..] {
-                [directory, "member", listen, ref seeds @ ..] => member::run(directory.as_ref(), listen, seeds).await,
+                [directory, "member", listen, ref seeds @ ..] => {
+                    member::run(directory.as_ref(), listen, true, seeds).await
+                }
+                [directory, "last member", ref seeds @ ..] => {
+                    member::run(directory.as_ref(), "127.0.0.1:0", false, seeds).await
+                }
+                ["protocol"] => say(PROTOCOL),
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;
                 }
@@ -233,18 +316,18 @@ fn main() {
     if wanted("join") {
         all.add(join("join"));
     }
-    let (calls, unanswered) = (all.answers.len() + all.unanswered.len(), all.unanswered.len());
+    let (calls, unanswered) = (all.answered as usize + all.unanswered.len(), all.unanswered.len());
     let mut took: Vec<_> = all.answers.iter().map(|answer| answer.took).collect();
     let median = quantile(&mut took, 0.5);
     let may_be = match programs().len() {
         1 => 0,
         // All wait for the processor, and learn too late that a member ends.
-        _ if median > 3.0 => calls,
-        // A member may lose a few at once, which in a short run are more than one in 20,000.
-        _ => (calls / 20_000).max(5),
+        _ if median > 3.0 => (calls / 1_000).max(CALLERS),
+        // A member may lose a few at once, which in a short run are more than one in 2,000.
+        _ => (calls / 2_000).max(5),
     };
     println!(
-        "{unanswered} of {calls} calls got no answer; the limit is {may_be}. Half of all took less than {median:.1} ms"
+        "{unanswered} of {calls} calls got no answer in protocol 4; the limit is {may_be}. The median is {median:.1} ms"
     );
     assert!(unanswered <= may_be, "too many calls got no answer");
 }

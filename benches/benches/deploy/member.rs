@@ -2,17 +2,17 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::Write;
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use gristmill::{
-    Call, ClusterActor, ClusterConfig, DeactivationReason, Grain, GrainContext, GrainError, Kind, RedbStorage, Reply,
+    Call, ClusterActor, DeactivationReason, Grain, GrainContext, GrainError, Kind, PostgresStorage, RedbStorage, Reply,
     Shutdown, State,
 };
 use gristmill_benches::say;
 
-use crate::{LONGEST_DRAIN, end_of_input, now};
+use crate::{DATABASE, alarm, config, end_of_input, longest_drain, now, version};
 
 /// Every so many grains, one saves each increment in the storage that the members share; the others save their sum at
 /// their end.
@@ -23,7 +23,7 @@ const STORED_ONE_IN: usize = 10;
 pub(crate) struct Counted {
     #[prost(uint64, tag = "1")]
     pub(crate) calls: u64,
-    /// How many activations the grain has had.
+    /// Grows with each activation of the grain.
     #[prost(uint64, tag = "2")]
     pub(crate) activation: u64,
     /// When the activation before this one began to drain, and when it had ended.
@@ -53,7 +53,7 @@ impl Counter {
     }
 }
 
-fn append(file: &Path, line: impl Display) {
+pub(crate) fn append(file: &Path, line: impl Display) {
     // One write for the whole line: those of two processes do not mix.
     File::options().append(true).create(true).open(file).unwrap().write_all(format!("{line}\n").as_bytes()).unwrap();
 }
@@ -76,20 +76,24 @@ impl Grain for Counter {
         }
         let file = self.file(context);
         append(&file, BEGINS);
-        let history = std::fs::read_to_string(file).unwrap();
-        let (begins, ends): (Vec<_>, Vec<_>) = history.lines().partition(|line| *line == BEGINS);
-        let saved = ends.last().into_iter().flat_map(|line| line.split(' ')).map(|number| number.parse().unwrap());
+        // The last lines are enough, however long the file has become.
+        let (mut file, mut history) = (File::open(file).unwrap(), String::new());
+        let length = file.metadata().unwrap().len();
+        file.seek(SeekFrom::Start(length.saturating_sub(1_024))).unwrap();
+        file.read_to_string(&mut history).unwrap();
+        let end = history.lines().rfind(|line| *line != BEGINS);
+        let saved = end.into_iter().flat_map(|line| line.split(' ')).map(|number| number.parse().unwrap());
         let saved: Vec<u64> = saved.collect();
         let calls = self.stored.as_deref().or(saved.first()).copied().unwrap_or_default();
-        self.answer = Counted { calls, activation: begins.len() as u64, drained: saved.into_iter().skip(1).collect() };
+        self.answer = Counted { calls, activation: length, drained: saved.into_iter().skip(1).collect() };
         Ok(())
     }
 
     async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
         let began = now();
-        // The clock serves as a random number. Half of the grains take 8 ms at most, one in eight more than 700 ms.
+        // The clock serves as a random number. Of 2 s, half of the grains take up to 8 ms, one in eight over 700 ms.
         let random = (began % 1_000) as f64 / 1e3;
-        tokio::time::sleep(LONGEST_DRAIN.mul_f64(random.powi(8))).await;
+        tokio::time::sleep(longest_drain().mul_f64(random.powi(8))).await;
         append(&self.file(context), format_args!("{} {began} {}", self.answer.calls, now()));
     }
 
@@ -105,15 +109,26 @@ impl Grain for Counter {
     }
 }
 
-/// Leaves when its standard input ends. The folder has one for the grains, and the storage.
-pub(crate) async fn run(directory: &Path, listen: &str, seeds: &[&str]) {
-    let (grains, storage) = (directory.join("grains"), RedbStorage::open(directory.join("state.redb")).unwrap());
+/// Leaves when its standard input ends. The folder has one for the grains, and the storage or its address.
+pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&str]) {
+    let grains = directory.join("grains");
     let kind =
         Kind::new("counter", move || Counter { directory: grains.clone(), answer: Counted::default(), stored: None });
-    let config = ClusterConfig::builder("bench").kind(kind).storage(storage).listen(listen);
-    let config = config.seeds(seeds.iter().copied()).build().unwrap();
-    let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
+    let config = config(seeds).kind(kind).kind(alarm::kind(directory)).listen(listen);
+    let url = std::fs::read_to_string(directory.join(DATABASE)).ok();
+    let config = match &url {
+        Some(url) => {
+            let config = config.storage(PostgresStorage::connect(url).await.unwrap());
+            version::kinds().into_iter().fold(config, |config, kind| config.kind(kind))
+        }
+        None => config.storage(RedbStorage::open(directory.join("state.redb")).unwrap()),
+    };
+    let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     say(context.address());
-    end_of_input().await;
+    if pays && url.is_some() {
+        version::pay(directory, &context).await;
+    } else {
+        end_of_input().await;
+    }
     cluster.shutdown(Shutdown::graceful(Duration::from_secs(10))).await.unwrap();
 }
