@@ -177,9 +177,9 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The shared secret of the cluster's nodes. With it all connections are encrypted, and each handshake proves it
-    /// without sending it. An empty one is none; one of spaces and newlines alone is refused, and one of fewer than 16
-    /// bytes gets a warning in the log.
+    /// The shared secret of the cluster's nodes. Connections are encrypted with it, apart from those with
+    /// [old nodes](Self::require_encryption), and each handshake proves it without sending it. An empty one is none;
+    /// one of spaces and newlines alone is refused, and one of fewer than 16 bytes gets a warning in the log.
     pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = secret.as_ref();
         self.blank_secret = !secret.is_empty() && secret.trim_ascii().is_empty();
@@ -189,10 +189,10 @@ impl ClusterConfigBuilder {
     }
 
     /// The secret that the cluster had before, with which nodes are accepted, too. To change the secret, restart each
-    /// node with both, and then with the new one alone. An empty or blank one is none.
+    /// node with both, and then with the new one alone. An empty or blank one is none. Nodes of protocol 4 cannot use it.
     pub fn former_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = Some(secret.as_ref()).filter(|secret| !secret.trim_ascii().is_empty());
-        self.config.security.other_secret = secret.map(Secret::new).unwrap_or_default();
+        self.config.security.former_secret = secret.map(Secret::new).unwrap_or_default();
         self
     }
 
@@ -306,7 +306,7 @@ impl ClusterConfigBuilder {
         let encrypts = has_secret || config.security.certificates.is_some();
         let rule = "it needs a secret or certificates";
         check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
-        check("former_secret", "set", encrypts || config.security.other_secret.is_empty(), rule)?;
+        check("former_secret", "set", encrypts || config.security.former_secret.is_empty(), rule)?;
         if short_secret {
             tracing::warn!("a secret of fewer than 16 bytes can be guessed: make one with `openssl rand -hex 16`");
         }

@@ -66,13 +66,15 @@ impl Health {
         }
     }
 
-    /// What is wrong although the node serves, a sentence for each: members with other settings than this one.
+    /// What is wrong although the node serves, a sentence for each: other settings on a member, or a certificate that
+    /// has expired.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let Life::Running(context) = &**self.0.load() else { return Vec::new() };
         let (topology, others) = (context.topology(), context.node().other_settings.load());
         let warning = |(id, differences)| Some(format!("{}: {differences}", topology.member(id)?.address));
-        others.iter().filter_map(|(id, differences)| warning((*id, differences))).collect()
+        let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
+        settings.chain(context.node().remoting.local().certificate_problem()).collect()
     }
 
     pub(crate) fn set(&self, life: Life) {

@@ -57,7 +57,7 @@ pub(crate) struct Block {
 
 /// A publication that waits to be sent to its topic.
 pub(crate) struct Publication {
-    pub(crate) batch: bytes::Bytes,
+    pub(crate) batch: Vec<u8>,
     pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, crate::RequestError>>,
 }
 

@@ -54,8 +54,8 @@ impl Remoting {
         &self.dialer.network
     }
 
-    pub(crate) fn frame_limit(&self) -> usize {
-        self.dialer.local.config().frame_limit
+    pub(crate) fn local(&self) -> &Local {
+        &self.dialer.local
     }
 
     /// The endpoint of a member, created if there is none.

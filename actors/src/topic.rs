@@ -7,6 +7,7 @@
 //! moves.
 
 mod actor;
+mod batch;
 mod delivery;
 mod publisher;
 mod queue;
@@ -23,8 +24,8 @@ use futures_util::Stream;
 use futures_util::future::join_all;
 use gristmill_core::topic::{Config, PublishReceipt};
 use gristmill_messages::cluster::{
-    ClusterTopology, PubSubBatchTransport, PubSubEnvelope, SubscribeRequest, SubscribeResponse, SubscriberIdentity,
-    TopologyRequest, UnsubscribeRequest, UnsubscribeResponse, subscriber_identity,
+    ClusterTopology, SubscribeRequest, SubscribeResponse, SubscriberIdentity, TopologyRequest, UnsubscribeRequest,
+    UnsubscribeResponse, subscriber_identity,
 };
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ClusterIdentity, MemberId, full_name};
@@ -206,20 +207,13 @@ impl ClusterContext {
         topic: impl Into<String>,
         messages: impl IntoIterator<Item = M>,
     ) -> Result<PublishReceipt, RequestError> {
-        let envelope =
-            |message: M| PubSubEnvelope { type_id: 0, message_data: message.encode_to_vec().into(), serializer_id: 0 };
-        let batch = PubSubBatchTransport {
-            type_names: vec![full_name::<M>().into()],
-            envelopes: messages.into_iter().map(envelope).collect(),
-        };
+        let (batch, messages) = batch::encode(messages);
         // A longer batch would not fit into any stream.
-        let (messages, limit) = (batch.envelopes.len(), SUBSCRIBER_BUFFER);
+        let limit = SUBSCRIBER_BUFFER;
         if messages > limit {
             return Err(RequestError::BatchTooLong { messages, limit });
         }
-        let encoded = batch.encode_to_vec().into();
-        drop(batch);
-        publisher::publish(self, topic.into(), encoded).await
+        publisher::publish(self, topic.into(), batch).await
     }
 
     async fn set_subscribed(

@@ -69,6 +69,8 @@ mod guide {
     struct Testing;
     #[doc = include_str!("../../docs/guide/deploying.md")]
     struct Deploying;
+    #[doc = include_str!("../../docs/guide/security.md")]
+    struct Security;
     #[doc = include_str!("../../docs/guide/from-protoactor-go.md")]
     struct FromProtoactorGo;
     #[doc = include_str!("../../docs/guide/from-ractor.md")]

@@ -110,8 +110,8 @@ pub struct InvalidConfig(String);
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Security {
-    /// See [`Policy::other_secret`].
-    pub other_secret: Secret,
+    /// See [`Policy::former_secret`].
+    pub former_secret: Secret,
     /// By which peers are accepted, too.
     pub certificates: Option<Certificates>,
     /// See [`Policy::requires_encryption`].
@@ -146,16 +146,21 @@ impl Local {
     pub fn with_security(peer: LocalPeer, config: TransportConfig, security: Security) -> Result<Self, InvalidConfig> {
         config.validate()?;
         let mut policy = Policy::default();
-        policy.other_secret = security.other_secret;
+        policy.former_secret = security.former_secret;
         policy.has_certificate = security.certificates.is_some();
         policy.requires_encryption = security.requires_encryption;
         let tls = match security.certificates {
-            Some(files) => {
-                Tls::Certified(Box::new(Renewed::new(files, peer.address.is_some()).map_err(InvalidConfig)?))
-            }
+            Some(files) => Tls::Certified(Renewed::new(&files, peer.address.is_some()).map_err(InvalidConfig)?),
             None => Tls::Anonymous(OnceLock::new()),
         };
         Ok(Self(Arc::new(Shared { peer, config, policy, tls })))
+    }
+
+    /// Why peers would refuse this node's certificate now, if they would: it was not renewed in time.
+    #[must_use]
+    pub fn certificate_problem(&self) -> Option<String> {
+        let Tls::Certified(files) = self.tls() else { return None };
+        files.current().check_own().err()
     }
 
     pub(crate) fn policy(&self) -> &Policy {

@@ -44,7 +44,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::config::Local;
-use crate::frame::{Decoder, FrameError, name_len};
+use crate::frame::{Decoder, FrameError, LastRead, name_len};
 use crate::network::Stream;
 use crate::{Handler, Outcome, Request};
 use calls::Answer;
@@ -393,7 +393,7 @@ impl Shared {
         self.close_after(reason, None);
     }
 
-    fn close_after(&self, reason: CloseReason, last_read_by_peer: Option<u64>) {
+    fn close_after(&self, reason: CloseReason, last_read_by_peer: Option<LastRead>) {
         let names_last_request = self.peer.version >= 5;
         let farewell = reason.is_orderly().then(|| Farewell { reason: reason.to_string(), names_last_request });
         if self.reason.set(reason).is_err() {

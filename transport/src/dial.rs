@@ -157,7 +157,7 @@ pub(crate) async fn shake_hands(
             handshake.handle(receive(&mut stream, &mut decoder).await.map_err(lost)?, &mut out);
         } else if decoder.restart() {
             // Boxed, since it is large, and would stay in the task of the connection.
-            let encrypted = Box::pin(local.tls().encrypt(stream, handshake.is_initiator())).await;
+            let encrypted = Box::pin(local.tls().encrypt(stream, handshake.is_initiator(), &mut advanced)).await;
             let channel;
             (stream, channel) = encrypted.map_err(|error| lost(no_tls(&error)))?;
             handshake.encrypted(channel, &mut out);
@@ -175,6 +175,8 @@ fn no_tls(error: &io::Error) -> io::Error {
 }
 
 async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> io::Result<Input> {
+    // The decoder skips some frames, of which a stranger could send any number.
+    let mut reader = (&mut stream.reader).take(2 * MAX_FRAME as u64);
     loop {
         match decoder.next_frame() {
             Ok(Some(Frame::Other(message))) => return Ok(Input::Received(Some(message))),
@@ -183,7 +185,7 @@ async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> io::Result<Input
             Err(error) => return Ok(Input::Refuse(Refusal::new(RefusalKind::Malformed, error))),
         }
         decoder.buffer().reserve(READ);
-        if stream.reader.read_buf(decoder.buffer()).await? == 0 {
+        if reader.read_buf(decoder.buffer()).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }

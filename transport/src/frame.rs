@@ -22,9 +22,9 @@
 //! Numbers are big-endian. A long call or reply is sent in parts, so that other frames need not wait behind it. Each
 //! part is a frame that begins with `03`, the last one with `04`. `05` tells the
 //! receiver to drop the parts that it has. `06` and a number of 4 bytes tell the sender how many parts were read; it
-//! waits for that before it sends many more. Since protocol 5, `07` and an id of 8 bytes come before the last frame
-//! of a connection: no request with a greater id was read. Any other frame is a [`remote::Frame`]; protobuf never
-//! begins with a byte below 8.
+//! waits for that before it sends many more. Since protocol 5, `07` and two ids of 8 bytes come before the last frame
+//! of a connection: those of the last short and the last long call that were read. Any other frame is a
+//! [`remote::Frame`]; protobuf never begins with a byte below 8.
 //!
 //! A length is checked against the limit before anything is reserved for it, and memory grows with the bytes that
 //! arrive, not with the length that is claimed.
@@ -226,11 +226,19 @@ pub(crate) fn put_part(long: &mut Long, out: &mut Vec<u8>) -> bool {
     is_last
 }
 
+/// The ids of the last calls that were read. Short ones keep their order, and so do long ones.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LastRead {
+    pub(crate) short: u64,
+    pub(crate) long: u64,
+}
+
 /// Tells the receiver that its later requests were not read.
-pub(crate) fn put_last_read(id: u64, out: &mut Vec<u8>) {
-    out.put_u32(9);
+pub(crate) fn put_last_read(last: LastRead, out: &mut Vec<u8>) {
+    out.put_u32(17);
     out.put_u8(LAST_READ);
-    out.put_u64(id);
+    out.put_u64(last.short);
+    out.put_u64(last.long);
 }
 
 /// Tells the receiver to drop the parts that it has.
@@ -358,7 +366,7 @@ pub struct Decoder {
     /// The encoded names of grains that requests were for, one behind the other.
     names: Vec<u8>,
     /// The last request that a peer has read which closes the connection.
-    last_read: Option<u64>,
+    last_read: Option<LastRead>,
     limit: usize,
 }
 
@@ -392,7 +400,7 @@ impl Decoder {
         &mut self.names
     }
 
-    pub(crate) const fn last_read(&self) -> Option<u64> {
+    pub(crate) const fn last_read(&self) -> Option<LastRead> {
         self.last_read
     }
 
@@ -419,7 +427,9 @@ impl Decoder {
                     None => continue,
                 },
                 Some(&LAST_READ) => {
-                    self.last_read = Some(body.get(1..).unwrap_or_default().try_get_u64().map_err(malformed)?);
+                    let mut ids = body.get(1..).unwrap_or_default();
+                    let mut id = || ids.try_get_u64().map_err(malformed);
+                    self.last_read = Some(LastRead { short: id()?, long: id()? });
                     self.buffer.advance(PREFIX + length);
                     continue;
                 }

@@ -14,7 +14,9 @@ use gristmill_messages::cluster::{
     PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscribeResponse,
     SubscriberIdentity, UnsubscribeRequest, UnsubscribeResponse,
 };
+use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::call::{Call, ErrorCode, GrainError, Reply};
@@ -38,11 +40,15 @@ pub(super) struct TopicActor;
 
 pub(super) enum TopicMessage {
     Call(HostedCall),
-    Delivered(Subscriber, Vec<Outcome>),
+    /// There is a [`Report`].
+    Delivered,
     Timer(TimerEpoch),
     /// Stop if there are no subscribers.
     Look,
 }
+
+/// What has become of deliveries. It passes the mailbox, which is closed while the topic moves.
+type Report = (Subscriber, Vec<Outcome>);
 
 impl From<HostedCall> for TopicMessage {
     fn from(call: HostedCall) -> Self {
@@ -59,6 +65,9 @@ pub(super) struct TopicState {
     bytes: usize,
     publications: usize,
     queues: BTreeMap<Subscriber, SubscriberQueue>,
+    reporter: mpsc::UnboundedSender<Report>,
+    /// Bounded by the publications under way.
+    reports: mpsc::UnboundedReceiver<Report>,
     /// Version of the topology that was last followed.
     seen: TopologyVersion,
     is_owner: bool,
@@ -92,7 +101,10 @@ impl Actor for TopicActor {
         let mut look = Timer::default();
         look.repeat(&myself, CONFIG.lease, || TopicMessage::Look);
         let subscribed = subscribed_members(&context).await;
+        let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
+            reporter,
+            reports,
             context,
             topic: Topic::new(CONFIG),
             out: Outbox::new(),
@@ -112,6 +124,23 @@ impl Actor for TopicActor {
         Ok(state)
     }
 
+    /// Publications under way still get their receipts, unless a subscriber is slow: the next owner waits meanwhile.
+    async fn post_stop(
+        &self,
+        myself: ActorRef<TopicMessage>,
+        state: &mut TopicState,
+    ) -> Result<(), ActorProcessingErr> {
+        let answered = async {
+            while !state.open.is_empty()
+                && let Some(report) = state.reports.recv().await
+            {
+                state.delivered(&myself, report);
+            }
+        };
+        drop(timeout(ASKED_WITHIN, answered).await);
+        Ok(())
+    }
+
     async fn handle(
         &self,
         myself: ActorRef<TopicMessage>,
@@ -129,15 +158,9 @@ impl Actor for TopicActor {
                     Err(error) => answer.send(Err(error)),
                 });
             }
-            TopicMessage::Delivered(subscriber, outcomes) => {
-                for (publication, count, status) in outcomes {
-                    if status != DeliveryStatus::Delivered
-                        && let Some(Open { taken: Some(taken), .. }) = state.open.get_mut(&publication)
-                    {
-                        taken.insert(subscriber.clone(), u32::try_from(count).unwrap_or_default());
-                    }
-                    let subscriber = subscriber.clone();
-                    state.step(&myself, Input::Delivered { publication, subscriber, status });
+            TopicMessage::Delivered => {
+                if let Ok(report) = state.reports.try_recv() {
+                    state.delivered(&myself, report);
                 }
             }
             TopicMessage::Timer(epoch) => state.step(&myself, Input::TimerFired(epoch)),
@@ -180,8 +203,14 @@ impl Asked {
         } else if call.is::<UnsubscribeRequest>() {
             subscriber(call.decode::<UnsubscribeRequest>()?.subscriber).map(Self::Unsubscribe)
         } else if call.is::<Publications>() {
-            // Only this crate encodes them.
-            Ok(Self::PublishMany(call.decode::<Publications>()?.batch))
+            let (Publications { batch }, mut checked) = (call.decode()?, PubSubBatchTransport::default());
+            let malformed = batch.iter().find_map(|one| {
+                checked.clear();
+                checked.merge(one.clone()).err()
+            });
+            malformed.map_or(Ok(Self::PublishMany(batch)), |error| {
+                Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
+            })
         } else {
             // Sent on as it is. It must decode, since subscribers get it together with others.
             call.decode::<PubSubBatchTransport>()?;
@@ -229,6 +258,18 @@ impl TopicState {
         self.step(myself, input);
     }
 
+    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, (subscriber, outcomes): Report) {
+        for (publication, count, status) in outcomes {
+            if status != DeliveryStatus::Delivered
+                && let Some(Open { taken: Some(taken), .. }) = self.open.get_mut(&publication)
+            {
+                taken.insert(subscriber.clone(), u32::try_from(count).unwrap_or_default());
+            }
+            let subscriber = subscriber.clone();
+            self.step(myself, Input::Delivered { publication, subscriber, status });
+        }
+    }
+
     fn step(&mut self, myself: &ActorRef<TopicMessage>, input: Input) {
         let mut out = std::mem::take(&mut self.out);
         self.topic.handle(self.context.cluster().node().clock.now(), input, &mut out);
@@ -252,9 +293,11 @@ impl TopicState {
             Effect::Deliver { publication, subscriber } => {
                 let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
                 let open = || {
-                    let (myself, of) = (myself.clone(), subscriber.clone());
+                    let (myself, reporter, of) = (myself.clone(), self.reporter.clone(), subscriber.clone());
                     SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
-                        myself.cast(TopicMessage::Delivered(of.clone(), outcomes)).is_ok()
+                        let goes_on = reporter.send((of.clone(), outcomes)).is_ok();
+                        drop(myself.cast(TopicMessage::Delivered));
+                        goes_on
                     })
                 };
                 self.queues.entry(subscriber.clone()).or_insert_with(open).deliver(publication, batch);

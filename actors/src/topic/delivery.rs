@@ -3,15 +3,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gristmill_core::topic::Subscriber;
 use gristmill_messages::cluster::{
-    DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, PubSubBatchTransport, PubSubEnvelope,
-    SubscriberDeliveryReport, SubscriberIdentity,
+    DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, SubscriberDeliveryReport, SubscriberIdentity,
 };
-use prost::{DecodeError, Message};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
@@ -21,6 +18,7 @@ use crate::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published, refuse_unknown};
 use crate::request::RequestError;
 use crate::timer::Timer;
+use crate::topic::batch::Decoded;
 use crate::topic::{RENEWAL, stream_subscriber};
 
 /// How long subscribers may take to make room for a delivery. The topic waits longer for the answer.
@@ -153,7 +151,8 @@ impl DeliveryState {
         let cluster = ClusterContext::new(Arc::clone(&self.node));
         let streams = self.subscribers.get(&request.topic).cloned().unwrap_or_default();
         async move {
-            let publications: Result<Vec<_>, _> = request.batch.into_iter().map(messages).collect();
+            let decoded = Decoded::new(request.batch);
+            let publications = decoded.as_ref().map(Decoded::publications);
             let taken = match (&publications, request.subscribers) {
                 (Err(_), _) => vec![(0, DeliveryStatus::OtherError)],
                 (Ok(publications), Some(grains)) => {
@@ -197,10 +196,10 @@ struct Stream {
 
 impl Stream {
     /// Takes each publication whole or not at all.
-    async fn take(&self, publications: &[Vec<Published>]) -> Taken {
+    async fn take(&self, publications: &[&[Published]]) -> Taken {
         let mut taken = 0;
         let all = async {
-            for messages in publications {
+            for &messages in publications {
                 match self.messages.reserve_many(messages.len()).await {
                     Ok(places) => places.zip(messages).for_each(|(place, message)| place.send(message.clone())),
                     // A stream that was dropped misses nothing.
@@ -220,11 +219,11 @@ impl Stream {
 }
 
 /// Puts the messages into the mailbox of a grain, which may be the publisher: nothing waits for its turn.
-async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publications: &[Vec<Published>]) -> Taken {
+async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publications: &[&[Published]]) -> Taken {
     let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
     let (grain, mut taken) = (cluster.grain(&*grain), 0);
     let all = async {
-        for messages in publications {
+        for &messages in publications {
             for message in messages {
                 grain.notify_encoded(&message.name, message.data.clone()).await?;
             }
@@ -238,15 +237,4 @@ async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publica
         Ok(Err(_)) => DeliveryStatus::OtherError,
     };
     (taken, status)
-}
-
-/// The messages of a publication. An index out of range gives an empty name, which matches no type.
-fn messages(publication: Bytes) -> Result<Vec<Published>, DecodeError> {
-    let PubSubBatchTransport { type_names, envelopes } = PubSubBatchTransport::decode(publication)?;
-    let names: Vec<Arc<str>> = type_names.into_iter().map(Arc::from).collect();
-    let message = |envelope: PubSubEnvelope| Published {
-        name: usize::try_from(envelope.type_id).ok().and_then(|at| names.get(at).cloned()).unwrap_or_else(|| "".into()),
-        data: envelope.message_data,
-    };
-    Ok(envelopes.into_iter().map(message).collect())
 }

@@ -1,10 +1,9 @@
-//! Sends the publications that tasks of a node make at the same time in one call to their topic. Each keeps its place
-//! in the order, and gets a receipt of its own.
+//! Sends the publications that tasks of a node make at the same time in one call to their topic. Each gets a receipt
+//! of its own. They keep their order as concurrent calls do: unless one is long, or is sent again.
 
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -34,15 +33,14 @@ const SINCE: u32 = 5;
 pub(super) async fn publish(
     cluster: &ClusterContext,
     topic: String,
-    batch: Bytes,
+    batch: Vec<u8>,
 ) -> Result<PublishReceipt, RequestError> {
     if Running::is_grain() {
         // It inherits the deadline of the grain, and waits for its commits.
-        return Box::pin(publish_one(&cluster.grain((TOPIC_KIND, topic)), batch)).await;
+        return Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await }).await;
     }
     let (node, (publisher, receipt)) = (cluster.node(), oneshot::channel());
-    let queue = node.publications.entry(topic);
-    let queue = match queue {
+    let queue = match node.publications.entry(topic) {
         dashmap::Entry::Occupied(queue) => queue.into_ref(),
         dashmap::Entry::Vacant(place) => {
             let (queue, waiting) = mpsc::unbounded_channel();
@@ -52,7 +50,10 @@ pub(super) async fn publish(
     };
     queue.send(Publication { batch, publisher }).map_err(|_| RequestError::NotRunning)?;
     drop(queue);
-    receipt.await.unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has ended".into() }))
+    // Otherwise a task with many publications polls each again and again when it has used up its budget.
+    unconstrained(receipt)
+        .await
+        .unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has ended".into() }))
 }
 
 /// Ends when nothing waits and nothing is under way. The queue is bounded by the publishers that wait.
@@ -66,7 +67,7 @@ async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedRecei
             Some(()) = unconstrained(under_way.next()) => {}
             _ = queue.recv_many(&mut waiting, TOGETHER) => {
                 let bytes = if waiting.len() > 1 && takes_many(&node, &topic) { BYTES } else { 0 };
-                let bytes = bytes.min(node.remoting.frame_limit() / 2);
+                let bytes = bytes.min(node.remoting.local().config().frame_limit / 2);
                 let mut waiting = waiting.drain(..).filter(|it| !it.publisher.is_closed()).peekable();
                 while waiting.peek().is_some() {
                     under_way.push(send(&topic, next_call(&mut waiting, bytes)));
@@ -91,9 +92,20 @@ fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, most: us
     call
 }
 
-async fn send(topic: &GrainRef, all: Vec<Publication>) {
+async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
     if all.len() > 1 {
-        match topic.request(Publications { batch: all.iter().map(|it| it.batch.clone()).collect() }).await {
+        let call =
+            topic.request_encoded(full_name::<Publications>(), super::batch::join(all.iter().map(|it| &*it.batch)));
+        let given_up = async {
+            for publication in &mut all {
+                publication.publisher.closed().await;
+            }
+        };
+        let answer = tokio::select! {
+            answer = call => answer.and_then(|reply| reply.data.decode().map_err(unexpected)),
+            () = given_up => return,
+        };
+        match answer {
             // The topic has moved to a member of protocol 4.
             Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => {}
             answer => return answer_each(all, answer),
@@ -121,8 +133,8 @@ fn answer_each(all: Vec<Publication>, answer: Result<PublicationsResponse, Reque
     }
 }
 
-async fn publish_one(topic: &GrainRef, batch: Bytes) -> Result<PublishReceipt, RequestError> {
-    let reply = topic.request_encoded(full_name::<PubSubBatchTransport>(), batch).await?;
+async fn publish_one(topic: &GrainRef, batch: Vec<u8>) -> Result<PublishReceipt, RequestError> {
+    let reply = topic.request_encoded(full_name::<PubSubBatchTransport>(), batch.into()).await?;
     receipt(PublishResponse::decode(&*reply.data).map_err(unexpected)?)
 }
 

@@ -264,7 +264,7 @@ impl Handshake {
     ) -> Next {
         let Greeted { transcript, peer, is_expected } = self.read_challenge(request, challenge)?;
         if challenge.proof.is_empty() {
-            return Err(refused(RefusalKind::Secret, "the acceptor asks for a secret or a certificate"));
+            return Err(refused(RefusalKind::Secret, "the listening node asks for a secret or a certificate"));
         }
         if !transcript.verify(ACCEPTOR, &self.local.secret, &challenge.proof) {
             return Err(refused(RefusalKind::Secret, "the acceptor's proof does not fit, or a frame was altered"));

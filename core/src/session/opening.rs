@@ -24,7 +24,7 @@ const ENCRYPTS: u32 = 5;
 #[non_exhaustive]
 pub struct Policy {
     /// A second secret, while the cluster changes from one to another. Peers of protocol 4 need the first.
-    pub other_secret: Secret,
+    pub former_secret: Secret,
     /// The shell presents a certificate, and checks those of peers.
     pub has_certificate: bool,
     /// Peers of protocol 4 are refused.
@@ -83,7 +83,7 @@ impl Opening {
 
     fn new(mut handshake: Handshake, policy: &Policy, is_initiator: bool) -> Self {
         let own = &handshake.local.secret;
-        let secrets: Vec<_> = [own, &policy.other_secret].into_iter().filter(|it| !it.is_empty()).cloned().collect();
+        let secrets: Vec<_> = [own, &policy.former_secret].into_iter().filter(|it| !it.is_empty()).cloned().collect();
         let encrypts = !secrets.is_empty() || policy.has_certificate || policy.requires_encryption;
         // Any stranger can compute the proof of protocol 4 for an empty secret.
         let is_strict = policy.requires_encryption || encrypts && own.is_empty();
@@ -165,7 +165,7 @@ impl Opening {
 
     fn challenged(&self, request: &ConnectRequest, challenge: &ConnectChallenge) -> Result<Greeted, Event> {
         if !challenge.proof.is_empty() {
-            return Err(refused(RefusalKind::Secret, "the acceptor has neither a secret nor a certificate"));
+            return Err(refused(RefusalKind::Secret, "the listening node has neither a secret nor a certificate"));
         }
         self.handshake.read_challenge(request, challenge)
     }
@@ -184,7 +184,8 @@ impl Opening {
 
     /// Whether the peer belongs to the cluster, by its certificate or by the secret that is returned.
     fn check(&self, transcript: &Transcript, channel: &Channel, proofs: &[u8]) -> Result<Option<&Secret>, Event> {
-        let (label, side) = if self.is_initiator { (ACCEPTOR, "acceptor") } else { (INITIATOR, "initiator") };
+        let (label, side) =
+            if self.is_initiator { (ACCEPTOR, "listening node") } else { (INITIATOR, "connecting node") };
         // No more guesses than a member has secrets.
         let mut proofs = proofs.chunks(PROOF).take(3);
         if !proofs.next().is_some_and(|first| transcript.verify(label, &Secret::default(), first)) {
@@ -194,7 +195,7 @@ impl Opening {
         let problem = match (shared, &channel.certificate) {
             (Some(_), _) | (_, Some(Ok(()))) => return Ok(shared),
             (None, Some(Err(problem))) => format!("certificate {problem}, and no secret is shared"),
-            (None, None) => "proof does not fit".to_string(),
+            (None, None) => "secret is missing or differs, if only by a newline".to_string(),
         };
         let kind = if channel.certificate.is_some() { RefusalKind::Certificate } else { RefusalKind::Secret };
         Err(refused(kind, format!("the {side}'s {problem}")))

@@ -42,19 +42,20 @@ pub enum RefusalKind {
     Certificate,
 }
 
-/// Each kind but `Other`, on the wire and in words. The peer reads the first kind with that value.
-const KINDS: [(RefusalKind, connect_response::Refusal, &str); 9] = {
+/// Each kind but `Other`, on the wire and in words.
+const KINDS: [(RefusalKind, i32, &str); 9] = {
     use connect_response::Refusal as Wire;
     [
-        (RefusalKind::Version, Wire::Version, "no protocol version in common"),
-        (RefusalKind::ClusterName, Wire::ClusterName, "another cluster"),
-        (RefusalKind::Secret, Wire::Secret, "another secret"),
-        (RefusalKind::Blocked, Wire::Blocked, "blocked"),
-        (RefusalKind::Malformed, Wire::Malformed, "malformed handshake"),
-        (RefusalKind::WrongMember, Wire::WrongMember, "another member"),
-        (RefusalKind::ShuttingDown, Wire::ShuttingDown, "shutting down"),
-        (RefusalKind::Overloaded, Wire::Overloaded, "overloaded"),
-        (RefusalKind::Certificate, Wire::Secret, "no valid certificate"),
+        (RefusalKind::Version, Wire::Version as i32, "no protocol version in common"),
+        (RefusalKind::ClusterName, Wire::ClusterName as i32, "another cluster"),
+        (RefusalKind::Secret, Wire::Secret as i32, "another secret"),
+        (RefusalKind::Blocked, Wire::Blocked as i32, "blocked"),
+        (RefusalKind::Malformed, Wire::Malformed as i32, "malformed handshake"),
+        (RefusalKind::WrongMember, Wire::WrongMember as i32, "another member"),
+        (RefusalKind::ShuttingDown, Wire::ShuttingDown as i32, "shutting down"),
+        (RefusalKind::Overloaded, Wire::Overloaded as i32, "overloaded"),
+        // The generated enum is exhaustive, and so gets no variant.
+        (RefusalKind::Certificate, 10, "no valid certificate"),
     ]
 };
 
@@ -83,10 +84,10 @@ impl Refusal {
         let kind = match connect_response::Refusal::try_from(response.refusal) {
             Ok(connect_response::Refusal::None) if response.blocked => RefusalKind::Blocked,
             Ok(connect_response::Refusal::None) => return None,
-            Ok(refusal) => {
-                KINDS.iter().find(|(_, wire, _)| *wire == refusal).map_or(RefusalKind::Other, |(kind, ..)| *kind)
-            }
-            Err(_) => RefusalKind::Other,
+            _ => KINDS
+                .iter()
+                .find(|(_, wire, _)| *wire == response.refusal)
+                .map_or(RefusalKind::Other, |(kind, ..)| *kind),
         };
         Some(Self::new(kind, &response.detail))
     }
@@ -97,7 +98,7 @@ impl From<Refusal> for ConnectResponse {
         let wire = KINDS.iter().find(|(kind, ..)| *kind == refusal.kind).map(|(_, wire, _)| *wire);
         Self {
             blocked: refusal.kind == RefusalKind::Blocked,
-            refusal: wire.unwrap_or(connect_response::Refusal::Overloaded).into(),
+            refusal: wire.unwrap_or(connect_response::Refusal::Overloaded.into()),
             detail: refusal.detail,
             ..Self::default()
         }

@@ -336,3 +336,20 @@ async fn concurrent_publications_keep_order_and_own_receipts() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_ending_topic_answers_publications_under_way() {
+    let cluster = TestCluster::builder().start().await;
+    let context = cluster.member(0).context();
+    let mut stream = context.subscribe::<u32>("news").await.unwrap();
+    context.publish_batch("news", 0..1_024_u32).await.unwrap();
+    // The time is paused, so this ends when all else waits.
+    let settled = || tokio::time::sleep(std::time::Duration::from_millis(1));
+    let (receipt, _) = tokio::join!(context.publish("news", 7_u32), async {
+        settled().await;
+        context.grain(("topic", "news")).deactivate().await.unwrap();
+        settled().await;
+        stream.next().await
+    });
+    assert_eq!(receipt.unwrap().delivered, 1);
+}

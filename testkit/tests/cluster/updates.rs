@@ -89,7 +89,7 @@ async fn other_settings_are_told_while_they_last() {
     cluster.eventually("it is told", |_| health.warnings() == [&*warning]).await;
     assert_eq!(health.ready(), Ok(()));
     let event = ClusterEvent::OtherSettings { member, differences };
-    while events.next().await.unwrap() != event {}
+    while tokio::time::timeout(std::time::Duration::ZERO, events.next()).await.unwrap().unwrap() != event {}
     cluster.shutdown(0).await.unwrap();
     cluster.eventually("it is over", |_| health.warnings().is_empty()).await;
 }

@@ -37,6 +37,7 @@ pub(super) struct Calls {
 pub(super) struct Call {
     pub(super) deadline: Instant,
     pub(super) caller: Caller,
+    pub(super) is_long: bool,
     /// The batch that carries it, or its last part; none until then.
     pub(super) batch: Option<u64>,
 }

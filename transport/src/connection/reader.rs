@@ -51,7 +51,7 @@ async fn serve(
     let mut arrived = Arrived::default();
     while !shared.is_closed() {
         let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut arrived)));
-        shared.traffic.handed_over(decoder.parts_read());
+        shared.traffic.dispatched(decoder.parts_read());
         if let Err(reason) = dispatched.unwrap_or(Err(CloseReason::HandlerPanicked)) {
             return reason;
         }
@@ -93,6 +93,11 @@ fn dispatch(
                     Some(Frame::Other(MessageType::CancelRequest(cancel))) => shared.traffic.cancel(cancel.request_id),
                     Some(Frame::Other(MessageType::DisconnectRequest(disconnect))) => {
                         return Err(CloseReason::ByPeer(disconnect.reason));
+                    }
+                    // The dialing side checks last.
+                    Some(Frame::Other(MessageType::ConnectResponse(refusal))) if refusal.refusal != 0 => {
+                        tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refuses this node");
+                        return Err(CloseReason::ByPeer(refusal.detail));
                     }
                     Some(Frame::PartsRead(parts)) => shared.traffic.parts_arrived(parts, now),
                     Some(Frame::Unknown) => {}

@@ -1,26 +1,27 @@
 //! The calls of the peer, and the other half of the window.
 //!
-//! 1. A request is open from when it is read until it is answered or cancelled. Only the first of these sends an answer.
+//! 1. A request is open from when it is read until it is answered or cancelled. Only the first sends an answer.
 //! 2. A peer that keeps to its window never has more open. One more is refused.
 //! 3. Once the connection closes, no request is read any more. The peer is told which was the last, and so knows that
 //!    later ones did not run.
 
 use rustc_hash::FxHashSet;
 
+use crate::frame::LastRead;
+
 #[derive(Default)]
 pub(super) struct Requests {
     open: FxHashSet<u64>,
-    last_read: u64,
+    last_read: LastRead,
     /// The reader hands requests to the handler, which may answer them at once. The last frame waits for that.
-    pub(super) are_handed_over: bool,
+    pub(super) is_dispatching: bool,
 }
 
 impl Requests {
     /// Opens a request if fewer than `room` are open.
-    pub(super) fn admit(&mut self, id: u64, room: usize) -> bool {
-        // A long call comes after those that have passed it.
-        self.last_read = self.last_read.max(id);
-        self.are_handed_over = true;
+    pub(super) fn admit(&mut self, id: u64, is_long: bool, room: usize) -> bool {
+        *if is_long { &mut self.last_read.long } else { &mut self.last_read.short } = id;
+        self.is_dispatching = true;
         self.open.len() < room && self.open.insert(id)
     }
 
@@ -41,7 +42,7 @@ impl Requests {
         self.open.len()
     }
 
-    pub(super) const fn last_read(&self) -> u64 {
+    pub(super) const fn last_read(&self) -> LastRead {
         self.last_read
     }
 }

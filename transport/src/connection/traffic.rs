@@ -17,7 +17,7 @@ use super::gate::Gate;
 use super::queue::{Of, SendQueue};
 use super::requests::Requests;
 use crate::config::TransportConfig;
-use crate::frame::{PART_SIZE, encode_request, long_request, put_last_read};
+use crate::frame::{LastRead, PART_SIZE, encode_request, long_request, put_last_read};
 use crate::sync::lock;
 use crate::{CloseReason, Outcome, Request};
 
@@ -188,7 +188,7 @@ impl Traffic {
             }
             let (is_first, batch) = (calls.waiting() == 0, (!is_long).then_some(queue.batch()));
             let (id, milliseconds) = match call.zip(sender) {
-                Some(((deadline, left), caller)) => (calls.begin(Call { deadline, caller, batch }), left),
+                Some(((deadline, left), caller)) => (calls.begin(Call { deadline, caller, is_long, batch }), left),
                 None => (0, 0),
             };
             if is_long {
@@ -216,8 +216,8 @@ impl Traffic {
             }
             let State { queue, calls, requests, .. } = state;
             let has_room = queue.long().answers <= LONG_ANSWERS * queue_bytes && queue.short().answers <= queue_bytes;
-            arrived.requests.retain(|&Incoming { id, .. }| {
-                if id == 0 || requests.admit(id, if has_room { window } else { 0 }) {
+            arrived.requests.retain(|&Incoming { id, ref request, .. }| {
+                if id == 0 || requests.admit(id, is_long(request), if has_room { window } else { 0 }) {
                     return true;
                 }
                 // A peer that ignores its window and does not read gets no answer either.
@@ -234,9 +234,9 @@ impl Traffic {
     }
 
     /// The handler has all requests that were read, among them so many parts of long frames.
-    pub(super) fn handed_over(&self, parts: u32) {
+    pub(super) fn dispatched(&self, parts: u32) {
         let is_open = self.change(|state| {
-            state.requests.are_handed_over = false;
+            state.requests.is_dispatching = false;
             state.queue.confirm(parts);
             state.is_open()
         });
@@ -339,7 +339,7 @@ impl Traffic {
         loop {
             let (is_idle, stalls_at) = {
                 let state = &mut *lock(&self.state);
-                if !state.is_open() && state.queue.is_idle() && !state.requests.are_handed_over {
+                if !state.is_open() && state.queue.is_idle() && !state.requests.is_dispatching {
                     state.say_farewell();
                 }
                 let is_idle = state.queue.is_idle();
@@ -366,7 +366,7 @@ impl Traffic {
 
     /// Takes no requests any more, and ends all calls. With a farewell, the writer still writes what is queued but long
     /// calls, then the farewell. Without one the queue is dropped. The peer may have said which call it has read last.
-    pub(super) fn close(&self, farewell: Option<Farewell>, last_read: Option<u64>) {
+    pub(super) fn close(&self, farewell: Option<Farewell>, last_read: Option<LastRead>) {
         let (unsent, lost) = self.change(|State { phase, queue, calls, requests }| {
             let dropped = farewell.is_none().then_some(queue.batch());
             if farewell.is_none() {
@@ -375,8 +375,10 @@ impl Traffic {
             }
             queue.finish();
             *phase = farewell.map_or(Phase::Closed, Phase::Closing);
-            let is_unread = |id| last_read.is_some_and(|last| id > last);
-            let unsent = calls.give_up_if(|id, call| call.batch.is_none() || call.batch == dropped || is_unread(id));
+            let is_unread =
+                |id, is_long| last_read.is_some_and(|last| id > if is_long { last.long } else { last.short });
+            let unsent = calls
+                .give_up_if(|id, call| call.batch.is_none() || call.batch == dropped || is_unread(id, call.is_long));
             (unsent, calls.give_up_if(|_, _| true))
         });
         self.ready.notify_one();

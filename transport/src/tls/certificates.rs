@@ -16,6 +16,9 @@ use crate::sync::lock;
 /// A handshake reads the files again if they were not read for this long.
 const FRESH: Duration = Duration::from_secs(1);
 
+/// After this time the files are read again although an earlier read has not returned.
+const HANGING: Duration = Duration::from_secs(3_600);
+
 /// The PEM files by which a node shows that it belongs to the cluster, and checks that its peers do.
 ///
 /// Files that are replaced hold for new connections within a second. Open connections stay open.
@@ -82,9 +85,8 @@ impl Certificates {
         let keys = Keys::new(chain.clone(), key, true);
         let keys =
             keys.map_err(|error| about(&self.key, format!("it cannot be used with the certificate: {error}")))?;
-        let trust = Trust { keys, authorities, names: self.names.clone() };
-        let checked = trust.check(&chain, false).and_then(|()| trust.check(&chain, listens));
-        checked.map_err(|problem| about(&self.certificate, format!("the certificate {problem}")))?;
+        let trust = Trust { keys, authorities, chain, listens, files: self.clone(), texts: texts.clone() };
+        trust.check_own()?;
         Ok(trust)
     }
 }
@@ -96,61 +98,64 @@ fn about(path: &Path, problem: impl Display) -> String {
 /// What the files of the authority, the certificate and the key contain.
 type Texts = [Vec<u8>; 3];
 
-/// What was last read from the files that could be used.
-pub(crate) struct Renewed {
-    files: Certificates,
-    listens: bool,
-    last: Mutex<Last>,
-}
+/// What was last read from the files that could be used, and when they were looked at.
+pub(crate) struct Renewed(Mutex<(Instant, Arc<Trust>)>);
 
-struct Last {
-    looked: Instant,
-    texts: Texts,
-    trust: Arc<Trust>,
-}
-
-pub(super) struct Trust {
+pub(crate) struct Trust {
     pub(super) keys: Keys,
     authorities: RootCertStore,
-    names: Vec<String>,
+    chain: Vec<CertificateDer<'static>>,
+    listens: bool,
+    files: Certificates,
+    texts: Texts,
 }
 
 impl Renewed {
-    pub(crate) fn new(files: Certificates, listens: bool) -> Result<Self, String> {
-        let texts = files.read()?;
-        let trust = Arc::new(files.parse(&texts, listens)?);
-        Ok(Self { files, listens, last: Mutex::new(Last { looked: Instant::now(), texts, trust }) })
+    pub(crate) fn new(files: &Certificates, listens: bool) -> Result<Self, String> {
+        Ok(Self(Mutex::new((Instant::now(), Arc::new(files.parse(&files.read()?, listens)?)))))
     }
 
-    pub(super) fn current(&self) -> Arc<Trust> {
-        let mut last = lock(&self.last);
-        if last.looked.elapsed() >= FRESH {
-            last.looked = Instant::now();
-            if let Err(problem) = self.renew(&mut last) {
-                // They may be half written.
-                tracing::warn!(problem, "the former certificates stay in use");
-            }
+    pub(crate) fn current(&self) -> Arc<Trust> {
+        let mut last = lock(&self.0);
+        let old = Arc::clone(&last.1);
+        if Instant::now() < last.0 + FRESH {
+            return old;
         }
-        Arc::clone(&last.trust)
-    }
-
-    fn renew(&self, last: &mut Last) -> Result<(), String> {
-        let texts = self.files.read()?;
-        if texts != last.texts {
-            (last.trust, last.texts) = (Arc::new(self.files.parse(&texts, self.listens)?), texts);
-            tracing::info!(file = %self.files.certificate.display(), "new certificates are in use");
-        }
-        Ok(())
+        // Other handshakes neither read the files nor wait for them, even if a mount hangs.
+        last.0 = Instant::now() + HANGING;
+        drop(last);
+        let new = old.renewed().unwrap_or_else(|problem| {
+            // They may be half written.
+            tracing::warn!(problem, "the former certificates stay in use");
+            old
+        });
+        *lock(&self.0) = (Instant::now(), Arc::clone(&new));
+        new
     }
 }
 
 impl fmt::Debug for Renewed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.files.fmt(f)
+        lock(&self.0).1.files.fmt(f)
     }
 }
 
 impl Trust {
+    fn renewed(self: &Arc<Self>) -> Result<Arc<Self>, String> {
+        let texts = self.files.read()?;
+        if texts == self.texts {
+            return self.check_own().map(|()| Arc::clone(self));
+        }
+        let new = self.files.parse(&texts, self.listens)?;
+        tracing::info!(file = %self.files.certificate.display(), "new certificates are in use");
+        Ok(Arc::new(new))
+    }
+
+    pub(crate) fn check_own(&self) -> Result<(), String> {
+        let checked = self.check(&self.chain, false).and_then(|()| self.check(&self.chain, self.listens));
+        checked.map_err(|problem| about(&self.files.certificate, format!("the certificate {problem}")))
+    }
+
     /// What is wrong with a certificate, in words that follow "the certificate".
     pub(super) fn check(&self, chain: &[CertificateDer<'_>], of_server: bool) -> Result<(), String> {
         let (first, intermediates) = chain.split_first().ok_or("is missing")?;
@@ -174,10 +179,10 @@ impl Trust {
             first.valid_dns_names().any(|own| own.eq_ignore_ascii_case(name))
                 || first.valid_uri_names().any(|own| own == name)
         };
-        if self.names.iter().any(has) {
+        if self.files.names.iter().any(has) {
             return Ok(());
         }
         let own: Vec<_> = first.valid_dns_names().chain(first.valid_uri_names()).collect();
-        Err(format!("is for {own:?}, not for {}", self.names.join(" or ")))
+        Err(format!("is for {own:?}, not for {}", self.files.names.join(" or ")))
     }
 }

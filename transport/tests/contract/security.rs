@@ -116,7 +116,9 @@ async fn a_recording_is_neither_readable_nor_replayable() {
     let mut eve = bob.connect_raw().await;
     eve.write(&pieces[0]).await;
     eve.frame().await.unwrap();
-    eve.write(&pieces[1..].concat()).await;
+    eve.write(&pieces[1]).await;
+    eve.part_of_a_frame().await;
+    eve.write(&pieces[2..].concat()).await;
     is_logged("cannot decrypt").await;
     let mut eve = bob.connect_raw().await;
     eve.write(&pieces.concat()).await;
@@ -173,10 +175,18 @@ async fn a_peer_that_stops_halfway_is_dropped() {
     is_logged("the handshake took too long").await;
 }
 
+#[tokio::test]
+async fn frames_that_are_skipped_have_a_bound() {
+    let bob = start(local(BOB, &TransportConfig { handshake_timeout: 2 * PATIENCE, ..CONFIG })).await;
+    let mut eve = bob.connect_raw().await;
+    eve.write(&[0, 0, 0, 1, 5].repeat(2_000)).await;
+    assert_eq!(eve.frame().await, None);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crowd_pushes_out_no_advancing_handshake() {
     let bob = Arc::new(start(local(BOB, &TransportConfig { max_handshakes: 4, ..CONFIG })).await);
-    let slow = |bob: Arc<Bob>| async move { relayed(&bob, Duration::from_millis(300), |_| true).await.unwrap() };
+    let slow = |bob: Arc<Bob>| async move { relayed(&bob, Duration::from_millis(600), |_| true).await.unwrap() };
     (0..30).map(|_| slow(Arc::clone(&bob))).collect::<JoinSet<_>>().join_all().await;
 }
 
@@ -193,7 +203,7 @@ async fn only_certificates_of_the_cluster_are_accepted() {
         (local(ALICE, &CONFIG), "certificate is missing"),
     ] {
         let error = bob.dial_as(&eve).await.0.unwrap_err();
-        assert!(error.is_permanent() && error.to_string().contains(why), "{error}");
+        assert!(error.to_string().contains("no valid certificate") && error.to_string().contains(why), "{error}");
         is_logged(why).await;
         assert!(start(eve).await.dial_as(&certified(BOB, shop()).unwrap()).await.0.unwrap_err().is_permanent());
     }
@@ -227,7 +237,7 @@ async fn an_expired_certificate_is_refused() {
     opening.encrypted(Channel { binding, certificate: None }, &mut out);
     tls.write_all(&sent(&mut out)).await.unwrap();
     tls.flush().await.unwrap();
-    is_logged("the initiator's certificate has expired").await;
+    is_logged("the connecting node's certificate has expired").await;
     assert_echoes(&bob.dial_as(&certified(ALICE, shop()).unwrap()).await.0.unwrap()).await;
 }
 

@@ -6,9 +6,9 @@ use crate::session::Refusal;
 /// A side with these secrets. `+` gives it a certificate, `!` makes it require encryption, and `4` makes it old.
 fn side(is_initiator: bool, has: &str) -> Opening {
     let mut secrets = has.bytes().filter(u8::is_ascii_alphabetic).map(|secret| Secret::new(&[secret]));
-    let (secret, other_secret) = (secrets.next().unwrap_or_default(), secrets.next().unwrap_or_default());
+    let (secret, former_secret) = (secrets.next().unwrap_or_default(), secrets.next().unwrap_or_default());
     let local = LocalPeer { cluster: "shop".into(), member: MemberId::new(is_initiator.into()), address: None, secret };
-    let policy = Policy { other_secret, has_certificate: has.contains('+'), requires_encryption: has.contains('!') };
+    let policy = Policy { former_secret, has_certificate: has.contains('+'), requires_encryption: has.contains('!') };
     let mut side = match is_initiator {
         true => Opening::initiator(local, &policy, Lane::Data, None, Nonce::new([1; 16])),
         false => Opening::acceptor(local, &policy, Nonce::new([2; 16])),
