@@ -189,7 +189,7 @@ impl ClusterConfigBuilder {
     }
 
     /// The secret that the cluster had before, with which nodes are accepted, too. To change the secret, restart each
-    /// node with both, and then with the new one alone. An empty or blank one is none. Nodes of protocol 4 cannot use it.
+    /// node with both, and then with the new one alone. An empty or blank one is none. Protocol 4 cannot use it.
     pub fn former_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = Some(secret.as_ref()).filter(|secret| !secret.trim_ascii().is_empty());
         self.config.security.former_secret = secret.map(Secret::new).unwrap_or_default();

@@ -359,10 +359,11 @@ impl fmt::Debug for PendingCall {
 }
 
 /// What handles, reader, writer and responders of one connection share.
+#[repr(C)]
 pub(crate) struct Shared {
+    traffic: Traffic,
     peer: Peer,
     local: Local,
-    traffic: Traffic,
     reason: OnceLock<CloseReason>,
     /// Tells the connection's task that there is a reason to end.
     closing: Notify,

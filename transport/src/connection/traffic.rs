@@ -27,13 +27,16 @@ const WORTH_A_WRITE: usize = 64;
 /// Long answers that may wait, as a multiple of the bytes that may be queued. With more, requests are refused.
 const LONG_ANSWERS: usize = 4;
 
+// In this order, and first in `Shared`: each call writes the state and the reference count, and only reads the rest,
+// which so stays in the caches of all cores.
+#[repr(C)]
 pub(super) struct Traffic {
-    config: TransportConfig,
     state: Mutex<State>,
     /// Wakes the writer.
     ready: Notify,
     /// Wakes the sweep when there is a call again.
     called: Notify,
+    config: TransportConfig,
     /// Requests of the peer that were cancelled and are still handled.
     cancelled: AtomicUsize,
     calls: Gate,

@@ -12,8 +12,11 @@ use tokio_rustls::rustls::Connection;
 
 use crate::sync::lock;
 
-/// Bytes that are encrypted at once, at most: a part of a long frame, and as much beside it.
-const AT_ONCE: usize = 128 * 1024;
+/// Bytes that are encrypted at once, at most.
+const AT_ONCE: usize = 256 * 1024;
+
+/// Bytes in a record of TLS, at most.
+const RECORD: usize = 16 * 1024;
 
 type Session = Arc<Mutex<Connection>>;
 
@@ -78,8 +81,6 @@ impl<R: AsyncRead + Unpin> AsyncRead for Decrypting<R> {
 
 impl<W: AsyncWrite + Unpin> Encrypting<W> {
     pub(super) fn new(socket: W, session: Session) -> Self {
-        // `AT_ONCE` is the limit.
-        lock(&session).set_buffer_limit(None);
         Self { socket, session, records: BytesMut::new() }
     }
 
@@ -106,7 +107,12 @@ impl<W: AsyncWrite + Unpin> Encrypting<W> {
 impl<W: AsyncWrite + Unpin> AsyncWrite for Encrypting<W> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, plain: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_send(context))?;
-        Poll::Ready(self.seal(|session| session.writer().write(plain.get(..AT_ONCE).unwrap_or(plain)))?)
+        let plain = plain.get(..AT_ONCE).unwrap_or(plain);
+        // One by one, so that rustls uses the same memory for each, and the reader does not wait for long.
+        for record in plain.chunks(RECORD) {
+            self.seal(|session| session.writer().write_all(record))??;
+        }
+        Poll::Ready(Ok(plain.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

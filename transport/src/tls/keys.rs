@@ -13,8 +13,11 @@ use tokio_rustls::rustls::{
 };
 
 #[allow(deprecated, reason = "the successor of ring takes three times as long to build")]
-pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(CryptoProvider { kx_groups: vec![ring::kx_group::X25519], ..ring::default_provider() }));
+pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    // What each implementation of TLS 1.3 has, and processors compute fastest.
+    let (cipher_suites, kx_groups) = (vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256], vec![ring::kx_group::X25519]);
+    Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() })
+});
 
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
