@@ -1,0 +1,140 @@
+//! Lines, tables and JSON. Names and errors of grains may come from anybody, so all text is escaped here: it cannot
+//! control the terminal, begin a line, or change the direction of writing.
+
+use std::io::{ErrorKind, IsTerminal as _, Write as _, stderr, stdout};
+
+use serde_json::Value;
+
+use crate::error::CommandError;
+
+/// The number is the parameter of the ANSI sequence.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    Plain = 0,
+    Heading = 1,
+    Bad = 31,
+    Well = 32,
+    Warning = 33,
+}
+
+/// The heading of a column, and on which side its cells are aligned.
+#[derive(Clone, Copy)]
+pub(crate) enum Column {
+    Left(&'static str),
+    Right(&'static str),
+}
+
+/// Standard output.
+pub(crate) struct Output {
+    is_json: bool,
+    is_closed: bool,
+}
+
+/// Text for people.
+pub(crate) struct Sheet {
+    text: String,
+    has_colours: bool,
+}
+
+/// A line on standard error.
+pub(crate) fn note(text: &str) {
+    drop(writeln!(stderr(), "{}", escape(text)));
+}
+
+impl Output {
+    pub(crate) const fn new(is_json: bool) -> Self {
+        Self { is_json, is_closed: false }
+    }
+
+    pub(crate) const fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub(crate) const fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// As a line of JSON, or as `show` words it. A closed pipe is no error, so that the exit code keeps its meaning.
+    pub(crate) fn print(&mut self, document: &Value, show: fn(&mut Sheet, &Value)) -> Result<(), CommandError> {
+        let mut sheet = Sheet { text: String::new(), has_colours: has_colours() };
+        if self.is_json {
+            sheet.line(Style::Plain, &document.to_string());
+        } else {
+            show(&mut sheet, document);
+        }
+        match stdout().write_all(sheet.text.as_bytes()) {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
+            written => written.map_err(CommandError::Output)?,
+        }
+        Ok(())
+    }
+}
+
+impl Sheet {
+    pub(crate) fn line(&mut self, style: Style, text: &str) {
+        let text = escape(text.trim_end_matches(' '));
+        self.text += &if self.has_colours && style != Style::Plain {
+            format!("\x1b[{}m{text}\x1b[0m\n", style as u8)
+        } else {
+            text + "\n"
+        };
+    }
+
+    /// A line after an empty one.
+    pub(crate) fn paragraph(&mut self, style: Style, text: &str) {
+        if !self.text.is_empty() {
+            self.text.push('\n');
+        }
+        self.line(style, text);
+    }
+
+    /// A table without rows is left out.
+    pub(crate) fn table<const N: usize>(
+        &mut self,
+        columns: [Column; N],
+        rows: impl Iterator<Item = (Style, [String; N])>,
+    ) {
+        let rows: Vec<_> = rows.map(|(style, cells)| (style, cells.map(|cell| escape(&cell)))).collect();
+        if rows.is_empty() {
+            return;
+        }
+        let headings = columns.map(|(Column::Left(heading) | Column::Right(heading))| heading.to_owned());
+        let mut widths = headings.each_ref().map(String::len);
+        for (_, cells) in &rows {
+            widths.iter_mut().zip(cells).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+        }
+        let align = |cells: &[String; N]| -> String {
+            let cells = cells.iter().zip(widths).zip(columns).map(|((cell, width), column)| {
+                let padding = " ".repeat(width - cell.chars().count());
+                match column {
+                    Column::Left(_) => format!("{cell}{padding}  "),
+                    Column::Right(_) => format!("{padding}{cell}  "),
+                }
+            });
+            cells.collect()
+        };
+        self.paragraph(Style::Heading, &align(&headings));
+        rows.iter().for_each(|(style, cells)| self.line(*style, &align(cells)));
+    }
+}
+
+fn has_colours() -> bool {
+    stdout().is_terminal()
+        && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+        && std::env::var_os("TERM").is_none_or(|terminal| terminal != "dumb")
+}
+
+/// In the notation of JSON, so that a compact document keeps its value.
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for it in text.chars() {
+        let is_layout =
+            matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match it {
+            '\n' => escaped += "\\n",
+            _ if it.is_control() || is_layout => escaped += &format!("\\u{:04x}", u32::from(it)),
+            _ => escaped.push(it),
+        }
+    }
+    escaped
+}

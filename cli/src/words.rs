@@ -1,0 +1,65 @@
+//! Single JSON values as people read them. What is unknown is a dash.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+const UNKNOWN: &str = "-";
+
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(crate) fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) if !text.is_empty() => text.clone(),
+        Value::String(_) | Value::Null => UNKNOWN.into(),
+        other => other.to_string(),
+    }
+}
+
+pub(crate) fn rate(value: &Value) -> String {
+    figure(value, |rate| if rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") })
+}
+
+pub(crate) fn percent(value: &Value) -> String {
+    figure(value, |share| if share > 0.0 && share < 0.001 { "<0.1%".into() } else { format!("{:.1}%", share * 100.0) })
+}
+
+pub(crate) fn milliseconds(value: &Value) -> String {
+    figure(value, duration)
+}
+
+/// To the second, in UTC.
+pub(crate) fn time(value: &Value) -> String {
+    timestamp(value).map_or_else(|| UNKNOWN.into(), |at| format!("{at:.0}"))
+}
+
+/// As in "3min ago" and "in 20s". `now` is the time of the document, since the clock of this host may be wrong.
+pub(crate) fn relative(value: &Value, now: &Value) -> String {
+    match timestamp(value).zip(timestamp(now)).map(|(at, now)| at.duration_since(now).as_millis_f64()) {
+        None => UNKNOWN.into(),
+        Some(ahead @ 1e3..) => format!("in {}", duration(ahead)),
+        Some(ahead @ ..=-1e3) => format!("{} ago", duration(-ahead)),
+        Some(_) => "just now".into(),
+    }
+}
+
+fn duration(milliseconds: f64) -> String {
+    match milliseconds / 1e3 {
+        ..0.01 => format!("{milliseconds:.2}ms"),
+        ..1.0 => format!("{milliseconds:.0}ms"),
+        seconds @ ..10.0 => format!("{seconds:.1}s"),
+        seconds @ ..120.0 => format!("{seconds:.0}s"),
+        seconds @ ..7_200.0 => format!("{:.0}min", seconds / 60.0),
+        seconds @ ..172_800.0 => format!("{:.0}h", seconds / 3_600.0),
+        seconds => format!("{:.0}d", seconds / 86_400.0),
+    }
+}
+
+fn figure(value: &Value, word: fn(f64) -> String) -> String {
+    value.as_f64().map_or_else(|| UNKNOWN.into(), word)
+}
+
+fn timestamp(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}

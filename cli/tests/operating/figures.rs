@@ -1,0 +1,78 @@
+//! Metrics, and the figures in the documents.
+
+use std::collections::BTreeSet;
+
+use gristmill::{ClusterActor, ClusterConfig, GrainError};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::node::{AccountClient, Node, member, until};
+use crate::site::Site;
+
+#[gristmill::grain("a\"b\\c\nd")]
+trait Odd {
+    async fn touch(&mut self) -> Result<(), GrainError>;
+}
+
+struct Oddity;
+
+impl Odd for Oddity {
+    async fn touch(&mut self) -> Result<(), GrainError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_counts_a_clients_calls_once() {
+    let node = Node::start(member()).await;
+    let config = ClusterConfig::builder("shop").seeds([&*node.address]).build().unwrap();
+    let (_client, context) = ClusterActor::start_client(config).await.unwrap();
+    let (account, mut calls) = (AccountClient::new(&context, "alice"), 0.0);
+    let call_and_look = || {
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(account.deposit(1))).unwrap();
+        calls += 1.0;
+        node.site.get("/api/cluster").json()
+    };
+    until(call_and_look, |it| [&it["clients"][0], &it["all"]].iter().all(|it| it["calls"].as_f64() > Some(0.0)));
+
+    let mut last = Value::Null;
+    for _ in 0..3 {
+        let seen =
+            until(|| history(&node.site), |it| it.as_ref().is_some_and(|(at, sum)| *at != last && *sum >= calls));
+        let (at, sum) = seen.unwrap();
+        assert_eq!(sum, calls);
+        last = at;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn labels_of_metrics_are_escaped() {
+    let node = Node::start(member().kind(Oddity::kind(|| Oddity))).await;
+    OddClient::new(&node.context, "one").touch().await.unwrap();
+    node.site.get("/metrics").says(200, r#"gristmill_calls_total{kind="a\"b\\c\nd",outcome="ok"} 1"#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_documented_metrics_are_those_served() {
+    let node = Node::start(member()).await;
+    node.account("alice").deposit(1).await.unwrap();
+    let scrape = node.site.get("/metrics").text;
+    let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE gristmill_")?.split_once(' '));
+    let served: BTreeSet<_> =
+        types.map(|(name, sort)| if sort == "counter" { format!("{name}_total") } else { name.into() }).collect();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/admin.md")).unwrap();
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `gristmill_")?.split_once("` |"));
+    let listed: BTreeSet<_> = rows.map(|(name, _)| name.to_owned()).collect();
+    assert!(served == listed, "not documented: {:?}, not served: {:?}", &served - &listed, &listed - &served);
+}
+
+/// The time of a survey, and the calls in its history. That has rates, so the length of the last minute is needed:
+/// none if the documents are from different surveys.
+fn history(site: &Site) -> Option<(Value, f64)> {
+    let [before, history, after] = ["/api/cluster", "/api/history", "/api/cluster"].map(|path| site.get(path).json());
+    let at: Timestamp = before["at"].as_str()?.parse().unwrap();
+    let running = (at.as_millisecond() % 60_000).max(1_000) as f64 / 1e3;
+    let (last, whole) = history["kinds"]["account"]["calls"].as_array()?.split_last()?;
+    let sum = whole.iter().filter_map(Value::as_f64).sum::<f64>() * 60.0 + last.as_f64()? * running;
+    (before["at"] == after["at"]).then(|| (before["at"].clone(), sum.round()))
+}

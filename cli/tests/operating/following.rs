@@ -1,0 +1,56 @@
+//! `events --follow`.
+
+use std::collections::HashSet;
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::process::Child;
+use std::sync::mpsc;
+
+use gristmill_admin::{Admin, Role, User};
+use serde_json::Value;
+use tokio::sync::oneshot;
+
+use crate::node::{DEADLINE, Node, member, until};
+use crate::site::Site;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_event_comes_once_across_a_restart() {
+    let node = Node::start(member()).await;
+    // The port stays bound between the servers, so that no other test gets it.
+    let port = TcpListener::bind("127.0.0.1:0").unwrap();
+    port.set_nonblocking(true).unwrap();
+    let site = Site(port.local_addr().unwrap().to_string());
+    let mut follower = KilledOnDrop(site.command(&["events", "--follow", "--json"]).spawn().unwrap());
+    let (output, (sender, lines)) = (BufReader::new(follower.0.stdout.take().unwrap()), mpsc::channel());
+    std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+
+    let mut ids = HashSet::new();
+    for (why, restarts) in [("before the restart", true), ("after the restart", false)] {
+        node.context.operator("oncall").reason(why).end(("account", "alice")).await.unwrap();
+        let admin = Admin::new(&node.config).login(|_| Some(User::new("guest", Role::Viewer)));
+        let listener = tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap();
+        let (stop, stopped) = oneshot::channel();
+        let server = axum::serve(listener, admin.router::<()>().unwrap());
+        let server = tokio::spawn(server.with_graceful_shutdown(async { stopped.await.unwrap() }).into_future());
+        let next = || {
+            let event: Value = serde_json::from_str(&lines.recv_timeout(DEADLINE).unwrap()).unwrap();
+            assert!(ids.insert(event["id"].to_string()), "twice: {event}");
+            event
+        };
+        until(next, |event| event["why"] == why);
+        stop.send(()).unwrap();
+        server.await.unwrap().unwrap();
+        if restarts {
+            // One request gets no answer.
+            drop(until(|| port.accept(), Result::is_ok));
+        }
+    }
+}
+
+struct KilledOnDrop(Child);
+
+impl Drop for KilledOnDrop {
+    fn drop(&mut self) {
+        drop(self.0.kill().and_then(|()| self.0.wait()));
+    }
+}

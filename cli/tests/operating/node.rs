@@ -1,0 +1,80 @@
+//! Nodes to look at.
+
+use std::time::{Duration, Instant};
+
+use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError};
+use gristmill_admin::{Admin, Role};
+
+use crate::site::Site;
+
+/// Longer than a pause of a loaded machine counts as a problem.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+
+pub(crate) const PASSWORD: &str = "correct:horse";
+
+#[gristmill::grain]
+pub(crate) trait Account {
+    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
+    async fn fail(&mut self, text: String) -> Result<(), GrainError>;
+}
+
+#[derive(Default)]
+struct Ledger(i64);
+
+impl Account for Ledger {
+    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
+        self.0 += cents;
+        Ok(self.0)
+    }
+
+    async fn fail(&mut self, text: String) -> Result<(), GrainError> {
+        Err(GrainError::internal(text))
+    }
+}
+
+pub(crate) struct Node {
+    pub(crate) config: ClusterConfig,
+    pub(crate) context: ClusterContext,
+    pub(crate) address: String,
+    /// Without a login.
+    pub(crate) site: Site,
+    _cluster: Cluster,
+}
+
+pub(crate) fn member() -> ClusterConfigBuilder {
+    let config = ClusterConfig::builder("shop").listen("127.0.0.1:0").version("2.14.1");
+    config.request_timeout(DEADLINE).kind(Ledger::kind(Ledger::default))
+}
+
+impl Node {
+    pub(crate) async fn start(config: ClusterConfigBuilder) -> Self {
+        let config = config.build().unwrap();
+        let site = Site::serve(Admin::new(&config)).await;
+        let (_cluster, context) = ClusterActor::start_member(config.clone()).await.unwrap();
+        Self { config, address: context.address().to_string(), context, site, _cluster }
+    }
+
+    /// With the users `oncall` and `guest`.
+    pub(crate) async fn guarded_site(&self) -> Site {
+        let admin = Admin::new(&self.config).user("oncall", PASSWORD, Role::Operator);
+        Site::serve(admin.user("guest", PASSWORD, Role::Viewer)).await
+    }
+
+    pub(crate) fn account(&self, name: &str) -> AccountClient {
+        AccountClient::new(&self.context, name)
+    }
+}
+
+/// Looks until the condition holds, and returns what it saw.
+#[track_caller]
+pub(crate) fn until<T: std::fmt::Debug>(mut look: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        let seen = look();
+        if holds(&seen) {
+            return seen;
+        }
+        assert!(Instant::now() < deadline, "it is still {seen:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}

@@ -1,0 +1,84 @@
+//! A server of a test, asked over HTTP or with the command line.
+
+use std::process::{Command, Stdio};
+
+use gristmill_admin::Admin;
+use serde_json::Value;
+use ureq::http::Request;
+
+use crate::node::{DEADLINE, PASSWORD};
+
+pub(crate) struct Site(pub(crate) String);
+
+/// Of a request or of a command.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    /// The HTTP status, or the exit code.
+    pub(crate) code: i32,
+    pub(crate) text: String,
+    pub(crate) stderr: String,
+}
+
+impl Site {
+    pub(crate) async fn serve(admin: Admin) -> Self {
+        Self(format!("http://{}", admin.serve("127.0.0.1:0").await.unwrap().address()))
+    }
+
+    pub(crate) async fn of_router(router: axum::Router) -> Self {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let site = Self(format!("http://{}", listener.local_addr().unwrap()));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        site
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Answer {
+        self.ask("GET", path, &[])
+    }
+
+    pub(crate) fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
+        let config = ureq::Agent::config_builder().proxy(None).http_status_as_error(false);
+        let agent = config.timeout_global(Some(DEADLINE)).build().new_agent();
+        let request = Request::builder().method(method).uri(format!("{}{path}", self.0));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let response = match method {
+            "GET" => agent.run(request.body(()).unwrap()),
+            _ => agent.run(request.body("").unwrap()),
+        };
+        let (head, mut body) = response.unwrap().into_parts();
+        Answer { code: head.status.as_u16().into(), text: body.read_to_string().unwrap(), stderr: String::new() }
+    }
+
+    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_gristmill"));
+        command.env_clear().env("GRISTMILL_PASSWORD", PASSWORD).args(["--url", &self.0]).args(arguments);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    pub(crate) fn run(&self, arguments: &[&str]) -> Answer {
+        run(&mut self.command(arguments))
+    }
+}
+
+pub(crate) fn run(command: &mut Command) -> Answer {
+    let output = command.output().unwrap();
+    let [text, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    Answer { code: output.status.code().unwrap(), text, stderr }
+}
+
+impl Answer {
+    #[track_caller]
+    pub(crate) fn says(&self, code: i32, words: &str) -> &Self {
+        assert!(self.code == code && self.text.contains(words), "expected {code} and {words:?}: {self:?}");
+        self
+    }
+
+    #[track_caller]
+    pub(crate) fn fails(&self, code: i32, words: &str) {
+        assert!(self.code == code && self.stderr.contains(words), "expected {code} and {words:?}: {self:?}");
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+}
