@@ -1,0 +1,64 @@
+# Alert rules for Prometheus. They expect one scrape job for each cluster, with all its members and clients.
+# The thresholds are a start: set them to what your service promises.
+groups:
+  - name: gristmill
+    rules:
+      - alert: GristmillCallsFail
+        expr: |
+          sum by (job, kind) (rate(gristmill_calls_total{outcome!~"ok|sent|refused|cancelled"}[5m]))
+            / sum by (job, kind) (rate(gristmill_calls_total[5m])) > 0.01
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.kind }} fail"
+
+      - alert: GristmillCallsAreSlow
+        expr: histogram_quantile(0.99, sum by (job, kind, le) (rate(gristmill_call_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "More than 1% of the calls to {{ $labels.kind }} take over a second"
+
+      - alert: GristmillStoredCallsWait
+        expr: max by (job) (gristmill_stored_calls_wait_seconds) > 60
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "Stored calls have waited for {{ $value | humanizeDuration }}"
+
+      # A process that has ended exports nothing: the second line finds it, in a job that had Gristmill within a day.
+      - alert: GristmillNodeDoesNotServe
+        expr: |
+          gristmill_ready == 0
+            or (up == 0 and on (job) last_over_time(gristmill_ready[1d]))
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready, or cannot be scraped"
+
+      - alert: GristmillTooFewMembers
+        expr: max by (job) (gristmill_members) < 3
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Fewer than three members run: the loss of one more may stop the cluster"
+
+      - alert: GristmillMessagesAreLost
+        expr: increase(gristmill_lost_messages_total[15m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has lost one-way messages"
+
+      - alert: GristmillNodeStandsStill
+        expr: rate(gristmill_paused_seconds_total[5m]) > 0.05
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} stands still for {{ $value | humanizePercentage }} of the time"
+
+      - alert: GristmillWrongSetting
+        expr: gristmill_warnings > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has other settings than a member, or an expired certificate"
