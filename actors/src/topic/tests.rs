@@ -1,6 +1,6 @@
 use std::task::Waker;
 
-use gristmill_messages::cluster::DeliverBatchRequestTransport;
+use gristmill_messages::cluster::{DeliverBatchRequestTransport, PubSubBatchTransport, PubSubEnvelope};
 use gristmill_transport::MemoryNetwork;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;

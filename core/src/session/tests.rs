@@ -180,7 +180,7 @@ fn no_common_version_is_refused() {
     let (_, events) = step(&mut acceptor(local(BOB)), received(MessageType::ConnectRequest(later)));
     let refusal = Refusal::new(
         RefusalKind::Version,
-        format!("{OLDEST_VERSION} is spoken here, {} to 9 there", OLDEST_VERSION + 1),
+        format!("{OLDEST_VERSION} to {OLDEST_VERSION} is spoken here, {} to 9 there", OLDEST_VERSION + 1),
     );
     assert_eq!(events, [Event::Refused(refusal)]);
 
