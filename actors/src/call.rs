@@ -17,9 +17,10 @@ use smol_str::SmolStr;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(crate) use self::door::{Answered, Door, Ended, Envelope, Refused, ReplyTo, Unanswered};
+pub(crate) use self::door::{Answered, Door, Ended, Envelope, Glance, Refused, ReplyTo, Unanswered};
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::own::{KEYED, KeyedCall, TICKET, WAKE};
+use crate::trace::CallSpan;
 
 /// One message to a grain: a prost message by its full name, not yet decoded.
 #[derive(Debug)]
@@ -106,6 +107,14 @@ pub(crate) struct Origin {
     pub(crate) context: Option<Arc<RequestContext>>,
 }
 
+impl Origin {
+    /// Of a message for which no caller waits. The text may be empty.
+    pub(crate) fn traced(traceparent: &str) -> Self {
+        let context = || Arc::new(RequestContext { traceparent: traceparent.into(), callers: Vec::new() });
+        Self { deadline: None, context: (!traceparent.is_empty()).then(context) }
+    }
+}
+
 /// How long a caller waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
@@ -125,6 +134,8 @@ pub(crate) struct Running {
     pub(crate) earlier: Option<watch::Receiver<Earlier>>,
     /// If that fails, its callers try again.
     pub(crate) activates: bool,
+    /// Of the message that it handles.
+    pub(crate) span: Option<Box<CallSpan>>,
 }
 
 /// What has become of the turns before one.
@@ -156,22 +167,27 @@ impl Running {
     /// Runs code of the grain, whose panics are caught.
     #[inline]
     pub(crate) fn run<T>(this: &mut Option<Box<Self>>, code: impl FnOnce() -> T) -> T {
+        let span = this.as_ref().and_then(|running| running.span.as_ref());
+        let _entered = span.map(|it| Box::new(it.span.clone().entered()));
         RUNNING.with_borrow_mut(|running| swap(running, this));
         let result = code();
         RUNNING.with_borrow_mut(|running| swap(running, this));
         result
     }
 
+    #[inline]
     pub(crate) fn is_grain() -> bool {
         RUNNING.with_borrow(Option::is_some)
     }
 
     /// When the caller of the running grain gives up.
+    #[inline]
     pub(crate) fn deadline() -> Option<Instant> {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
     }
 
     /// What has to be stored before others hear of the running grain.
+    #[inline]
     pub(crate) fn earlier() -> Option<watch::Receiver<Earlier>> {
         RUNNING.with_borrow(|running| running.as_ref()?.earlier.clone())
     }

@@ -9,7 +9,8 @@
 mod actor;
 mod agreement;
 mod claim;
-mod parts;
+mod life;
+mod rejoin;
 mod router;
 
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(crate) use self::router::Router;
 use crate::config::{ClusterConfig, ConfigError};
 use crate::context::ClusterContext;
 use crate::event::FenceReason;
-use crate::node::Role;
+use crate::node::{Change, Role};
 use crate::provider::ProviderError;
 
 /// The root actor of a node. Spawn it with [`ClusterArguments`].
@@ -83,6 +84,8 @@ pub struct Internal(News);
 enum News {
     /// This node was fenced: it shuts down at once or rejoins, as configured.
     Fenced,
+    /// An operator has ordered another life.
+    Change(Change),
     /// The task that rejoins has ended.
     Rejoined,
     /// The task that stops all parts has ended.
@@ -100,7 +103,8 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// Announces that this node leaves, drains its grains for at most `grace`, and stops about a second later
+    /// Announces that this node leaves, and drains its grains. Then it refuses new calls of its own, and waits for
+    /// those under way. Both together take at most `grace`. It stops about a second later
     /// ([`leave_linger`](gristmill_core::membership::Config::leave_linger)), when the other members know.
     #[must_use]
     pub const fn graceful(grace: Duration) -> Self {

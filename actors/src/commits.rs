@@ -56,6 +56,7 @@ use crate::ClusterContext;
 use crate::call::{
     Deadline, Earlier, Envelope, ErrorCode, GrainError, KEYED, Origin, Reply, ReplyTo, Running, TICKET, WAKE,
 };
+use crate::record::Outcome;
 use crate::request::GrainRef;
 use crate::storage::{Commit, GrainStorage, Order, Sql, StorageError, version};
 use crate::sync::lock;
@@ -369,6 +370,7 @@ impl Commits {
             drop((inner, alone));
             if let Some(error) = &error {
                 tracing::warn!(identity = %self.grain, %error, "a grain starts anew, since its changes were not stored");
+                self.cluster.life().records.failures.add(&self.grain, "", Outcome::Failed, error);
                 self.cluster.deactivate(self.activation);
             }
             waiting.into_iter().zip(copies).for_each(|(waiting, copies)| waiting.end(copies, error.clone()));
@@ -385,6 +387,7 @@ impl Commits {
             let statements: Vec<_> = commit.sql.iter().take(10).map(Sql::text).collect();
             tracing::warn!(identity = %self.grain, error = %refusal, ?statements, "a turn was not stored");
         }
+        self.cluster.life().records.failures.add(&self.grain, "", Outcome::of(&refusal), &refusal);
         inner.is_refused = true;
         // No turn has begun after it: the others have only waited for its end.
         let Some(mut waiting) = inner.pipeline.refused(commit).into_iter().next() else { return };
@@ -408,7 +411,8 @@ impl Commits {
         let end = self.lock().pipeline.under_way().map(|waiting| waiting.deadline).reduce(later).flatten();
         let deadline = end.map(|end| Deadline { halfway: end, end });
         let (grain, member, origin) = (Arc::clone(&self.grain), self.cluster.id(), Origin { deadline, context: None });
-        let mut running = Some(Box::new(Running { grain, member, origin, activates: false, earlier: None }));
+        let mut running =
+            Some(Box::new(Running { grain, member, origin, activates: false, earlier: None, span: None }));
         let mut stored = pin!(caught(self.storage.commit(commit)));
         poll_fn(|cx| Running::run(&mut running, || stored.as_mut().poll(cx))).await
     }

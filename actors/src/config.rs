@@ -18,13 +18,13 @@ use crate::event::{EventStream, Events};
 use crate::find::Finder;
 use crate::grain::Kind;
 use crate::health::Health;
-use crate::index::{AnyIndex, INDEXES};
-use crate::node::TOPIC_KIND;
+use crate::index::AnyIndex;
+use crate::kinds::{DRAINED, INDEXES, TOPIC_KIND, WATCHERS};
 use crate::provider::{ClusterProvider, SeedNodes};
 use crate::settings::{OnEviction, Settings, Timing};
 use crate::storage::GrainStorage;
 use crate::topic;
-use crate::watcher::WATCHERS;
+use crate::trace::Propagator;
 
 const DEFAULT_EVENT_BUFFER: usize = 1_024;
 
@@ -54,6 +54,8 @@ impl ClusterConfig {
             config: Self {
                 settings: Settings {
                     name: name.into(),
+                    version: String::new(),
+                    propagator: None,
                     timing: Timing::lan(),
                     downing: Downing::default(),
                     on_eviction: OnEviction::default(),
@@ -83,6 +85,12 @@ impl ClusterConfig {
             custom_network: false,
             event_buffer: DEFAULT_EVENT_BUFFER,
         }
+    }
+
+    /// The name of the cluster.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.settings.name
     }
 
     /// The events of the node, beginning with its start or failed start.
@@ -272,6 +280,19 @@ impl ClusterConfigBuilder {
         self
     }
 
+    /// The version of your program, such as `env!("CARGO_PKG_VERSION")`, for [reports](crate::report). Default: none.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.config.settings.version = version.into();
+        self
+    }
+
+    /// Makes a span for each call of this node, and one for each message that its grains handle. They have the level
+    /// `INFO` and the target `gristmill::trace`. Default: no spans, and a `traceparent` is only passed on.
+    pub fn traces(mut self, propagator: impl Propagator) -> Self {
+        self.config.settings.propagator = Some(Arc::new(propagator));
+        self
+    }
+
     /// Replaces TCP, for example by a [`MemoryNetwork`](crate::MemoryNetwork) in tests. The builder then does not
     /// require a [`secret`](Self::secret).
     pub fn network(mut self, network: Arc<dyn Network>) -> Self {
@@ -288,6 +309,8 @@ impl ClusterConfigBuilder {
         let Self { mut config, seeds, blank_secret, short_secret, insecure, custom_network, event_buffer } = self;
         let Settings { name, timing, request_timeout, .. } = &config.settings;
         check("name", name, is_name(name), NAME_RULE)?;
+        let version = &config.settings.version;
+        check("version", version, version.len() <= 128, "it must have at most 128 bytes")?;
         let (listen, advertise) = (Address::from(config.listen.as_str()), config.advertise.as_ref());
         check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;
         for (field, address) in
@@ -324,6 +347,7 @@ impl ClusterConfigBuilder {
             check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
             check("kind", name, name != WATCHERS, "this name is reserved for stored calls")?;
             check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
+            check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
             check("kind", name, is_new, "a member hosts each kind once")?;
             for index in &kind.indexes {

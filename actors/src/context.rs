@@ -1,6 +1,7 @@
 //! The handle to a running node: [`ClusterContext`]. Calls, gossip and topics add their methods in their own modules.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use gristmill_core::membership::Explanation;
 use gristmill_core::placement::DeactivationReason;
@@ -14,6 +15,7 @@ use crate::event::{EventStream, FenceReason};
 use crate::metrics::{MetricsError, MetricsSnapshot};
 use crate::node::{Lease, MemberInfo, MemberListMessage, Node, PlacementMessage};
 use crate::storage::GrainStorage;
+use crate::trace::{CallSpan, Side};
 
 /// A handle to a running node: call grains, publish and subscribe, see the members. Cheap to clone, `Send + Sync`.
 ///
@@ -47,6 +49,9 @@ pub enum Unhealthy {
     /// It reaches no member; a client then fails every call. This can end by itself.
     #[error("isolated: {0}")]
     Isolated(String),
+    /// It leaves and joins again, to be [drained](crate::Operator::drain) or to host again. Its own calls go on.
+    #[error("this member leaves and joins again, as an operator has ordered")]
+    Returning,
 }
 
 impl ClusterContext {
@@ -56,6 +61,7 @@ impl ClusterContext {
 
     /// The node in its newest life. Each rejoin makes the way to it one step longer, and keeps the emptied old node in
     /// memory.
+    #[inline]
     pub(crate) fn node(&self) -> &Arc<Node> {
         let mut node = &self.node;
         while let Some(next) = node.successor() {
@@ -110,11 +116,14 @@ impl ClusterContext {
     /// # Errors
     /// Why it does not. Restart the process for [`NotRunning`](Unhealthy::NotRunning) and, with
     /// [`OnEviction::Stop`](crate::OnEviction::Stop), [`Fenced`](Unhealthy::Fenced); do not for
-    /// [`Isolated`](Unhealthy::Isolated).
+    /// [`Isolated`](Unhealthy::Isolated) and [`Returning`](Unhealthy::Returning).
     pub fn health(&self) -> Result<(), Unhealthy> {
         let node = self.node();
         if let Some(reason) = node.fenced() {
             return Err(Unhealthy::Fenced(reason.clone()));
+        }
+        if node.returns.load(Ordering::SeqCst) {
+            return Err(Unhealthy::Returning);
         }
         if node.is_stopping() {
             return Err(Unhealthy::NotRunning);
@@ -155,6 +164,18 @@ impl ClusterContext {
     /// Metrics are [switched off](crate::ClusterConfigBuilder::metrics).
     pub fn metrics(&self) -> Result<MetricsSnapshot, MetricsError> {
         self.node().metrics.snapshot()
+    }
+
+    /// None unless this node [traces](crate::ClusterConfigBuilder::traces) calls.
+    #[inline]
+    pub(crate) fn span(
+        &self,
+        side: Side,
+        grain: &ClusterIdentity,
+        method: &str,
+        parent: &str,
+    ) -> Option<Box<CallSpan>> {
+        CallSpan::new(self.node.config.propagator.as_deref()?, side, grain, method, parent)
     }
 
     /// Where grains keep their state.

@@ -1,5 +1,7 @@
 //! The events of a node, as a stream for any number of subscribers.
 
+mod notes;
+
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -17,6 +19,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::ReusableBoxFuture;
 use tracing::{debug, error, info, warn};
 
+use crate::record::Journal;
 use crate::sync::lock;
 
 /// Why a node had to stop its grains.
@@ -31,6 +34,18 @@ pub enum FenceReason {
         /// One of them.
         by: MemberId,
     },
+}
+
+/// What an operator can order a member to do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Hand over all grains, and host none.
+    Drain,
+    /// Host grains again.
+    Host,
+    /// End the activation of this grain.
+    End(ClusterIdentity),
 }
 
 /// Something that has happened, as this node saw it.
@@ -233,6 +248,16 @@ pub enum ClusterEvent {
         /// The cause, as text.
         reason: String,
     },
+    /// This member carries out what an [`Operator`](crate::Operator) has ordered.
+    #[non_exhaustive]
+    Ordered {
+        /// What it does.
+        operation: Operation,
+        /// Who has ordered it.
+        user: String,
+        /// In that user's words; may be empty.
+        reason: String,
+    },
     /// This node has shut down as it was asked to. The last event.
     Shutdown,
     /// This node has ended by itself, or not in order. The last event.
@@ -254,6 +279,7 @@ impl ClusterEvent {
         match self {
             Self::Started { member } => info!(%member, "this node has joined"),
             Self::Rejoined { old, new } => info!(%old, %new, "this node has joined again"),
+            Self::Ordered { operation, user, reason } => info!(?operation, user, reason, "an operator gave an order"),
             Self::Shutdown => info!("this node has shut down"),
             Self::ShutdownFailed { reason } => warn!(reason, "this node has ended"),
             Self::PartFailed { part, reason } => error!(part, reason, "a part of this node has failed"),
@@ -315,16 +341,17 @@ pub enum TopologyApplyError {
 pub(crate) struct Events {
     subscribers: broadcast::Sender<ClusterEvent>,
     over: Arc<Mutex<bool>>,
+    pub(crate) journal: Arc<Journal>,
 }
 
 impl Events {
     pub(crate) fn new(buffer: usize) -> Self {
-        Self { subscribers: broadcast::Sender::new(buffer), over: Arc::default() }
+        Self { subscribers: broadcast::Sender::new(buffer), over: Arc::default(), journal: Arc::default() }
     }
 
     /// The same subscribers, for one node, which has a last event of its own.
     pub(crate) fn another(&self) -> Self {
-        Self { subscribers: self.subscribers.clone(), over: Arc::default() }
+        Self { subscribers: self.subscribers.clone(), over: Arc::default(), journal: Arc::default() }
     }
 
     pub(crate) fn publish(&self, event: ClusterEvent) {
@@ -339,6 +366,7 @@ impl Events {
     fn publish_unless_over(&self, event: ClusterEvent, last: bool) {
         if !last {
             event.log();
+            self.note(&event);
             if self.subscribers.receiver_count() == 0 {
                 return;
             }

@@ -21,20 +21,24 @@ mod kind;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Display;
 use std::future::Future;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 
 pub use self::hosted::{Answer, HostedCall};
 pub use self::kind::{Kind, OnPanic};
 use crate::ClusterContext;
-use crate::call::{Call, GrainError, Reply};
+use crate::call::{Call, Envelope, GrainError, Reply};
 use crate::commits::Commits;
+use crate::record::Outcome;
 use crate::storage::{Sql, SqlRow, StorageError};
 use crate::sync::lock;
+use crate::trace::{CallSpan, Side};
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -82,6 +86,7 @@ pub struct GrainContext {
     pub(crate) activation: ActivationId,
     pub(crate) epoch: ActivationEpoch,
     pub(crate) cluster: ClusterContext,
+    since: Instant,
     background: Arc<Mutex<Background>>,
     /// What it has not stored yet, once it has a [`State`](crate::State) or a [`Turn`](crate::Turn).
     commits: OnceLock<Arc<Commits>>,
@@ -115,6 +120,7 @@ impl GrainContext {
             activation,
             epoch,
             cluster,
+            since: Instant::now(),
             background: Arc::default(),
             commits: OnceLock::new(),
             begin: AtomicU8::new(ACTIVATES),
@@ -226,10 +232,26 @@ impl GrainContext {
             activation: self.activation,
             epoch: self.epoch,
             cluster: self.cluster.clone(),
+            since: self.since,
             background: Arc::clone(&self.background),
             commits: self.commits.clone(),
             begin: AtomicU8::new(ACTIVE),
         }
+    }
+
+    /// The span in which a message is handled.
+    #[inline]
+    fn span(&self, message: &Envelope) -> Option<Box<CallSpan>> {
+        self.cluster.life().config.propagator.as_ref()?;
+        let (call, side) =
+            (Call::new(message), if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer });
+        self.cluster.span(side, &self.identity, call.name(), call.traceparent().unwrap_or_default())
+    }
+
+    /// Writes down an error of this grain, for operators.
+    fn failed(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
+        self.cluster.life().records.failures.add(&self.identity, method, outcome, error);
+        span.inspect(|span| span.failed(outcome, error));
     }
 
     /// None if the member has no storage.

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::context::{ClusterContext, Unhealthy};
+use crate::node::Node;
 use crate::settings::OnEviction;
 
 /// The pause after a failed accept, as when the process has too many files open.
@@ -70,11 +71,13 @@ impl Health {
     /// has expired.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let Life::Running(context) = &**self.0.load() else { return Vec::new() };
-        let (topology, others) = (context.topology(), context.node().other_settings.load());
-        let warning = |(id, differences)| Some(format!("{}: {differences}", topology.member(id)?.address));
-        let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
-        settings.chain(context.node().remoting.local().certificate_problem()).collect()
+        self.context().map(|context| warnings(context.node())).unwrap_or_default()
+    }
+
+    /// The node, from its join until its end.
+    #[must_use]
+    pub fn context(&self) -> Option<ClusterContext> {
+        if let Life::Running(context) = &**self.0.load() { Some(context.clone()) } else { None }
     }
 
     pub(crate) fn set(&self, life: Life) {
@@ -108,6 +111,13 @@ impl Health {
             "HTTP/1.1 {status}\r\ncontent-type: text/plain\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{text}\n"
         )
     }
+}
+
+pub(crate) fn warnings(node: &Node) -> Vec<String> {
+    let (view, others) = (node.view.load(), node.other_settings.load());
+    let warning = |(id, differences)| Some(format!("{}: {differences}", view.topology().member(id)?.address));
+    let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
+    settings.chain(node.remoting.local().certificate_problem()).collect()
 }
 
 async fn serve(mut listener: Box<dyn Listener>, health: Health) {

@@ -26,13 +26,11 @@ use prost::Message;
 
 pub(crate) use self::status::{Status, stored_indexes};
 use crate::key::{Key, behind, bytes_of};
+use crate::kinds::INDEXES;
 use crate::storage::{Record, RowChange};
 
 /// Bytes of a value that sort. A hash stands for the rest, so that an entry fits into an index of PostgreSQL.
 const SORTED: usize = 500;
-
-/// How the name of an index begins among the kinds of a member.
-pub(crate) const INDEXES: &str = "gristmill/index/";
 
 /// Values by which the grains of a kind are [found](crate::ClusterContext::find). `C` is the client of the kind, `S`
 /// the message of its [`State`](crate::State), and `K` the [value](Key).

@@ -55,6 +55,7 @@
 //! | act later, or again and again | [`GrainContext::timer`], and [`remind`](GrainContext::remind), which outlives the activation |
 //! | use topics | [`ClusterContext::publish`] and [`subscribe`](ClusterContext::subscribe) |
 //! | see the cluster | [`ClusterContext::topology`], [`members`](ClusterContext::members), [`events`](ClusterContext::events), [`explain`](ClusterContext::explain), [`metrics`](ClusterContext::metrics) |
+//! | see calls, errors and single grains; drain a member | [`report`]; [`Operator`]; the crate `gristmill-admin` has a page and metrics for both |
 //! | share small values between members | [`ClusterContext::gossip`] |
 //! | handle a failed call | [`RequestError`]: each variant says whether the grain may have run |
 //! | configure failure detection and partitions | [`Timing`], [`Downing`], [`OnEviction`] |
@@ -76,17 +77,23 @@ mod grain;
 mod health;
 mod index;
 mod indexer;
+mod inquiry;
 mod key;
+mod kinds;
 mod member_list;
 mod metrics;
 mod node;
+mod operator;
 mod pid_cache;
 mod placement;
 mod provider;
+mod record;
 mod reminder;
 mod remoting;
+pub mod report;
 mod request;
 mod rows;
+mod service;
 mod settings;
 mod state;
 mod storage;
@@ -95,6 +102,7 @@ mod sync;
 mod test_node;
 mod timer;
 mod topic;
+mod trace;
 mod turn;
 mod watcher;
 
@@ -105,7 +113,7 @@ pub use cluster::{
 pub use commits::RefusedCall;
 pub use config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
 pub use context::{ClusterContext, NotRunning, Unhealthy};
-pub use event::{ClusterEvent, EventStream, FenceReason, TopologyApplyError, TopologyPart};
+pub use event::{ClusterEvent, EventStream, FenceReason, Operation, TopologyApplyError, TopologyPart};
 pub use find::{Find, FindError, Page};
 pub use gossip::{ClusterGossip, ConsensusError, ConsensusHandle, GossipError, GossipUpdate, GossipUpdates};
 pub use grain::{Answer, DeactivationReason, Grain, GrainContext, HostedCall, Kind, OnPanic};
@@ -136,9 +144,11 @@ pub use index::Index;
 pub use key::{Key, TupleKey};
 pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 pub use node::MemberInfo;
+pub use operator::{DrainPlan, Operator, OperatorError};
 pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
 pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
 pub use rows::Rows;
+pub use service::ProtoService;
 pub use settings::{OnEviction, Timing};
 pub use state::State;
 #[cfg(feature = "sqlite")]
@@ -152,9 +162,10 @@ pub use storage::{PostgresBuilder, PostgresStorage};
 #[cfg(feature = "redb")]
 pub use storage::{RedbBuilder, RedbStorage};
 pub use topic::Subscription;
+pub use trace::Propagator;
 pub use turn::{GrainCall, Later, Sent, Turn};
 // Their types are in public signatures.
-pub use {prost, ractor};
+pub use {prost, prost_types, ractor};
 
 /// The parts of a [`Timing`], to change one of its presets.
 ///

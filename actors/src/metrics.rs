@@ -205,7 +205,17 @@ pub(crate) struct Counter {
     parts: [Part; PARTS],
 }
 
-const PARTS: usize = 8;
+pub(crate) const PARTS: usize = 8;
+
+/// Which of the [`PARTS`] this thread writes.
+#[inline]
+pub(crate) fn own_part() -> usize {
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+    thread_local! {
+        static MINE: usize = THREADS.fetch_add(1, Ordering::Relaxed);
+    }
+    MINE.with(|mine| *mine % PARTS)
+}
 
 /// In a cache line of its own.
 #[derive(Debug, Default)]
@@ -213,16 +223,14 @@ const PARTS: usize = 8;
 struct Part(AtomicU64);
 
 impl Counter {
+    #[inline]
     pub(crate) fn add_one(&self) {
         self.add(1);
     }
 
+    #[inline]
     pub(crate) fn add(&self, count: u64) {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
-        thread_local! {
-            static MINE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % PARTS;
-        }
-        if let Some(Part(part)) = MINE.with(|mine| self.parts.get(*mine)) {
+        if let Some(Part(part)) = self.parts.get(own_part()) {
             part.fetch_add(count, Ordering::Relaxed);
         }
     }

@@ -7,11 +7,13 @@ mod inbox;
 mod lease;
 mod message;
 mod pid_cache;
+mod under_way;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dashmap::DashMap;
@@ -30,12 +32,15 @@ pub(crate) use self::lease::Lease;
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
     Answered, Applied, DeliveryMessage, GossipMessage, MemberListMessage, NotFollowed, NotJoined, PidCacheMessage,
-    PlacementMessage, Published, TOPIC_KIND, Update, Values,
+    PlacementMessage, Published, Update, Values,
 };
 pub(crate) use self::pid_cache::{Pid, PidCache, Place};
+use self::under_way::UnderWay;
 use crate::call::{Door, Ended};
 use crate::event::{ClusterEvent, Events, FenceReason};
+use crate::kinds::DRAINED;
 use crate::metrics::Metrics;
+use crate::record::Records;
 use crate::remoting::Remoting;
 use crate::settings::Settings;
 
@@ -80,6 +85,8 @@ pub(crate) struct Node {
     pub(crate) remoting: Remoting,
     pub(crate) events: Events,
     pub(crate) metrics: Metrics,
+    pub(crate) records: Arc<Records>,
+    pub(crate) under_way: UnderWay,
     /// The runtime of the node's start, where its grains run.
     pub(crate) runtime: Handle,
     /// For the blocked members of the view; written by the member list alone, before the view.
@@ -103,6 +110,8 @@ pub(crate) struct Node {
     /// Why no member is reached; written by the member list alone.
     isolated: ArcSwapOption<String>,
     stopping: AtomicBool,
+    /// It is being drained, or is to host again: another life follows this one.
+    pub(crate) returns: AtomicBool,
     /// The next life of this node, with another id.
     successor: OnceLock<Arc<Node>>,
 }
@@ -111,12 +120,22 @@ pub(crate) struct Node {
 pub(crate) struct Parts {
     /// Tells the root that this node was fenced.
     pub(crate) fenced: Box<dyn Fn() + Send + Sync>,
+    /// Tells the root to begin another life.
+    pub(crate) change: Box<dyn Fn(Change) + Send + Sync>,
     pub(crate) member_list: Inbox<MemberListMessage>,
     pub(crate) gossip: Inbox<GossipMessage>,
     pub(crate) placement: Inbox<PlacementMessage>,
     pub(crate) directory: Arc<dyn Activator>,
     pub(crate) pid_cache: Inbox<PidCacheMessage>,
     pub(crate) delivery: Inbox<DeliveryMessage>,
+}
+
+/// What a member is to be in its next life.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Change {
+    pub(crate) hosts: bool,
+    /// For the grains of this life, and for its calls.
+    pub(crate) grace: Duration,
 }
 
 /// Starts the grains that this node owns, in place: a new activation costs no message to an actor.
@@ -156,7 +175,14 @@ pub(crate) trait Activator: Send + Sync {
 
 impl Node {
     /// To be called on the runtime of the node.
-    pub(crate) fn new(me: Member, role: Role, config: Settings, remoting: Remoting, events: Events) -> Self {
+    pub(crate) fn new(
+        me: Member,
+        role: Role,
+        config: Settings,
+        remoting: Remoting,
+        events: Events,
+        records: Arc<Records>,
+    ) -> Self {
         let (metrics, without_storage) = (config.metrics, config.storage.is_none());
         Self {
             pids: PidCache::new(config.pid_cache.get()),
@@ -173,6 +199,9 @@ impl Node {
             events,
             runtime: Handle::current(),
             metrics: Metrics::new(metrics),
+            records,
+            under_way: UnderWay::default(),
+            returns: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
             publications: DashMap::new(),
@@ -259,6 +288,11 @@ impl Node {
         self.stopping.store(true, Ordering::SeqCst);
     }
 
+    /// False if it is drained.
+    pub(crate) fn hosts(&self) -> bool {
+        !self.me.kinds.contains(DRAINED)
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
     }
@@ -268,8 +302,12 @@ impl Node {
         if self.successor.set(Arc::clone(next)).is_err() {
             tracing::error!("a node was succeeded twice");
         }
+        // References to grains look them up again, and calls that wait for their next attempt make it now.
+        self.pids.clear();
+        self.view_applied.send_replace(());
     }
 
+    #[inline]
     pub(crate) fn successor(&self) -> Option<&Arc<Self>> {
         self.successor.get()
     }

@@ -28,6 +28,7 @@ use crate::request::GrainRef;
 use crate::state::compare_storages;
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
 use crate::timer::since_1970;
+use crate::trace::Side;
 use crate::watcher::watch;
 
 /// How often a member looks for reminders that are due.
@@ -64,8 +65,10 @@ impl GrainContext {
                 let (caller, answer) = oneshot::channel();
                 let data = Payload::encode(&Reminder::new(method, Duration::ZERO, period));
                 let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
+                let span = cluster.span(Side::Producer, &identity, method, "");
+                let origin = Origin::traced(span.as_ref().map_or("", |span| &span.traceparent));
                 // If its mailbox is full, the grain misses this one.
-                let _ = door.deliver(Envelope { message, data, origin: Origin::default(), reply });
+                let _ = door.deliver(Envelope { message, data, origin, reply });
                 if let Ok(Err(unanswered)) = answer.await
                     && let Unanswered::Rejected(error) = *unanswered
                 {

@@ -82,6 +82,12 @@ impl Remoting {
         self.endpoints.get(&peer).map(|endpoint| Arc::clone(&endpoint))
     }
 
+    /// The clients that can be asked something.
+    pub(crate) fn clients(&self) -> Vec<MemberId> {
+        let connections = self.endpoints.iter().filter_map(|endpoint| endpoint.connected(Lane::Control));
+        connections.filter(|it| it.peer().address.is_none()).map(|it| it.peer().member).collect()
+    }
+
     /// A client has opened a connection, the only way to reach it.
     pub(crate) fn client_connected(&self, connection: &Connection) {
         let peer = connection.peer();

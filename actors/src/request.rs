@@ -5,7 +5,9 @@
 
 mod backlog;
 mod error;
+mod observed;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,11 +32,11 @@ use crate::call::{
 };
 use crate::context::ClusterContext;
 use crate::node::{Pid, Place};
-use crate::pid_cache;
 use crate::remoting::Endpoint;
 use crate::settings::OnEviction;
 use crate::sync::lock;
 use crate::timer::{deadline_after, deadline_in};
+use crate::{pid_cache, record};
 
 impl ClusterContext {
     /// A reference to a grain, to call it repeatedly or with options.
@@ -100,6 +102,8 @@ pub struct GrainRef {
     /// The encoded identity, once a one-way message has needed it.
     name: OnceLock<Box<[u8]>>,
     hash: u64,
+    /// Where the calls of its kind are [counted](record::Calls::tally).
+    slot: AtomicUsize,
     /// None: inherited, or the default.
     timeout: Option<Duration>,
     idempotent: bool,
@@ -117,6 +121,7 @@ impl Clone for GrainRef {
             cluster: self.cluster.clone(),
             identity: Arc::clone(&self.identity),
             name: self.name.clone(),
+            slot: AtomicUsize::new(self.slot.load(Ordering::Relaxed)),
             key: self.key.clone(),
             traceparent: self.traceparent.clone(),
             kept: self.kept.as_ref().map(|kept| ArcSwapOption::new(kept.load_full())),
@@ -135,6 +140,7 @@ impl GrainRef {
             hash: identity.stable_hash(),
             identity: Arc::new(identity),
             name: OnceLock::new(),
+            slot: AtomicUsize::new(usize::MAX),
             timeout: None,
             idempotent: false,
             key: None,
@@ -191,7 +197,7 @@ impl GrainRef {
         M: Message + Name,
         R: Message + Name + Default,
     {
-        let reply = self.deliver(|| named(&message), Expect::Reply, self.idempotent).await?;
+        let reply = self.deliver(full_name::<M>(), || named(&message), Expect::Reply, self.idempotent).await?;
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
         if reply.message != full_name::<R>() {
             return Err(unexpected(format!("it is {}", reply.message)));
@@ -207,7 +213,7 @@ impl GrainRef {
         idempotent: bool,
     ) -> Result<R, RequestError> {
         let encode = || (SmolStr::new_static(method), Payload::encode(message));
-        let reply = self.deliver(encode, Expect::Reply, idempotent || self.idempotent).await?;
+        let reply = self.deliver(method, encode, Expect::Reply, idempotent || self.idempotent).await?;
         let unexpected = |error: prost::DecodeError| RequestError::UnexpectedReply {
             expected: format!("the answer to {method}"),
             problem: error.to_string(),
@@ -221,7 +227,7 @@ impl GrainRef {
     /// See [`RequestError`]; each variant says whether the grain may have run.
     pub async fn request_encoded(&self, name: impl AsRef<str>, data: Bytes) -> Result<Reply, RequestError> {
         let (name, data) = (SmolStr::new(name), Payload::from(data));
-        self.deliver(|| (name.clone(), data.clone()), Expect::Reply, self.idempotent).await
+        self.deliver(&name, || (name.clone(), data.clone()), Expect::Reply, self.idempotent).await
     }
 
     /// As [`ClusterContext::notify`].
@@ -229,7 +235,7 @@ impl GrainRef {
     /// # Errors
     /// The message was not sent, see [`RequestError`].
     pub async fn notify<M: Message + Name>(&self, message: M) -> Result<(), RequestError> {
-        self.tell(|| named(&message)).await
+        self.tell(full_name::<M>(), || named(&message)).await
     }
 
     /// A typed one-way call.
@@ -238,7 +244,7 @@ impl GrainRef {
         method: &'static str,
         message: &M,
     ) -> Result<(), RequestError> {
-        self.tell(|| (SmolStr::new_static(method), Payload::encode(message))).await
+        self.tell(method, || (SmolStr::new_static(method), Payload::encode(message))).await
     }
 
     /// As [`notify`](Self::notify), with an encoded message, given by its full name.
@@ -247,7 +253,7 @@ impl GrainRef {
     /// The message was not sent, see [`RequestError`].
     pub async fn notify_encoded(&self, name: impl AsRef<str>, data: Bytes) -> Result<(), RequestError> {
         let (name, data) = (SmolStr::new(name), Payload::from(data));
-        self.tell(|| (name.clone(), data.clone())).await
+        self.tell(&name, || (name.clone(), data.clone())).await
     }
 
     /// Ends the activation of this grain, if there is one: it handles what it has and deactivates. After 10 s it is cut
@@ -276,19 +282,23 @@ impl GrainRef {
         self.name.get_or_init(|| self.identity.encode_to_vec().into())
     }
 
-    async fn tell(&self, encode: impl Fn() -> Encoded + Send + Sync) -> Result<(), RequestError> {
-        if self.tell_at_once(&encode) {
+    async fn tell(&self, method: &str, encode: impl Fn() -> Encoded + Send + Sync) -> Result<(), RequestError> {
+        if self.tell_at_once(method, &encode) {
             return Ok(());
         }
-        Box::pin(self.deliver(encode, Expect::Nothing, self.idempotent)).await.map(drop)
+        Box::pin(self.deliver(method, encode, Expect::Nothing, self.idempotent)).await.map(drop)
     }
 
     /// Sends a one-way message to a grain whose place is known, if there is room in its mailbox or in the connection.
     /// It has no deadline, because reading the clock would take a large part of the time.
-    fn tell_at_once(&self, encode: &impl Fn() -> Encoded) -> bool {
+    fn tell_at_once(&self, method: &str, encode: &impl Fn() -> Encoded) -> bool {
+        let node = self.cluster.node();
+        if node.config.propagator.is_some() || node.under_way.is_closed() {
+            return false;
+        }
         let kept = self.kept.as_ref().map(ArcSwapOption::load);
         let place = kept.as_ref().and_then(|kept| kept.as_deref());
-        let may = || self.cluster.node().backlog.is_empty() && self.key.is_none() && Running::earlier().is_none();
+        let may = || node.backlog.is_empty() && self.key.is_none() && Running::earlier().is_none();
         let Some(place) = place.filter(|place| place.is_known() && may()) else { return false };
         let (message, data) = encode();
         let context =
@@ -305,7 +315,8 @@ impl GrainRef {
             }
         };
         if told {
-            self.cluster.node().metrics.requests.add_one();
+            node.metrics.requests.add_one();
+            self.tally(node, method).inspect(|tally| tally.add(record::Outcome::Sent));
         }
         told
     }
@@ -313,6 +324,7 @@ impl GrainRef {
     /// Each attempt encodes the message anew, because most calls need only one.
     async fn deliver<E: Fn() -> Encoded + Send + Sync>(
         &self,
+        method: &str,
         encode: E,
         expect: Expect,
         idempotent: bool,
@@ -320,27 +332,38 @@ impl GrainRef {
         let (node, idempotent) = (self.cluster.node(), idempotent || self.key.is_some());
         node.metrics.requests.add_one();
         let mut now = Instant::now();
+        let mut observed = self.observe(node, method, expect, now);
+        let Some(_under_way) = node.under_way.enter() else {
+            return Err(observed.failed(self, method, RequestError::NotRunning));
+        };
         let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
         let deadline = deadline_after(now, timeout);
         if let Some(earlier) = Running::earlier() {
             // Boxed, since this is rare, and would make the future of every call larger.
             let stored = Box::pin(tokio::time::timeout_at(deadline, stored(earlier))).await;
-            stored.map_err(|_| self.error(Failure::DeadlinePassed { sent: false }, timeout, 0))??;
+            let stored =
+                stored.unwrap_or_else(|_| Err(self.error(Failure::DeadlinePassed { sent: false }, timeout, 0)));
+            stored.map_err(|error| observed.failed(self, method, error))?;
             now = Instant::now();
         }
-        let context =
-            Running::context_for(self.cluster.id(), &self.identity, matches!(expect, Expect::Reply), &self.traceparent);
-        let context = context.map_err(|path| RequestError::CallCycle { path })?;
+        let traceparent = observed.span.as_ref().map_or(&*self.traceparent, |span| &span.traceparent);
+        let context = Running::context_for(node.me.id, &self.identity, matches!(expect, Expect::Reply), traceparent);
+        let context = context.map_err(|path| observed.failed(self, method, RequestError::CallCycle { path }))?;
         let call = Delivery { encode, expect, context, idempotent, timeout, deadline };
         let mut tried = None;
         // A task may make many calls at once. When it has used up its budget, tokio wakes its futures in the reverse
         // order, and the calls that wait for the same lookup or connection would be sent in that order.
-        match unconstrained(self.attempt(&call, now, &mut tried)).await {
-            Ok(reply) => Ok(reply),
+        let reply = match unconstrained(self.attempt(&call, now, &mut tried)).await {
+            Ok(reply) => reply,
             // Boxed, since this is rare, and would make the future of every call larger.
-            Err(stop) => Box::pin(unconstrained(self.retry(&call, stop, tried))).await,
-        }
+            Err(stop) => {
+                let retried = Box::pin(unconstrained(self.retry(&call, stop, tried))).await;
+                retried.map_err(|error| observed.failed(self, method, error))?
+            }
+        };
+        observed.succeeded();
+        Ok(reply)
     }
 
     /// Goes on after a first attempt without an answer.
@@ -354,6 +377,8 @@ impl GrainRef {
         let mut view = node.view_applied.subscribe();
         let mut retries = Request::new(node.clock.at(call.deadline), node.config.timing.retry, call.idempotent);
         loop {
+            // The node may have begun another life meanwhile.
+            let pids = &self.cluster.node().pids;
             let failure = match self.reconsider(stop) {
                 Stop::Failed(failure) => failure,
                 Stop::Final(RequestError::NotRunning) => {
@@ -367,7 +392,7 @@ impl GrainRef {
             }
             if matches!(failure, Failure::Unresolved(_)) {
                 node.metrics.unresolved.add_one();
-                tried.take().into_iter().for_each(|activation| node.pids.remove(self.hash, activation));
+                tried.take().into_iter().for_each(|activation| pids.remove(self.hash, activation));
             }
             let now = node.clock.now();
             // A one-way message waits for room, which adds no load.
@@ -380,7 +405,7 @@ impl GrainRef {
                 Effect::Retry { after, refresh } => {
                     node.metrics.retries.add_one();
                     if let (true, Some(tried)) = (refresh, tried) {
-                        node.pids.remove(self.hash, tried);
+                        pids.remove(self.hash, tried);
                     }
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.
@@ -531,6 +556,7 @@ impl GrainRef {
             Ok(None) if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
                 Err(not_reached("this node was cut off and is about to rejoin").into())
             }
+            Ok(None) if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
             Ok(None) => Err(Stop::Final(RequestError::NotRunning)),
             Err(_) => Err(Failure::DeadlinePassed { sent: false }.into()),
         }

@@ -10,12 +10,16 @@ use gristmill_core::{gossip, membership};
 
 use crate::index::AnyIndex;
 use crate::storage::GrainStorage;
+use crate::trace::Propagator;
 
 /// The part of a [`ClusterConfig`](crate::ClusterConfig) that is needed after the start.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
     /// Of the cluster.
     pub(crate) name: String,
+    /// Of the user's program.
+    pub(crate) version: String,
+    pub(crate) propagator: Option<Arc<dyn Propagator>>,
     pub(crate) timing: Timing,
     pub(crate) downing: Downing,
     pub(crate) on_eviction: OnEviction,

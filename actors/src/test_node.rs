@@ -50,13 +50,14 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let local = Local::new(peer, config.transport.clone()).unwrap();
     let remoting = Remoting::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
     let (settings, events) = (config.settings.clone(), config.events.clone());
-    Arc::new(Node::new(me, Role::Member, settings, remoting, events))
+    Arc::new(Node::new(me, Role::Member, settings, remoting, events, Arc::default()))
 }
 
 /// Parts whose messages are dropped.
 pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
     Parts {
         fenced: Box::new(|| {}),
+        change: Box::new(|_| {}),
         member_list: sink().await.0,
         gossip: sink().await.0,
         placement: sink().await.0,

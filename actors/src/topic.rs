@@ -40,7 +40,8 @@ pub(crate) use self::actor::kind;
 pub(crate) use self::delivery::DeliveryActor;
 use crate::call::DecodeError;
 use crate::context::ClusterContext;
-use crate::node::{DeliveryMessage, Node, Published, TOPIC_KIND};
+use crate::kinds::TOPIC_KIND;
+use crate::node::{DeliveryMessage, Node, Published};
 use crate::request::RequestError;
 
 /// How long a member may take to answer a question of which another member's silence must not delay the outcome.

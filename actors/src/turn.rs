@@ -18,6 +18,7 @@ use crate::commits::{Commits, Outgoing, StoredCall, Whole};
 use crate::grain::GrainContext;
 use crate::storage::{Sql, StorageError, milliseconds};
 use crate::timer::since_1970;
+use crate::trace::Side;
 
 /// No call waits for longer.
 const LATEST: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
@@ -157,7 +158,7 @@ impl Turn {
     pub fn send<F: Future>(&self, call: GrainCall<F>) -> Sent<'_> {
         self.add(call, |mut call| {
             call.sent = milliseconds(since_1970());
-            Outgoing::Now(call)
+            Outgoing::Now(self.traced(call))
         })
     }
 
@@ -218,6 +219,11 @@ impl Turn {
         SystemTime::UNIX_EPOCH + due.unwrap_or_else(since_1970)
     }
 
+    fn traced(&self, call: StoredCall) -> StoredCall {
+        let span = self.cluster().span(Side::Producer, &call.target(), &call.method, "");
+        StoredCall { traceparent: span.map(|span| span.traceparent).unwrap_or_default(), ..call }
+    }
+
     fn add<F: Future>(&self, call: GrainCall<F>, add: impl FnOnce(StoredCall) -> Outgoing) -> Sent<'_> {
         let call = take(call).map(add);
         let push =
@@ -247,7 +253,7 @@ impl<'a> Later<'a> {
             let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             (call.sent, call.due) = (milliseconds(since_1970()), milliseconds(due).max(1));
             call.next = call.due;
-            Outgoing::Later(call)
+            Outgoing::Later(self.turn.traced(call))
         })
     }
 }

@@ -15,11 +15,9 @@ use tokio::time::sleep;
 
 use crate::ClusterContext;
 use crate::commits::{Due, DueCall, StoredAnswer, StoredCall, rows, scan, wake};
+use crate::kinds::WATCHERS;
 use crate::storage::{Commit, GrainStorage, RowChange, StorageError, milliseconds};
 use crate::timer::since_1970;
-
-/// The kind whose owners watch. Its grains answer the queries of clients.
-pub(crate) const WATCHERS: &str = "gristmill/watcher";
 
 /// How often a member looks.
 const EVERY: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::remote::not_delivered::Reason;
-use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use gristmill_transport::{Outcome, Responder};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -46,10 +46,22 @@ pub(crate) trait Door: Debug + Send + Sync {
     /// placement when it needs this.
     fn expire(&self, now: Instant) -> Option<Instant>;
 
+    /// What an operator wants to know.
+    fn glance(&self) -> Glance;
+
     /// Whether the door never expires calls, so that callers of this node need a timer.
     fn needs_timers(&self) -> bool {
         false
     }
+}
+
+/// An activation at one moment.
+pub(crate) struct Glance {
+    pub(crate) since: Instant,
+    pub(crate) epoch: ActivationEpoch,
+    pub(crate) waiting: usize,
+    pub(crate) mailbox: usize,
+    pub(crate) is_busy: bool,
 }
 
 /// What a door reports to the placement of its node, once.

@@ -1,11 +1,14 @@
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
+use gristmill_messages::MemberId;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::cluster::parts::{Started, cut_off};
+use crate::cluster::life::{Life, cut_off};
+use crate::cluster::rejoin::{Next, Rejoin};
 use crate::cluster::{
     ClusterActor, ClusterArguments, ClusterMessage, End, Internal, News, Shutdown, ShutdownError, StartError,
 };
@@ -13,13 +16,15 @@ use crate::config::ClusterConfig;
 use crate::context::ClusterContext;
 use crate::event::{ClusterEvent, Events};
 use crate::health::{self, Health};
-use crate::node::{Node, Role};
+use crate::node::{Change, Role};
 use crate::settings::OnEviction;
 
 /// The state of a [`ClusterActor`], which is private to it.
 #[derive(Debug)]
 pub struct ClusterState {
-    life: Life,
+    phase: Phase,
+    /// Was ordered between two lives.
+    next_change: Option<Change>,
     context: ClusterContext,
     events: Events,
     health: Health,
@@ -31,10 +36,15 @@ pub struct ClusterState {
 }
 
 #[derive(Debug)]
-enum Life {
-    Running(Box<Started>),
-    /// Between two lives, until [`News::Rejoined`]; dropping the guard ends the attempt.
-    Rejoining(JoinHandle<Option<Box<Started>>>, Arc<Node>, DropGuard),
+enum Phase {
+    Running(Box<Life>),
+    /// Between two lives, until [`News::Rejoined`]. The guards are those of [`Rejoin`].
+    Rejoining {
+        next: JoinHandle<Next>,
+        old: MemberId,
+        end: DropGuard,
+        hurry: DropGuard,
+    },
     /// Until [`News::Stopped`]; dropping the guard cuts a drain short.
     Ending(JoinHandle<Result<(), ShutdownError>>, Option<DropGuard>),
     Over,
@@ -67,23 +77,24 @@ impl Actor for ClusterActor {
             Ok(checks) => checks,
             Err((address, source)) => return failed(StartError::Listen { address: address.to_string(), source }),
         };
-        let mut started = match Started::listen(config, role).await {
-            Ok(started) => started,
+        let mut life = match Life::listen(config, role, true, Arc::default()).await {
+            Ok(life) => life,
             Err(error) => return failed(error),
         };
-        if let Err(error) = started.join(&myself, &[], None).await {
-            drop(started.stop().await);
+        if let Err(error) = life.join(&myself, &[], None).await {
+            drop(life.stop().await);
             checks.shutdown().await;
             return failed(error);
         }
-        events.publish(ClusterEvent::Started { member: started.node.me.id });
-        let context = ClusterContext::new(Arc::clone(&started.node));
+        events.publish(ClusterEvent::Started { member: life.node.me.id });
+        let context = ClusterContext::new(Arc::clone(&life.node));
         health.set(health::Life::Running(context.clone()));
         if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
             tracing::info!("this node has found no other member and formed a new cluster");
         }
         Ok(ClusterState {
-            life: Life::Running(Box::new(started)),
+            phase: Phase::Running(Box::new(life)),
+            next_change: None,
             context,
             events,
             health,
@@ -108,8 +119,9 @@ impl Actor for ClusterActor {
                 state.shut_down(&myself, how, Ok(()));
             }
             ClusterMessage::Internal(Internal(news)) => match news {
-                News::Fenced if state.rejoins() => state.rejoin(myself),
+                News::Fenced if state.rejoins() => state.rejoin(myself, None),
                 News::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
+                News::Change(change) => state.change(myself, change),
                 News::Rejoined => state.rejoined(myself).await,
                 News::Stopped => myself.stop(None),
             },
@@ -124,8 +136,8 @@ impl Actor for ClusterActor {
     ) -> Result<(), ActorProcessingErr> {
         // It may have been stopped as an actor.
         state.shut_down(&myself, Shutdown::immediate(), Ok(()));
-        let how = match std::mem::replace(&mut state.life, Life::Over) {
-            Life::Ending(stopped, _) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
+        let how = match std::mem::replace(&mut state.phase, Phase::Over) {
+            Phase::Ending(stopped, _) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
             _ => Err(ShutdownError::Aborted),
         };
         state.checks.shutdown().await;
@@ -142,8 +154,8 @@ impl Actor for ClusterActor {
         event: SupervisionEvent,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        if let (SupervisionEvent::ActorFailed(cell, error), Life::Running(started)) = (event, &state.life) {
-            let part = started.part(&cell).unwrap_or("unknown");
+        if let (SupervisionEvent::ActorFailed(cell, error), Phase::Running(life)) = (event, &state.phase) {
+            let part = life.part(&cell).unwrap_or("unknown");
             state.part_failed(&myself, part, error.to_string());
         }
         Ok(())
@@ -153,58 +165,70 @@ impl Actor for ClusterActor {
 impl ClusterState {
     /// Whether an eviction leads to another life. While the node rejoins, it is a stale one.
     fn rejoins(&self) -> bool {
-        match &self.life {
-            Life::Running(started) => {
-                started.node.fenced().is_some() && started.node.config.on_eviction == OnEviction::Rejoin
-            }
-            Life::Rejoining(..) => true,
-            Life::Ending(..) | Life::Over => false,
+        match &self.phase {
+            Phase::Running(life) => life.node.fenced().is_some() && life.node.config.on_eviction == OnEviction::Rejoin,
+            Phase::Rejoining { .. } => true,
+            Phase::Ending(..) | Phase::Over => false,
         }
     }
 
-    /// Runs in a task, so that a shutdown can end it.
-    fn rejoin(&mut self, myself: ActorRef<ClusterMessage>) {
-        self.life = match std::mem::replace(&mut self.life, Life::Over) {
-            Life::Running(started) if started.node.fenced().is_some() => {
-                let old = Arc::clone(&started.node);
-                let end = CancellationToken::new();
-                let ended = end.clone();
-                let told = Told(myself.clone(), News::Rejoined);
+    fn change(&mut self, myself: ActorRef<ClusterMessage>, change: Change) {
+        match &self.phase {
+            Phase::Running(life) if life.node.hosts() != change.hosts && life.node.fenced().is_none() => {
+                life.node.returns.store(true, Ordering::SeqCst);
+                self.rejoin(myself, Some(change));
+            }
+            // Others know the next life before this actor does.
+            Phase::Rejoining { .. } => self.next_change = Some(change),
+            Phase::Running(_) | Phase::Ending(..) | Phase::Over => {}
+        }
+    }
+
+    /// After an eviction, or for a change. Runs in a task, so that a shutdown can end it.
+    fn rejoin(&mut self, root: ActorRef<ClusterMessage>, change: Option<Change>) {
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
+            Phase::Running(life) if life.node.fenced().is_some() == change.is_none() => {
+                let (told, old) = (Told(root.clone(), News::Rejoined), life.node.me.id);
+                let rejoin = Rejoin { root, end: CancellationToken::new(), hurry: CancellationToken::new() };
+                let (end, hurry) = (rejoin.end.clone().drop_guard(), rejoin.hurry.clone().drop_guard());
                 let next = tokio::spawn(async move {
                     let _told = told;
-                    started.rejoin(myself, ended).await.map(Box::new)
+                    match change {
+                        Some(change) => rejoin.after_drain(life, change).await,
+                        None => rejoin.after_eviction(life).await,
+                    }
                 });
-                Life::Rejoining(next, old, end.drop_guard())
+                Phase::Rejoining { next, old, end, hurry }
             }
-            life => life,
+            phase => phase,
         };
     }
 
     async fn rejoined(&mut self, myself: ActorRef<ClusterMessage>) {
-        self.life = match std::mem::replace(&mut self.life, Life::Over) {
-            Life::Rejoining(next, old, _end) => match next.await {
-                Ok(Some(next)) => {
-                    old.succeeded_by(&next.node);
-                    let (old, new) = (old.me.id, next.node.me.id);
-                    next.node.events.publish(ClusterEvent::Rejoined { old, new });
-                    Life::Running(next)
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
+            Phase::Rejoining { next, old, .. } => match next.await {
+                Ok(Ok(Some(next))) => {
+                    next.node.events.publish(ClusterEvent::Rejoined { old, new: next.node.me.id });
+                    Phase::Running(next)
                 }
                 // It has panicked: only a shutdown cancels it, which has taken this life.
-                Ok(None) | Err(_) => Life::Over,
+                Ok(_) | Err(_) => Phase::Over,
             },
-            life => life,
+            phase => phase,
         };
-        match &self.life {
-            Life::Running(started) => {
-                if let Some(part) = started.ended_part() {
+        match &self.phase {
+            Phase::Running(life) => {
+                if let Some(part) = life.ended_part() {
                     self.part_failed(&myself, part, "it ended while the node joined again".into());
-                } else if started.node.fenced().is_some() {
+                } else if life.node.fenced().is_some() {
                     // Before this life was known here.
-                    self.rejoin(myself);
+                    drop(myself.cast(ClusterMessage::FENCED));
+                } else if let Some(change) = self.next_change.take() {
+                    self.change(myself, change);
                 }
             }
-            Life::Over => myself.stop(None),
-            Life::Rejoining(..) | Life::Ending(..) => {}
+            Phase::Over => myself.stop(None),
+            Phase::Rejoining { .. } | Phase::Ending(..) => {}
         }
     }
 
@@ -216,39 +240,49 @@ impl ClusterState {
     /// Ends the node in a task, so that an immediate shutdown can cut short a graceful one. `cause` is why it was not
     /// asked to end.
     fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown, cause: Result<(), ShutdownError>) {
-        let started = match std::mem::replace(&mut self.life, Life::Over) {
-            Life::Running(started) => std::future::ready(Some(started)).boxed(),
-            Life::Rejoining(next, _, end) => {
+        let hurried = CancellationToken::new();
+        self.context.node().returns.store(false, Ordering::SeqCst);
+        let life = match std::mem::replace(&mut self.phase, Phase::Over) {
+            Phase::Running(life) => std::future::ready(Ok(Some(life))).boxed(),
+            Phase::Rejoining { mut next, end, hurry, .. } => {
                 drop(end);
-                // Cancelled, it has stopped all parts, unless it has just rejoined.
-                async { next.await.ok().flatten() }.boxed()
+                let grace = tokio::time::timeout(how.grace.unwrap_or_default(), hurried.clone().cancelled_owned());
+                // Cancelled, it stops all parts, unless it has just rejoined.
+                async move {
+                    tokio::select! {
+                        next = &mut next => return next.unwrap_or(Ok(None)),
+                        _ = grace => drop(hurry),
+                    }
+                    next.await.unwrap_or(Ok(None))
+                }
+                .boxed()
             }
-            Life::Ending(stopped, drain) => {
-                self.life = Life::Ending(stopped, drain.filter(|_| how.grace.is_some()));
+            Phase::Ending(stopped, drain) => {
+                self.phase = Phase::Ending(stopped, drain.filter(|_| how.grace.is_some()));
                 return;
             }
-            Life::Over => return,
+            Phase::Over => return,
         };
-        let (told, hurried) = (Told(myself.clone(), News::Stopped), CancellationToken::new());
+        let told = Told(myself.clone(), News::Stopped);
         let drain = how.grace.map(|_| hurried.clone().drop_guard());
         let stopped = tokio::spawn(async move {
             let _told = told;
-            let Some(mut started) = started.await else { return cause };
+            let Some(mut life) = life.await? else { return cause };
             let drained = match how.grace {
-                Some(grace) => match hurried.run_until_cancelled(started.drain(grace)).await {
+                Some(grace) => match hurried.run_until_cancelled(life.drain(grace)).await {
                     Some(drained) => drained,
-                    None => cut_off(started.node.doors.len()),
+                    None => cut_off(life.node.doors.len()),
                 },
                 None => Ok(()),
             };
-            let stopped = started.stop().await;
-            let node = &started.node;
+            let stopped = life.stop().await;
+            let node = &life.node;
             let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
             let displaced =
                 node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
             cause.and(fenced).and(displaced).and(drained).and(stopped)
         });
-        self.life = Life::Ending(stopped, drain);
+        self.phase = Phase::Ending(stopped, drain);
     }
 
     /// Publishes how the node has ended; only the first call counts.

@@ -28,10 +28,10 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::ClusterContext;
-use crate::node::{Node, TOPIC_KIND};
+use crate::kinds::{TOPIC_KIND, WATCHERS};
+use crate::node::Node;
 use crate::state::storage_id;
 use crate::storage::{GrainStorage, Record, StorageError, version};
-use crate::watcher::WATCHERS;
 
 /// How long the start waits for a storage that does not answer. It then looks later.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -16,6 +16,7 @@ use crate::event::ClusterEvent;
 use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
 };
+use crate::record::Outcome;
 use crate::request::serve_backlog;
 use crate::sync::lock;
 use crate::timer::deadline_in;
@@ -183,6 +184,7 @@ fn deliver(node: &Arc<Node>, door: &dyn Door, envelope: Envelope) {
         Err((reason, envelope)) => {
             if envelope.is_one_way() {
                 node.metrics.lost_messages.add_one();
+                node.records.failures.add(grain, &envelope.message, Outcome::Overloaded, &"a one-way message was lost");
             }
             envelope.refuse(reason);
         }

@@ -228,7 +228,7 @@ impl Commits {
             }
         }
         let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message.clone()));
-        let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
+        let envelope = Envelope { message, data, origin: Origin::traced(&call.traceparent), reply: ReplyTo::default() };
         self.line_up(Cause::Stored { call: Box::new(call), place, rows, _handled: handled }, envelope).then_some(known)
     }
 }
@@ -251,7 +251,7 @@ pub(super) fn failed(mut call: StoredCall, place: &[u8], error: &GrainError, met
     }
     metrics.refused_stored_calls.add_one();
     if let Some(or) = call.or.take() {
-        return StoredCall { sent: now, ..*or }.append(changes);
+        return StoredCall { sent: now, traceparent: call.traceparent, ..*or }.append(changes);
     }
     tracing::error!(%target, method = call.method, %error, "a stored call was refused, and is set aside");
     (call.refusal, call.refused) = (error.to_string(), now);

@@ -63,6 +63,9 @@ pub(crate) struct StoredCall {
     /// When it is handled, or tried again.
     #[prost(uint64, tag = "13")]
     pub(crate) next: u64,
+    /// Of the span that has sent it; may be empty.
+    #[prost(string, tag = "14")]
+    pub(crate) traceparent: String,
 }
 
 impl StoredCall {
@@ -146,6 +149,13 @@ pub(crate) fn collection(grain: &ClusterIdentity, name: &str) -> Bytes {
 pub(crate) fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
     let start = Bytes::from(vec![b'C'].grain(grain));
     start.clone()..end_of(&start)
+}
+
+/// The queue of a grain, its schedule, and the calls that it has refused.
+pub(crate) fn calls_of(grain: &ClusterIdentity) -> [Range<Bytes>; 3] {
+    [b'Q', b'S', b'R']
+        .map(|tag| Bytes::from(key(tag, slot(grain)).grain(grain)))
+        .map(|start| start.clone()..end_of(&start))
 }
 
 /// The mark behind a call in a queue.

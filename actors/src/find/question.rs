@@ -9,9 +9,9 @@ use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::commits::rows;
 use crate::grain::{Grain, GrainContext};
 use crate::index::{IndexId, Status, grain_of};
+use crate::kinds::WATCHERS;
 use crate::request::{GrainRef, RequestError};
 use crate::storage::{GrainStorage, Order, StorageError};
-use crate::watcher::WATCHERS;
 
 const METHOD: &str = "find";
 

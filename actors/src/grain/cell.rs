@@ -27,15 +27,17 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use crate::call::{
-    Call, Deadline, Door, Ended, Envelope, ErrorCode, GrainError, Origin, Refused, Reply, ReplyTo, Running,
+    Call, Deadline, Door, Ended, Envelope, ErrorCode, Glance, GrainError, Origin, Refused, Reply, ReplyTo, Running,
 };
 use crate::commits::Commits;
 use crate::grain::cell::mailbox::{Overload, Work, expire};
 use crate::grain::kind::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext};
+use crate::record::Outcome;
 use crate::request::serve_backlog;
 use crate::storage::StorageError;
 use crate::sync::lock;
+use crate::trace::CallSpan;
 
 /// Turns after which a busy grain lets other tasks of its worker run.
 const TURN_BUDGET: u32 = 128;
@@ -212,10 +214,12 @@ impl<G: Grain> Cell<G> {
             if let Some(running) = &mut running {
                 running.origin.clone_from(&message.origin);
                 running.earlier = earlier;
+                running.span = self.context.span(message);
             }
             let handled =
                 self.run(self.settings.turn_timeout, &mut running, || grain.receive(Call::new(message), &self.context));
             let handled = handled.await;
+            self.record(message, running.as_mut().and_then(|running| running.span.take()), &handled);
             if turns == 1 {
                 self.context.has_begun();
             }
@@ -259,6 +263,23 @@ impl<G: Grain> Cell<G> {
                 commits.end().await;
             }
             return End::Deactivated(reason);
+        }
+    }
+
+    /// Ends the span of a turn, and writes down its error.
+    #[inline]
+    fn record(
+        &self,
+        call: &Envelope,
+        span: Option<Box<CallSpan>>,
+        handled: &Result<Result<Reply, GrainError>, Broken>,
+    ) {
+        let failed =
+            |outcome, error: &dyn fmt::Display| self.context.failed(&call.message, span.as_deref(), outcome, error);
+        match handled {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => failed(Outcome::of(error), error),
+            Err(broken) => failed(Outcome::Failed, &format_args!("the grain {broken}")),
         }
     }
 
@@ -383,7 +404,7 @@ impl<G: Grain> Cell<G> {
 
     fn running(&self, activates: bool) -> Option<Box<Running>> {
         let (grain, member) = (Arc::clone(&self.context.identity), self.context.cluster.id());
-        Some(Box::new(Running { grain, member, origin: Origin::default(), earlier: None, activates }))
+        Some(Box::new(Running { grain, member, origin: Origin::default(), earlier: None, activates, span: None }))
     }
 
     /// Runs user code, which may wait for as long as the limit.
@@ -581,6 +602,13 @@ impl<G> Inner<G> {
 impl<G: Grain> Door for Cell<G> {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         &self.context.identity
+    }
+
+    fn glance(&self) -> Glance {
+        let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
+        let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
+        let mailbox = self.settings.mailbox;
+        Glance { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy: inner.is_busy() }
     }
 
     fn begin(&self) {

@@ -13,14 +13,17 @@ use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
+use smol_str::SmolStr;
 use tokio::time::Instant;
 
-use crate::call::{Call, Door, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo};
+use crate::call::{Call, Door, Ended, Envelope, ErrorCode, Glance, GrainError, Refused, Reply, ReplyTo};
 use crate::grain::GrainContext;
 use crate::grain::kind::KindSettings;
+use crate::record::Outcome;
 use crate::request::{RequestError, serve_backlog};
 use crate::storage::StorageError;
 use crate::sync::lock;
+use crate::trace::CallSpan;
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped unopened, the caller is told that it was not
 /// handled.
@@ -35,7 +38,9 @@ pub struct HostedCall(
 #[must_use = "dropped, it tells the caller that the outcome is unknown"]
 pub struct Answer {
     reply: ReplyTo,
-    _mailbox: Mailbox,
+    mailbox: Mailbox,
+    method: SmolStr,
+    span: Option<Box<CallSpan>>,
 }
 
 /// What is known of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. With only the door's
@@ -72,7 +77,9 @@ impl HostedCall {
         let mut this = self;
         // Only this and `drop` take it.
         let Some((mut envelope, place)) = this.0.take() else { unreachable!("a call is opened once") };
-        let answer = Answer { reply: envelope.reply.take(), _mailbox: Arc::clone(&place.0) };
+        let (method, span) = (envelope.message.clone(), place.0.context.span(&envelope));
+        let _entered = span.as_ref().map(|it| it.span.clone().entered());
+        let answer = Answer { reply: envelope.reply.take(), mailbox: Arc::clone(&place.0), method, span };
         place.0.context.has_begun();
         drop(place);
         handle(Call::new(&envelope), answer)
@@ -101,6 +108,9 @@ impl Drop for HostedCall {
 impl Answer {
     /// Answers the caller.
     pub fn send(self, answer: Result<Reply, GrainError>) {
+        if let Err(error) = &answer {
+            self.mailbox.context.failed(&self.method, self.span.as_deref(), Outcome::of(error), error);
+        }
         self.reply.answer(answer);
     }
 
@@ -207,6 +217,12 @@ where
 {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         &self.mailbox.context.identity
+    }
+
+    fn glance(&self) -> Glance {
+        let (Mail { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
+        let (waiting, mailbox) = (waiting.load(Ordering::Relaxed), self.settings.mailbox);
+        Glance { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy }
     }
 
     fn needs_timers(&self) -> bool {

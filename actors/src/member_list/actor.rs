@@ -328,6 +328,7 @@ impl MemberListState {
         // What this node learns while it joins is no news.
         if self.joined.is_none() {
             log(&told);
+            node.events.note_membership(&told);
         }
         node.events.publish(told);
     }

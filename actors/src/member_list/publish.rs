@@ -24,6 +24,7 @@ pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
     for blocked in view.topology().blocked().iter().filter(|member| !before.topology().is_blocked(**member)) {
         node.remoting.forget(*blocked, "it is blocked");
     }
+    node.records.add_view(&view);
     node.metrics.members.set(view.topology().members().len() as u64);
     node.metrics.topology_version.set(view.topology().version().get());
     if let Some(parts) = node.parts() {

@@ -21,9 +21,6 @@ use crate::event::TopologyApplyError;
 use crate::node::inbox::PeerRequest;
 use crate::node::pid_cache::Pid;
 
-/// The kind of the grains that topics are.
-pub(crate) const TOPIC_KIND: &str = "topic";
-
 /// A part's answer when it was handed a topology. Dropped: the part has ended.
 pub(crate) type Applied = oneshot::Sender<Result<(), TopologyApplyError>>;
 
@@ -157,6 +154,8 @@ pub(crate) enum PlacementMessage {
         grace: Duration,
         reply: oneshot::Sender<usize>,
     },
+    /// The activation of a grain, if it has one here.
+    Find(ClusterIdentity, oneshot::Sender<Option<ActivationId>>),
     /// How many grains of each kind run here.
     Count(oneshot::Sender<BTreeMap<KindName, usize>>),
 }

@@ -15,7 +15,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::event::ClusterEvent;
-use crate::node::{DeliveryMessage, Node, Pid, PidCacheMessage, PlacementMessage, TOPIC_KIND, refuse_unknown};
+use crate::kinds::TOPIC_KIND;
+use crate::node::{DeliveryMessage, Node, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
 use crate::timer::deadline_in;
 
 /// Looks up what the table misses, and removes what has ended.

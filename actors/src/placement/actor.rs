@@ -9,6 +9,7 @@ use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, Topolo
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
+use crate::inquiry::{self, Inquiry};
 use crate::node::{Activator, Node, PlacementMessage, refuse_unknown};
 use crate::placement::Directory;
 use crate::timer::Timer;
@@ -75,6 +76,7 @@ impl Actor for PlacementActor {
                     Err(_) => refuse_unknown(node, request),
                 }
             }
+            PlacementMessage::FromPeer(request) if request.is::<Inquiry>() => inquiry::serve(node, request),
             PlacementMessage::FromPeer(request) => refuse_unknown(node, request),
             PlacementMessage::Confirmed(member, confirmation) => {
                 directory.step(node, Input::Confirmed(member, confirmation));
@@ -93,6 +95,7 @@ impl Actor for PlacementActor {
             PlacementMessage::Timer(epoch) => directory.step(node, Input::TimerFired(epoch)),
             PlacementMessage::Sweep => sweep(node, directory),
             PlacementMessage::ShutDown { grace, reply } => directory.shut_down(node, grace, reply),
+            PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
             PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
         }
         Ok(())

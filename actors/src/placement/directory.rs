@@ -21,7 +21,9 @@ use crate::call::{Door, Ended};
 use crate::context::ClusterContext;
 use crate::event::ClusterEvent;
 use crate::grain::{GrainContext, Kind};
-use crate::node::{Activator, DeliveryMessage, Node, PLACES, PeerRequest, PlacementMessage, TOPIC_KIND};
+use crate::kinds::TOPIC_KIND;
+use crate::node::{Activator, DeliveryMessage, Node, PLACES, PeerRequest, PlacementMessage};
+use crate::record::Outcome;
 use crate::sync::lock;
 use crate::timer::{deadline_in, since_1970};
 
@@ -172,6 +174,10 @@ impl Directory {
             inner.shutdown = Some(reply);
         }
         self.step(node, Input::ShutDown(grace));
+    }
+
+    pub(super) fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId> {
+        self.lock().as_ref()?.activations.of_identity(grain)
     }
 
     /// The number of grains of each kind.
@@ -358,6 +364,9 @@ impl Inner {
             Event::NotStarted(activation, identity, reason) => {
                 // A caller may have known it before it was active.
                 node.pids.remove(identity.stable_hash(), activation);
+                if matches!(reason, Unresolved::ActivationFailed(_) | Unresolved::Unavailable(_)) {
+                    node.records.failures.add(&identity, "", Outcome::NotDelivered, &reason);
+                }
                 tracing::warn!(%identity, %reason, "a grain did not activate");
             }
             Event::Terminated(Location { member, activation, epoch }, identity, reason) => {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall, Kind};
-use crate::node::TOPIC_KIND;
+use crate::kinds::TOPIC_KIND;
 use crate::timer::Timer;
 use crate::topic::queue::{Outcome, SubscriberQueue, deliver};
 use crate::topic::{ASKED_WITHIN, CONFIG};

@@ -17,7 +17,8 @@ use tokio::task::unconstrained;
 
 use crate::call::{ErrorCode, Running};
 use crate::context::ClusterContext;
-use crate::node::{Node, Publication, TOPIC_KIND};
+use crate::kinds::TOPIC_KIND;
+use crate::node::{Node, Publication};
 use crate::request::{GrainRef, RequestError};
 
 /// Publications in one call, at most. With several calls under way both nodes work at the same time.

@@ -10,6 +10,7 @@ mod handover;
 mod lifecycle;
 mod links;
 mod membership;
+mod operating;
 mod passing;
 mod placement;
 mod requests;

@@ -9,15 +9,15 @@ use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::cluster::agreement::{compare_settings, shared_settings};
 use crate::cluster::claim::{Claimant, Refusal};
 use crate::cluster::router::Router;
-use crate::cluster::{ClusterMessage, ShutdownError, StartError};
+use crate::cluster::{ClusterMessage, Internal, News, ShutdownError, StartError};
 use crate::config::{ClusterConfig, reachable};
-use crate::event::FenceReason;
 use crate::gossip::GossipActor;
+use crate::kinds::DRAINED;
 use crate::member_list::{FollowerActor, MemberListActor};
 use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
@@ -25,8 +25,10 @@ use crate::node::{
 use crate::pid_cache::PidCacheActor;
 use crate::placement::{Directory, PlacementActor};
 use crate::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
+use crate::record::Records;
 use crate::reminder::{ReminderActor, ReminderMessage};
 use crate::remoting::Remoting;
+use crate::timer::deadline_in;
 use crate::topic::DeliveryActor;
 
 /// How long a part may take to stop before it is killed.
@@ -35,7 +37,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// A fifth of the time in which a probe has to be answered.
 const AWAKE_EVERY: Duration = Duration::from_millis(100);
 
-/// How often a shutdown looks whether all messages are passed on.
+/// How often a shutdown looks whether all messages are passed on, and all calls have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// What peers are told when their connections are closed.
@@ -43,20 +45,27 @@ const CLOSING: &str = "this node shuts down";
 
 /// One life of a node: its parts, in the order of their start.
 #[derive(Debug)]
-pub(super) struct Started {
+pub(super) struct Life {
     pub(super) node: Arc<Node>,
     /// With the address that was bound, for the next life.
-    config: ClusterConfig,
+    pub(super) config: ClusterConfig,
     parts: Vec<(&'static str, ActorCell)>,
     /// None for a client.
     acceptor: Option<Acceptor>,
-    /// Forgets peers, compares settings, and renews the claim on the storage.
+    /// Forgets peers, notices pauses, compares settings, and renews the claim on the storage.
     tasks: JoinSet<()>,
+    /// Holds the life before this one, as long as that has calls under way.
+    former: JoinSet<()>,
 }
 
-impl Started {
+impl Life {
     /// Opens the port and creates the node. Only the listener runs yet.
-    pub(super) async fn listen(config: ClusterConfig, role: Role) -> Result<Self, StartError> {
+    pub(super) async fn listen(
+        config: ClusterConfig,
+        role: Role,
+        hosts: bool,
+        records: Arc<Records>,
+    ) -> Result<Self, StartError> {
         let mut config = config;
         let id = new_id();
         let listener = match role {
@@ -78,6 +87,9 @@ impl Started {
             (Some(listener), None) => Some(reachable(listener.local_address())?),
         };
         let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), config.kind_names());
+        if !hosts {
+            me = Member::new(id, me.address, [DRAINED.into()]);
+        }
         me.weight = config.weight;
         let local = LocalPeer {
             cluster: config.settings.name.clone(),
@@ -90,7 +102,7 @@ impl Started {
         let node = Arc::new_cyclic(|node| {
             let router = Arc::new(Router::new(Weak::clone(node)));
             let remoting = Remoting::new(Arc::clone(&config.network), local.clone(), router);
-            Node::new(me, role, config.settings.clone(), remoting, config.events.clone())
+            Node::new(me, role, config.settings.clone(), remoting, config.events.clone(), records)
         });
         let acceptor = listener.map(|listener| {
             let router = Arc::new(Router::new(Arc::downgrade(&node)));
@@ -98,8 +110,9 @@ impl Started {
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(sweep(Arc::clone(&node)));
+        tasks.spawn(Arc::clone(&node.records).keep_time(Arc::clone(&node.events.journal)));
         keep_awake(&node);
-        Ok(Self { node, config, parts: Vec::new(), acceptor, tasks })
+        Ok(Self { node, config, parts: Vec::new(), acceptor, tasks, former: JoinSet::new() })
     }
 
     /// Starts the actors, and joins through the reports of the provider. After a partition, also through the `known`
@@ -122,9 +135,10 @@ impl Started {
         let placement = self.spawn("placement", PlacementActor, arguments, root).await?;
         let pid_cache = self.spawn("PID cache", PidCacheActor, Arc::clone(&node), root).await?;
         let delivery = self.spawn("delivery", DeliveryActor, Arc::clone(&node), root).await?;
-        let fenced = root.clone();
+        let (fenced, changed) = (root.clone(), root.clone());
         node.connect(node::Parts {
             fenced: Box::new(move || drop(fenced.cast(ClusterMessage::FENCED))),
+            change: Box::new(move |to| drop(changed.cast(ClusterMessage::Internal(Internal(News::Change(to)))))),
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
             placement: Inbox::new(placement),
@@ -158,51 +172,12 @@ impl Started {
             }
             // Fails if the node has just ended, which is told in another way.
             let _ = parts.directory.serves().wait_for(|serves| *serves).await;
-            if let Some(storage) = &node.config.storage {
+            if let Some(storage) = node.config.storage.as_ref().filter(|_| node.hosts()) {
                 let arguments = (Arc::clone(&node), Arc::clone(storage));
                 self.spawn("reminders", ReminderActor, arguments, root).await?;
             }
         }
         Ok(())
-    }
-
-    /// Ends this life of the node and begins the next one, under a new id at the same address. Retries until it has
-    /// joined; returns none when `end` is cancelled first.
-    ///
-    /// It joins through every address it knows, and forms a cluster only with other members that were cut off: the side
-    /// that goes on may just be unreachable.
-    pub(super) async fn rejoin(mut self, root: ActorRef<ClusterMessage>, end: CancellationToken) -> Option<Self> {
-        let old = Arc::clone(&self.node);
-        let config = self.config.clone();
-        drop(self.stop().await);
-        drop(self);
-        let counted = match old.fenced() {
-            Some(FenceReason::Partition(fence)) => fence.members.clone(),
-            // The members that declared it dead go on.
-            Some(FenceReason::DeclaredDead { .. }) | None => Vec::new(),
-        };
-        let known: Vec<_> = old.view.load().topology().members().iter().map(|member| member.address.clone()).collect();
-        let membership = &config.settings.timing.membership;
-        // Later than the other members of a losing side fence themselves.
-        let mut pause = if counted.is_empty() { Duration::ZERO } else { membership.probe_interval * 4 };
-        let cut_off = Some((old.me.id, counted));
-        loop {
-            end.run_until_cancelled(tokio::time::sleep(pause)).await?;
-            pause = membership.join_retry_max;
-            let mut next = match Self::listen(config.clone(), old.role).await {
-                Ok(next) => next,
-                Err(error) => {
-                    tracing::warn!(%error, "not rejoined yet");
-                    continue;
-                }
-            };
-            match end.run_until_cancelled(next.join(&root, &known, cut_off.clone())).await {
-                Some(Ok(())) => return Some(next),
-                Some(Err(error)) => tracing::info!(%error, "not rejoined yet"),
-                None => {}
-            }
-            drop(next.stop().await);
-        }
     }
 
     async fn spawn<A: Actor>(
@@ -237,39 +212,68 @@ impl Started {
     /// Hands the grains over to other members, and leaves. The time of each step is bounded. Cancelled, it leaves the
     /// rest to [`stop`](Self::stop).
     pub(super) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
-        let node = Arc::clone(&self.node);
+        let (node, deadline) = (Arc::clone(&self.node), deadline_in(grace));
         node.stops();
         let Some(parts) = node.parts() else { return Ok(()) };
         parts.member_list.send(MemberListMessage::Leave);
         let provider = self.end("provider", ProviderMessage::Shutdown).await;
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
-        drop(tokio::time::timeout(PATIENCE.min(grace), unsubscribed).await);
+        drop(timeout(PATIENCE.min(grace), unsubscribed).await);
         let gossip = self.end("gossip", GossipMessage::Stop).await;
         let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-        let drained = match tokio::time::timeout(grace.saturating_add(PATIENCE), drained).await {
+        let drained = match timeout(grace.saturating_add(PATIENCE), drained).await {
             Ok(Some(grains)) => cut_off(grains),
             Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
         };
         // One-way messages that came too late for these grains go to the new owners.
         let passed_on = async {
             while !node.backlog.is_empty() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                sleep(LOOK_EVERY).await;
             }
         };
-        drop(tokio::time::timeout(PATIENCE.min(grace), passed_on).await);
+        drop(timeout(PATIENCE.min(grace), passed_on).await);
         let reminders = self.end("reminders", ReminderMessage::Finish).await;
+        // Only now: grains make calls while they end, and those of their tasks cannot be told from the application's.
+        if !node.returns.load(Ordering::SeqCst) {
+            node.under_way.close();
+            self.await_calls(deadline).await;
+        }
         self.tasks.shutdown().await;
         if let Some(storage) = &node.config.storage {
             let claimant = Claimant::new(Arc::clone(&node), Arc::clone(storage));
             // If it fails, the next start finds out whether this member lives.
-            drop(tokio::time::timeout(PATIENCE, claimant.release()).await);
+            drop(timeout(PATIENCE, claimant.release()).await);
         }
-        drop(tokio::time::timeout(PATIENCE, parts.member_list.ask(MemberListMessage::Depart)).await);
+        drop(timeout(PATIENCE, parts.member_list.ask(MemberListMessage::Depart)).await);
         provider.and(gossip).and(drained).and(reminders)
+    }
+
+    /// Keeps the connections of the life before this one open until its calls have ended, each by its own deadline.
+    pub(super) fn follow(&mut self, mut former: Box<Self>) {
+        self.former.spawn(async move {
+            former.await_calls(deadline_in(Duration::MAX)).await;
+        });
+    }
+
+    /// Waits for the calls that were begun in this life, or before it.
+    pub(super) async fn await_calls(&mut self, deadline: Instant) {
+        let ended = async {
+            self.former.join_next().await;
+            while !self.node.under_way.is_empty() {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        drop(timeout_at(deadline, ended).await);
     }
 
     /// Stops every part, in the opposite order of their start. The time of each step is bounded.
     pub(super) async fn stop(&mut self) -> Result<(), ShutdownError> {
+        let stopped = self.stop_actors().await;
+        self.node.remoting.forget_all(CLOSING);
+        stopped.and(self.free_port().await)
+    }
+
+    pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
         self.node.stops();
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
@@ -278,12 +282,13 @@ impl Started {
         while let Some((part, cell)) = self.parts.pop() {
             result = result.and(stop(part, &cell).await);
         }
-        self.node.remoting.forget_all(CLOSING);
-        if let Some(acceptor) = self.acceptor.take() {
-            let closed = tokio::time::timeout(PATIENCE, acceptor.shutdown(CLOSING)).await;
-            result = result.and(closed.map_err(|_| ShutdownError::Stuck { part: "remoting" }));
-        }
         result
+    }
+
+    /// Closes the connections that others have opened, too.
+    pub(super) async fn free_port(&mut self) -> Result<(), ShutdownError> {
+        let Some(acceptor) = self.acceptor.take() else { return Ok(()) };
+        timeout(PATIENCE, acceptor.shutdown(CLOSING)).await.map_err(|_| ShutdownError::Stuck { part: "remoting" })
     }
 
     async fn end<M: ractor::Message>(&self, part: &str, how: M) -> Result<(), ShutdownError> {
@@ -293,8 +298,8 @@ impl Started {
     }
 }
 
-/// Stops the parts without waiting for them, if [`Started::stop`] has not done so: the start was cancelled.
-impl Drop for Started {
+/// Stops the parts without waiting for them, if [`Life::stop`] has not done so: the start was cancelled.
+impl Drop for Life {
     fn drop(&mut self) {
         self.node.stops();
         if let Some(parts) = self.node.parts() {
@@ -343,7 +348,7 @@ async fn keep_storage(node: Arc<Node>, claimant: Claimant) {
 /// Forgets peers that are gone.
 async fn sweep(node: Arc<Node>) {
     loop {
-        tokio::time::sleep(node.config.timing.rediscovery).await;
+        sleep(node.config.timing.rediscovery).await;
         let topology = Arc::clone(node.view.load().topology());
         node.remoting.forget_disconnected(|peer| topology.member(peer).is_some());
     }
@@ -383,7 +388,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::{ClusterActor, Shutdown};
-    use crate::event::ClusterEvent;
+    use crate::event::{ClusterEvent, FenceReason};
     use crate::provider::{ClusterProvider, Discovery, ProviderFuture};
     use crate::settings::{OnEviction, Timing};
 
@@ -417,7 +422,7 @@ mod tests {
     async fn a_stuck_part_is_killed_and_named() {
         let (actor, ended) = Actor::spawn(None, Part, ()).await.unwrap();
         actor.cast(()).unwrap();
-        let begun = tokio::time::Instant::now();
+        let begun = Instant::now();
         assert_eq!(stop("stuck", &actor.get_cell()).await, Err(ShutdownError::Stuck { part: "stuck" }));
         assert_eq!(begun.elapsed().as_secs(), PATIENCE.as_secs());
         ended.await.unwrap();
@@ -469,7 +474,7 @@ mod tests {
         fn shutdown(&self, _: bool) -> ProviderFuture<'_> {
             Box::pin(async {
                 self.0[1].fetch_add(1, Ordering::SeqCst);
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                sleep(Duration::from_millis(50)).await;
                 self.0[2].fetch_add(1, Ordering::SeqCst);
                 Ok(())
             })
@@ -488,10 +493,10 @@ mod tests {
             let address = context.address().clone();
             context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
             cluster.actor().cast(ClusterMessage::FENCED).unwrap();
-            let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+            let deadline = Instant::now() + Duration::from_secs(30);
             while provider.seen()[0] < lives || provider.seen()[1] < 1 {
-                assert!(tokio::time::Instant::now() < deadline, "never rejoins: {:?}", provider.seen());
-                tokio::time::sleep(Duration::from_millis(1)).await;
+                assert!(Instant::now() < deadline, "never rejoins: {:?}", provider.seen());
+                sleep(Duration::from_millis(1)).await;
             }
             assert!(!is_free(address.as_str()).await, "it does not listen");
             cluster.shutdown(Shutdown::immediate()).await.unwrap();

@@ -1,0 +1,107 @@
+//! From one life of a member to the next, which has a new id at the same address: after an eviction, to be drained, or
+//! to host again. The kinds of an id never change, so members of any version understand all three.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::Address;
+use ractor::ActorRef;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::life::{Life, cut_off};
+use crate::cluster::{ClusterMessage, ShutdownError};
+use crate::config::ClusterConfig;
+use crate::event::FenceReason;
+use crate::node::{Change, Node};
+use crate::record::{Level, Note, Topic};
+use crate::timer::deadline_in;
+
+/// The next life; none after a shutdown, or an error if that has cut grains off.
+pub(super) type Next = Result<Option<Box<Life>>, ShutdownError>;
+
+pub(super) struct Rejoin {
+    pub(super) root: ActorRef<ClusterMessage>,
+    /// A shutdown has begun: no life follows.
+    pub(super) end: CancellationToken,
+    /// Its grace period is over.
+    pub(super) hurry: CancellationToken,
+}
+
+impl Rejoin {
+    pub(super) async fn after_eviction(self, mut life: Box<Life>) -> Next {
+        let (old, config) = (Arc::clone(&life.node), life.config.clone());
+        drop(life.stop().await);
+        drop(life);
+        Ok(self.join(&old, &config, old.hosts(), &addresses(&old)).await)
+    }
+
+    /// Leaves as in a graceful shutdown, but keeps the connections that it has dialed: calls of this process go on over
+    /// them until the next life has begun, and those under way end there.
+    pub(super) async fn after_drain(self, mut life: Box<Life>, Change { hosts, grace }: Change) -> Next {
+        let old = Arc::clone(&life.node);
+        let (before, grains, begun) = (addresses(&old), old.doors.len(), Instant::now());
+        let drained =
+            self.hurry.run_until_cancelled(life.drain(grace)).await.unwrap_or_else(|| cut_off(old.doors.len()));
+        if !hosts {
+            let text = format!("has ended {grains} activations in {:.1?}", begun.elapsed());
+            old.events.journal.add(match &drained {
+                Ok(()) => {
+                    Note::new(Topic::Grains, Level::Info, text, "they start on other members when they are called")
+                }
+                Err(error) => Note::new(Topic::Grains, Level::Warning, text, error),
+            });
+        }
+        let stopped = life.stop_actors().await.and(life.free_port().await);
+        // If no other member has stayed, its own address is among the seeds, so that it may form the cluster anew.
+        let known = Some(addresses(&old)).filter(|others| !others.is_empty()).unwrap_or(before);
+        let Some(mut next) = self.join(&old, &life.config, hosts, &known).await else {
+            old.under_way.close();
+            self.hurry.run_until_cancelled(life.await_calls(deadline_in(grace))).await;
+            return drained.and(stopped).map(|()| None);
+        };
+        next.follow(life);
+        Ok(Some(next))
+    }
+
+    /// Retries until it has joined, or a shutdown begins.
+    ///
+    /// After an eviction it forms a cluster only with other members that were cut off: the side that goes on may just
+    /// be unreachable.
+    async fn join(&self, old: &Node, config: &ClusterConfig, hosts: bool, known: &[Address]) -> Option<Box<Life>> {
+        let membership = &config.settings.timing.membership;
+        let (cut_off, mut pause) = match old.fenced() {
+            // Later than the other members of a losing side fence themselves.
+            Some(FenceReason::Partition(fence)) => {
+                (Some((old.me.id, fence.members.clone())), membership.probe_interval * 4)
+            }
+            // The members that declared it dead go on.
+            Some(FenceReason::DeclaredDead { .. }) => (Some((old.me.id, Vec::new())), Duration::ZERO),
+            None => (None, Duration::ZERO),
+        };
+        loop {
+            self.end.run_until_cancelled(sleep(pause)).await?;
+            pause = membership.join_retry_max;
+            let mut next = match Life::listen(config.clone(), old.role, hosts, Arc::clone(&old.records)).await {
+                Ok(next) => next,
+                Err(error) => {
+                    tracing::warn!(%error, "not rejoined yet");
+                    continue;
+                }
+            };
+            match self.end.run_until_cancelled(next.join(&self.root, known, cut_off.clone())).await {
+                Some(Ok(())) => {
+                    old.succeeded_by(&next.node);
+                    return Some(Box::new(next));
+                }
+                Some(Err(error)) => tracing::info!(%error, "not rejoined yet"),
+                None => {}
+            }
+            drop(next.stop().await);
+        }
+    }
+}
+
+fn addresses(node: &Node) -> Vec<Address> {
+    node.view.load().topology().members().iter().map(|member| member.address.clone()).collect()
+}

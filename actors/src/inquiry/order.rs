@@ -1,0 +1,70 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::topology::Topology;
+use gristmill_core::{KindName, Member};
+use gristmill_messages::ClusterIdentity;
+
+use crate::event::{ClusterEvent, Operation};
+use crate::kinds::{TOPIC_KIND, is_own};
+use crate::node::{Change, Node, Role};
+use crate::record::shortened;
+
+/// What an operator tells a member.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Order {
+    #[prost(string, tag = "1")]
+    pub(crate) user: String,
+    #[prost(string, tag = "2")]
+    pub(crate) reason: String,
+    /// In milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub(crate) grace: u64,
+    #[prost(oneof = "Task", tags = "4, 5")]
+    pub(crate) task: Option<Task>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub(crate) enum Task {
+    /// False: drain.
+    #[prost(bool, tag = "4")]
+    Host(bool),
+    #[prost(message, tag = "5")]
+    End(ClusterIdentity),
+}
+
+impl Order {
+    /// Begins with it, or says why not.
+    pub(super) fn carry_out(self, node: &Arc<Node>) -> Result<(), String> {
+        let parts =
+            node.parts().filter(|_| node.role == Role::Member && !node.is_stopping()).ok_or("it leaves already")?;
+        let (user, reason) = (shortened(self.user), shortened(self.reason));
+        let tell = |operation| node.events.publish(ClusterEvent::Ordered { operation, user, reason });
+        match self.task.ok_or("it does not know this order")? {
+            Task::End(grain) => {
+                tell(Operation::End(grain.clone()));
+                parts.directory.deactivate(node, &grain);
+            }
+            Task::Host(hosts) => {
+                if !hosts {
+                    may_drain(node.view.load().topology(), &node.me)?;
+                }
+                tell(if hosts { Operation::Host } else { Operation::Drain });
+                (parts.change)(Change { hosts, grace: Duration::from_millis(self.grace) });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Refuses if grains or topics of the member would have no place.
+pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), String> {
+    let is_last = |kind: &&str| !topology.members().iter().any(|it| it.id != member.id && it.kinds.contains(*kind));
+    let last: Vec<_> = member.kinds.iter().map(KindName::as_str).filter(is_last).collect();
+    let users: Vec<_> = last.iter().copied().filter(|kind| !is_own(kind)).collect();
+    match (users.is_empty(), last.contains(&TOPIC_KIND)) {
+        (false, _) => Err(format!("no other member hosts {}: start one first", users.join(", "))),
+        (true, true) => Err("no other member hosts topics: start one first".into()),
+        (true, false) => Ok(()),
+    }
+}

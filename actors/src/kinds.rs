@@ -1,0 +1,17 @@
+//! The kinds of the library itself. Some have no grains: a member hosts them to tell others something about itself.
+
+/// The kind of the grains that topics are.
+pub(crate) const TOPIC_KIND: &str = "topic";
+
+/// The kind whose owners watch over stored calls. Its grains answer the queries of clients.
+pub(crate) const WATCHERS: &str = "gristmill/watcher";
+
+/// How the kinds begin that tell which indexes a member has.
+pub(crate) const INDEXES: &str = "gristmill/index/";
+
+/// The only kind of a drained member.
+pub(crate) const DRAINED: &str = "gristmill/drained";
+
+pub(crate) fn is_own(kind: &str) -> bool {
+    [TOPIC_KIND, WATCHERS, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+}

@@ -1,0 +1,82 @@
+//! What nodes tell about themselves and their grains. The page, the metrics and the command line of `gristmill-admin`
+//! read nothing else.
+//!
+//! A report is made when it is asked for, from counters and short lists: its cost does not grow with the number of
+//! grains. Calls are counted by the node that makes them, which alone knows each outcome. Counters and notes go on when
+//! a node rejoins. Points in time are milliseconds since 1970, on the clock of the node that tells.
+//!
+//! ```
+//! use gristmill::report::Wanted;
+//!
+//! # async fn show(context: gristmill::ClusterContext) -> Result<(), gristmill::report::ReportError> {
+//! for member in context.topology().members() {
+//!     for (kind, calls) in context.report_of(member.id, Wanted::default()).await?.calls {
+//!         println!("{} to {kind}: {} failed, p99 {:?}", member.address, calls.failures(), calls.quantile(0.99));
+//!     }
+//! }
+//! println!("{:?}", context.grain_report(("account", "alice")).await?.activation);
+//! # Ok(())
+//! # }
+//! ```
+
+pub use crate::inquiry::ReportError;
+pub use crate::inquiry::grain::{Activation, FormerOwner, GrainReport, Stored, StoredCall};
+pub use crate::inquiry::node::{NodeReport, Sighting, Wanted};
+pub use crate::record::{CallCounts, Failure, Level, Minute, Note, Outcome, Pauses, Topic};
+
+use gristmill_core::Member;
+use gristmill_messages::{ClusterIdentity, MemberId};
+
+use crate::context::ClusterContext;
+use crate::inquiry::{self, Inquiry, Question, ask};
+use crate::kinds::{DRAINED, is_own};
+
+impl ClusterContext {
+    /// The report of this node. It costs no message to another one.
+    pub async fn report(&self, wanted: Wanted) -> NodeReport {
+        inquiry::node::report(self.node(), wanted).await
+    }
+
+    /// Asks a member for its report, also one that leaves.
+    ///
+    /// # Errors
+    /// See [`ReportError`].
+    pub async fn report_of(&self, member: MemberId, wanted: Wanted) -> Result<NodeReport, ReportError> {
+        Ok(ask(self.node(), member, Inquiry::new(Question::Node(wanted))).await?.node.unwrap_or_default())
+    }
+
+    /// Asks one of the [clients](NodeReport::clients) of a member for its report, through that member.
+    ///
+    /// # Errors
+    /// See [`ReportError`].
+    pub async fn report_of_client(
+        &self,
+        member: MemberId,
+        client: MemberId,
+        wanted: Wanted,
+    ) -> Result<NodeReport, ReportError> {
+        let inquiry = Inquiry { client: client.to_string(), ..Inquiry::new(Question::Node(wanted)) };
+        Ok(ask(self.node(), member, inquiry).await?.node.unwrap_or_default())
+    }
+
+    /// Asks the owner of a grain about it. The grain is neither activated nor called.
+    ///
+    /// # Errors
+    /// See [`ReportError`].
+    pub async fn grain_report(&self, grain: impl Into<ClusterIdentity>) -> Result<GrainReport, ReportError> {
+        let (node, grain) = (self.node(), grain.into());
+        let owner = inquiry::owner(node, &grain)?;
+        Ok(ask(node, owner, Inquiry::new(Question::Grain(grain))).await?.grain.unwrap_or_default())
+    }
+}
+
+/// Your kinds that a member hosts, without those of the library.
+pub fn kinds(member: &Member) -> impl Iterator<Item = &str> {
+    member.kinds.iter().map(|kind| kind.as_str()).filter(|kind| !is_own(kind))
+}
+
+/// Whether a member was [drained](crate::Operator::drain).
+#[must_use]
+pub fn is_drained(member: &Member) -> bool {
+    member.kinds.contains(DRAINED)
+}

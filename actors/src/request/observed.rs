@@ -1,0 +1,74 @@
+use tokio::time::Instant;
+
+use super::{Expect, GrainRef, RequestError};
+use crate::node::Node;
+use crate::record::{Outcome, Tally};
+use crate::trace::{CallSpan, Side};
+
+/// Counts one call, and has its span. Dropped before it knows the outcome, it counts the call as cancelled.
+pub(super) struct Observed<'a> {
+    tally: Option<&'a Tally>,
+    /// None for a one-way message.
+    begun: Option<Instant>,
+    outcome: Outcome,
+    pub(super) span: Option<Box<CallSpan>>,
+}
+
+impl GrainRef {
+    #[inline]
+    pub(super) fn observe<'a>(&self, node: &'a Node, method: &str, expect: Expect, now: Instant) -> Observed<'a> {
+        let (side, begun) = match expect {
+            Expect::Reply => (Side::Client, Some(now)),
+            Expect::Nothing => (Side::Producer, None),
+        };
+        let span = || self.cluster.span(side, &self.identity, method, &self.traceparent);
+        let span = if node.config.propagator.is_some() { span() } else { None };
+        Observed { tally: self.tally(node, method), begun, outcome: Outcome::Cancelled, span }
+    }
+
+    /// None for a message of the library itself.
+    #[inline]
+    pub(super) fn tally<'a>(&self, node: &'a Node, method: &str) -> Option<&'a Tally> {
+        if !node.metrics.is_on() || method.starts_with('+') {
+            return None;
+        }
+        node.records.calls.tally(&self.slot, &self.identity.kind, || node.owner(&self.identity).is_some())
+    }
+}
+
+impl Observed<'_> {
+    #[inline]
+    pub(super) const fn succeeded(&mut self) {
+        self.outcome = if self.begun.is_some() { Outcome::Ok } else { Outcome::Sent };
+    }
+
+    #[cold]
+    pub(super) fn failed(&mut self, grain: &GrainRef, method: &str, error: RequestError) -> RequestError {
+        self.outcome = match &error {
+            RequestError::Rejected(error) => Outcome::of(error),
+            RequestError::Overloaded => Outcome::Overloaded,
+            RequestError::DeadlineExceeded { .. } => Outcome::DeadlineExceeded,
+            error if error.may_have_run() => Outcome::UnknownOutcome,
+            _ => Outcome::NotDelivered,
+        };
+        if let Some(span) = &self.span {
+            span.failed(self.outcome, &error);
+        }
+        // The member of a grain writes down the errors that it returns.
+        if self.tally.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
+            grain.cluster.life().records.failures.add(&grain.identity, method, self.outcome, &error);
+        }
+        error
+    }
+}
+
+impl Drop for Observed<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let Some(tally) = self.tally else { return };
+        tally.add(self.outcome);
+        if let Some(begun) = self.begun {
+            tally.add_time(begun.elapsed());
+        }
+    }
+}
