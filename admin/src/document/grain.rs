@@ -1,0 +1,71 @@
+use std::cmp::Reverse;
+
+use gristmill::report::{Activation, FormerOwner, GrainReport, ReportError, StoredCall};
+use gristmill::{ClusterIdentity, Reminder};
+use serde_json::{Value, json};
+
+use super::words::{failure, time};
+use crate::survey::Survey;
+
+/// What the owner tells, with the errors that only callers know. Those are told also if the owner is silent.
+pub(crate) fn grain(
+    grain: &ClusterIdentity,
+    owner: Option<String>,
+    report: Result<GrainReport, ReportError>,
+    survey: &Survey,
+) -> Value {
+    let (unanswered, report) = (report.as_ref().err().map(ToString::to_string), report.unwrap_or_default());
+    let callers = survey.reports().filter(|(name, _)| *name != report.owner);
+    let callers = callers.flat_map(|(name, node)| node.report.failures.iter().map(move |it| (name, it)));
+    let own = report.failures.iter().map(|it| (&*report.owner, it));
+    let mut failures: Vec<_> = callers.filter(|(_, it)| it.grain == *grain).chain(own).collect();
+    failures.sort_by_key(|(_, it)| Reverse(it.at));
+    let hosts = survey.topology.members().iter().filter(|member| member.kinds.contains(&*grain.kind)).count();
+    let why = match hosts {
+        1 => "It is the only member with its kind.".into(),
+        _ => format!("The hash of its name chooses this one of the {hosts} members with its kind."),
+    };
+    json!({
+        "at": time(survey.at),
+        "kind": grain.kind,
+        "name": grain.identity,
+        "member": Some(report.owner.clone()).filter(|_| unanswered.is_none()).or(owner),
+        "why": why,
+        "unanswered": unanswered,
+        "before": report.former_owner.as_ref().map(before),
+        "activation": report.activation.as_ref().map(activation),
+        "failures": failures.iter().map(failure).collect::<Value>(),
+        "reminders": report.stored.reminders.iter().map(reminder).collect::<Value>(),
+        "stored_calls": report.stored.calls.iter().map(stored_call).collect::<Value>(),
+        "storage_error": report.stored.error,
+    })
+}
+
+fn before(owner: &FormerOwner) -> Value {
+    let why = match (owner.has_died, owner.has_gone) {
+        (true, _) => "that member died",
+        (false, true) => "that member left",
+        (false, false) => "its current member joined",
+    };
+    json!({ "member": owner.address, "until": time(owner.until), "why": why })
+}
+
+fn activation(Activation { since, epoch, waiting, mailbox, is_busy, .. }: &Activation) -> Value {
+    // As a number, the epoch is too long for JavaScript.
+    json!({ "since": time(*since), "epoch": epoch.to_string(), "waiting": waiting, "mailbox": mailbox, "busy": is_busy })
+}
+
+fn reminder(Reminder { method, due, period, .. }: &Reminder) -> Value {
+    json!({ "method": method, "due": time(*due), "every_ms": (*period > 0).then_some(period) })
+}
+
+fn stored_call(StoredCall { grain, method, due, failures, refusal, .. }: &StoredCall) -> Value {
+    json!({
+        "kind": grain.kind,
+        "name": grain.identity,
+        "method": method,
+        "due": time(*due),
+        "failures": failures,
+        "refusal": refusal,
+    })
+}

@@ -1,0 +1,99 @@
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use gristmill::report::{CallCounts, Failure, Outcome, kinds};
+use serde_json::{Map, Value, json};
+
+use super::words::{failure, time};
+use crate::survey::{MINUTE, Survey};
+
+/// Errors that are shown for a kind.
+const FAILURES: usize = 8;
+
+/// A kind in the last seconds, on all nodes together.
+#[derive(Default)]
+pub(super) struct Kind<'a> {
+    pub(super) name: &'a str,
+    hosts: usize,
+    grains: u64,
+    /// Calls in a second.
+    rate: f64,
+    pub(super) calls: CallCounts,
+    /// With the node that has told each. Newest first, refusals last.
+    pub(super) failures: Vec<(&'a str, &'a Failure)>,
+}
+
+/// Each kind by its name, and their sum.
+pub(super) fn all(survey: &Survey) -> (Vec<Kind<'_>>, Kind<'_>) {
+    let mut each = BTreeMap::<&str, Kind<'_>>::new();
+    survey.topology.members().iter().flat_map(kinds).for_each(|name| each.entry(name).or_default().hosts += 1);
+    for (_, node) in survey.reports() {
+        node.report.grains.iter().for_each(|(name, grains)| each.entry(name).or_default().grains += grains);
+        for (name, calls) in node.report.calls.keys().zip(node.calls().values()) {
+            let kind = each.entry(name).or_default();
+            kind.rate += node.seconds().map_or(0.0, |seconds| calls.total() as f64 / seconds);
+            kind.calls += calls;
+        }
+    }
+    for (seen_by, node) in survey.reports() {
+        for failure in &node.report.failures {
+            let name = Some(&*failure.grain.kind).filter(|name| each.contains_key(name));
+            each.entry(name.unwrap_or("(unknown)")).or_default().failures.push((seen_by, failure));
+        }
+    }
+    let hosts = survey.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
+    let mut sum = Kind { hosts, ..Kind::default() };
+    for (name, kind) in &mut each {
+        kind.name = name;
+        kind.failures.sort_by_key(|(_, it)| Reverse((it.outcome().is_failure(), it.at)));
+        (sum.grains, sum.rate) = (sum.grains + kind.grains, sum.rate + kind.rate);
+        sum.calls += &kind.calls;
+    }
+    (each.into_values().collect(), sum)
+}
+
+impl Kind<'_> {
+    pub(super) fn json(&self) -> Value {
+        let share = |outcome: &Outcome| (outcome.name(), self.calls.of(*outcome) as f64 / self.calls.total() as f64);
+        json!({
+            "name": self.name,
+            "hosts": self.hosts,
+            "grains": self.grains,
+            "calls": self.rate,
+            "errors": failing(&self.calls),
+            "p50": milliseconds(&self.calls, 0.5),
+            "p99": milliseconds(&self.calls, 0.99),
+            "outcomes": Outcome::ALL.iter().filter(|it| self.calls.of(**it) > 0).map(share).collect::<Value>(),
+            "failures": self.failures.iter().take(FAILURES).map(failure).collect::<Value>(),
+        })
+    }
+}
+
+/// The last 60 minutes of each kind, oldest first. The last one still runs.
+pub(crate) fn history(survey: &Survey) -> Value {
+    let from = (survey.at - survey.at % MINUTE).saturating_sub(59 * MINUTE);
+    let series = |kind: &str| {
+        let (none, minutes) = (CallCounts::default(), (0..60).map(|minute| from + minute * MINUTE));
+        let minutes =
+            minutes.map(|at| (at, survey.minutes.get(&at).and_then(|calls| calls.get(kind)).unwrap_or(&none)));
+        let seconds = |at| survey.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
+        json!({
+            "calls": minutes.clone().map(|(at, calls)| calls.total() as f64 / seconds(at)).collect::<Value>(),
+            "errors": minutes.clone().map(|(_, calls)| failing(calls)).collect::<Value>(),
+            "p50": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.5)).collect::<Value>(),
+            "p99": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.99)).collect::<Value>(),
+        })
+    };
+    let kinds: BTreeSet<_> = survey.minutes.values().flat_map(BTreeMap::keys).collect();
+    let kinds: Map<_, _> = kinds.into_iter().map(|kind| (kind.clone(), series(kind))).collect();
+    json!({ "at": time(survey.at), "from": time(from), "kinds": kinds })
+}
+
+/// The share of the calls that have failed.
+pub(super) fn failing(calls: &CallCounts) -> f64 {
+    calls.failures() as f64 / calls.total().max(1) as f64
+}
+
+fn milliseconds(calls: &CallCounts, quantile: f64) -> Option<f64> {
+    calls.quantile(quantile).map(|time| time.as_micros() as f64 / 1e3)
+}

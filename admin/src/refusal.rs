@@ -1,0 +1,50 @@
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use gristmill::report::ReportError;
+use gristmill::{OperatorError, Unhealthy};
+use serde_json::json;
+
+/// An answer of the form `{"error": "…"}`.
+#[derive(Debug)]
+pub(crate) struct Refusal(StatusCode, String);
+
+impl Refusal {
+    pub(crate) fn new(status: StatusCode, why: impl ToString) -> Self {
+        Self(status, why.to_string())
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({ "error": self.1 }))).into_response()
+    }
+}
+
+impl From<Unhealthy> for Refusal {
+    fn from(reason: Unhealthy) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+    }
+}
+
+impl From<ReportError> for Refusal {
+    fn from(error: ReportError) -> Self {
+        let status = match error {
+            ReportError::NoMember(_) | ReportError::UnknownKind(_) => StatusCode::NOT_FOUND,
+            ReportError::InvalidIdentity(_) => StatusCode::BAD_REQUEST,
+            ReportError::OlderVersion => StatusCode::CONFLICT,
+            _ => StatusCode::GATEWAY_TIMEOUT,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<OperatorError> for Refusal {
+    fn from(error: OperatorError) -> Self {
+        match error {
+            OperatorError::NotAsked(error) => error.into(),
+            OperatorError::Refused(why) => Self::new(StatusCode::CONFLICT, why),
+            error => Self::new(StatusCode::GATEWAY_TIMEOUT, error),
+        }
+    }
+}
