@@ -1,0 +1,117 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const { CHROMIUM, OPERATED, PAGE_FROM_FILES, PLAYWRIGHT, SCREENSHOTS } = process.env;
+const DEADLINE = 60_000;
+const PASSWORD = 'browser-test';
+
+export const LOGIN = `oncall:${PASSWORD}`;
+export const HOSTILE = '<img src=x onerror=alert(1)></script> مرحبا';
+
+export const browser = await createRequire(import.meta.url)(PLAYWRIGHT).chromium.launch({
+  executablePath: CHROMIUM,
+  args: ['--disable-gpu', '--disable-quic'],
+});
+
+/** Waits for a true value, and returns it. */
+export async function until(condition, describe = () => `never true: ${condition}`) {
+  for (const end = performance.now() + DEADLINE; performance.now() < end; await sleep(40)) {
+    const value = await condition();
+    if (value) return value;
+  }
+  assert.fail(describe());
+}
+
+const children = [];
+export const stopNodes = () => children.forEach(child => child.kill('SIGKILL'));
+process.on('exit', stopNodes);
+
+export async function startNode(role, seed = '') {
+  const env = { ...process.env, ADMIN_PASSWORD: PASSWORD };
+  const child = spawn(OPERATED, [role, seed], { env, stdio: ['pipe', 'pipe', 'inherit'] });
+  children.push(child);
+  let greeting;
+  createInterface(child.stdout).on('line', line => { greeting ??= line.match(/^(\S+) has its page at (\S+)/); });
+  await until(() => greeting || child.exitCode !== null);
+  assert(greeting, `a ${role} did not start`);
+  return { child, name: greeting[1], url: greeting[2] };
+}
+
+/** The page of a node, with its content security policy. */
+export async function servedPage({ url }) {
+  const response = await fetch(url, { headers: { authorization: `Basic ${btoa(LOGIN)}` } });
+  const policy = response.headers.get('content-security-policy');
+  const headers = { 'content-type': 'text/html; charset=utf-8', 'content-security-policy': policy };
+  if (!PAGE_FROM_FILES) return { headers, body: await response.text() };
+  const read = name => readFileSync(new URL(`../page/${name}`, import.meta.url), 'utf8');
+  const nonce = `nonce="${policy.match(/nonce-(\w+)/)[1]}"`;
+  const script = ['elements.js', 'overview.js', 'panes.js', 'live.js'].map(read).join('');
+  const parts = `<style ${nonce}>${read('style.css')}</style><script type="module" ${nonce}>${script}</script></head>`;
+  return { headers, body: read('index.html').replace('</head>', () => parts) };
+}
+
+/** A tab, and the ways in which a user reads and operates it. */
+export async function openTab() {
+  const page = await browser.newPage({ viewport: { width: 1600, height: 1000 } });
+  page.setDefaultTimeout(DEADLINE);
+  const errors = [];
+  page.on('pageerror', error => errors.push(error.stack));
+  page.on('console', message => {
+    // Chromium logs each refusal. These are regular answers while members come and go.
+    const isRefusal = /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
+    if (message.type() === 'error' && !isRefusal) errors.push(message.text());
+  });
+
+  const textOf = selector => page.evaluate(selector => {
+    const visible = [...document.querySelectorAll(selector)].filter(node => node.checkVisibility());
+    return visible.map(node => node.innerText).join('\n');
+  }, selector);
+
+  async function says(selector, ...alternatives) {
+    let text;
+    await until(async () => {
+      assert.deepEqual(errors, []);
+      text = await textOf(selector);
+      return alternatives.some(words => text.includes(words));
+    }, () => `${selector} never says "${alternatives.join('" or "')}", but: ${text}`);
+  }
+
+  async function saysInEachLook(situation, ...expected) {
+    for (const [width, colorScheme] of [[1600, 'dark'], [360, 'dark'], [360, 'light'], [1600, 'light']]) {
+      await Promise.all([page.setViewportSize({ width, height: 1000 }), page.emulateMedia({ colorScheme })]);
+      await says(...expected);
+      const faults = await page.evaluate(() => ({
+        overflows: [...document.querySelectorAll('html, dialog')].some(node => node.scrollWidth > node.clientWidth),
+        hasParsedText: document.images.length > 0,
+        showsNoValue: /\b(undefined|null|NaN)\b|\[object/.test(document.body.innerText),
+      }));
+      const look = `${situation}-${width}-${colorScheme}`;
+      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${look}.png`, fullPage: true });
+      for (const [fault, isFound] of Object.entries(faults)) assert(!isFound, `${look}: ${fault}`);
+    }
+  }
+
+  const focused = () => page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent);
+
+  const tabTo = label => until(async () => {
+    await page.keyboard.press('Tab');
+    return await focused() === label;
+  }, () => `the Tab key never reaches ${label}`);
+
+  async function find(query) {
+    await page.keyboard.press('/');
+    await page.keyboard.insertText(query);
+    await page.keyboard.press('Enter');
+  }
+
+  async function closePane() {
+    await page.keyboard.press('Escape');
+    await until(() => page.evaluate(() => !document.querySelector('#pane > *')));
+  }
+
+  return { page, textOf, says, saysInEachLook, focused, tabTo, find, closePane };
+}
