@@ -61,10 +61,9 @@ async function memberIsDrainedAndHostsAgain({ page, says, saysInEachLook, focuse
   await says('#result', `${name} is drained.`);
   await says('#pane .events', 'new <kernel>');
   await says(READY_BUTTON, 'Host again');
-  assert.equal(await focused(), 'Host again');
   await saysInEachLook('drained', '#headline', `${name} is drained`);
 
-  await tabTo('Host again');
+  assert.equal(await focused(), 'Host again');
   await says(READY_BUTTON, 'Host again');
   await page.keyboard.press('Enter');
   await timed('it hosts again', says('#result', `${name} hosts grains.`));

@@ -69,6 +69,7 @@ async function updatesDisturbNothing({ page, says, textOf, focused }, cluster) {
   await says('#events ul', 'reason 999');
   await page.hover(firstRow);
   cluster.members[0].state = 'up';
+  cluster.problems.shift();
   cluster.members[50].state = 'silent';
   await update();
   assert.equal(await textOf(firstRow), 'shop-0:7711');

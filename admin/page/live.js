@@ -162,7 +162,9 @@ addEventListener('keydown', event => {
 addEventListener('hashchange', navigate);
 byId('pane').addEventListener('cancel', closePane);
 narrow.addEventListener('change', () => {
+  const focused = document.activeElement;
   if (pane) showDialog();
+  focused.focus({ preventScroll: true });
   draw();
 });
 
