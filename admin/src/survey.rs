@@ -136,7 +136,7 @@ impl Survey {
             Some(Answer { name, id, is_client: true, report: Ok(report) })
         };
         let ask = |name: String, id, is_client| async move {
-            let late = |_| Err(ReportError::Unanswered(format!("it was silent for {PATIENCE:?}")));
+            let late = |_| Err(ReportError::Unanswered(format!("it was silent for {} s", PATIENCE.as_secs())));
             let report = timeout_at(deadline, context.report_of(id, wanted(&name))).await.unwrap_or_else(late);
             let clients: Vec<_> = report.iter().flat_map(NodeReport::clients).filter(is_new).collect();
             let clients = join_all(clients.into_iter().map(|client| ask_client(id, client))).await;

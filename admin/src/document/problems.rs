@@ -36,7 +36,7 @@ pub(super) struct Problem<'a> {
 
 /// The worst first.
 pub(super) fn all<'a>(survey: &'a Survey, members: &[Row<'a>], kinds: &[Kind<'a>]) -> Vec<Problem<'a>> {
-    let left = members.iter().filter(|row| row.state == State::Up && row.hosts()).count() as u64;
+    let left = members.iter().filter(|row| row.state == State::Up && row.hosts()).count();
     let mut all: Vec<_> = members.iter().filter_map(|row| of_member(row, left)).collect();
     all.extend(kinds.iter().filter_map(|kind| of_kind(survey, kind)));
     all.extend(survey.reports().flat_map(|(name, node)| in_report(name, &node.report)));
@@ -60,7 +60,7 @@ fn sentence(mut parts: Vec<String>, more: &str) -> Option<String> {
     Some(if parts.is_empty() { format!("{last}.") } else { format!("{}, and {last}.", parts.join(", ")) })
 }
 
-fn of_member<'a>(row: &Row<'a>, left: u64) -> Option<Problem<'a>> {
+fn of_member<'a>(row: &Row<'a>, left: usize) -> Option<Problem<'a>> {
     let (level, text, effect) = match row.state {
         State::Suspect | State::Silent if row.hosts() => {
             let effect = "Calls to its grains wait, or fail at their deadline. Once it is declared dead, they start on other members.";
@@ -70,7 +70,7 @@ fn of_member<'a>(row: &Row<'a>, left: u64) -> Option<Problem<'a>> {
         State::Dead => (
             Level::Warning,
             "is dead",
-            format!("Its grains start on the {} left when they are called.", count(left, "member")),
+            format!("Its grains start elsewhere when they are called. Members that still host: {left}."),
         ),
         State::Draining | State::Leaving | State::Joining | State::Drained | State::Up => return None,
     };
