@@ -1,36 +1,37 @@
 //! Adds to the trait what each grain has, and writes its client.
 
 use heck::{ToShoutySnakeCase, ToSnakeCase};
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{
-    Attribute, Error, FnArg, GenericArgument, Ident, ItemTrait, LitStr, Pat, PathArguments, ReceiverKind, Result,
-    ReturnType, Signature, TraitItem, Type, parse_quote,
+    Attribute, Error, FnArg, GenericArgument, Ident, ItemTrait, Pat, PathArguments, ReceiverKind, Result, ReturnType,
+    Signature, TraitItem, Type, parse_quote, parse_quote_spanned,
 };
 
-/// Methods that the trait or its client has already.
+use crate::arguments::Arguments;
+
+/// Methods that the trait or its client has already. `gristmill-build` has the same list.
 const TAKEN: [&str; 8] = ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
 
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let item: ItemTrait = syn::parse2(item)
         .map_err(|error| Error::new(error.span(), "#[grain] stands before a trait, whose methods are the calls"))?;
-    let kind = match arguments.is_empty() {
-        true => item.ident.to_string().to_snake_case(),
-        false => syn::parse2::<LitStr>(arguments)
-            .map_err(|error| Error::new(error.span(), "the name of the kind is a string, as in #[grain(\"account\")]"))?
-            .value(),
-    };
+    let Arguments { kind, client } = syn::parse2(arguments)?;
+    let kind = kind.unwrap_or_else(|| item.ident.to_string().to_snake_case());
     if !item.generics.params.is_empty() {
         return Err(Error::new_spanned(&item.generics, "a kind of grain has no parameters"));
     }
     let calls = item.items.into_iter().map(Call::parse).collect::<Result<Vec<_>>>()?;
     let (attributes, visibility, name, bounds) = (&item.attrs, &item.vis, &item.ident, item.supertraits.iter());
     // A future that holds `&self` is `Send` only then.
-    let sync = calls.iter().any(|call| call.is_shared).then(|| quote!(+ Sync));
-    let (declarations, arms) = (calls.iter().map(Call::declaration), calls.iter().map(Call::arm));
+    let sync = calls.iter().any(|call| call.is_shared).then(|| quote!(+ ::core::marker::Sync));
+    let (declarations, arms) = (calls.iter().map(Call::declaration), calls.iter().map(|call| call.arm(name)));
     let names = calls.iter().filter(|call| call.can_be_timed()).map(Call::name);
-    let (client, adapter) = (format_ident!("{name}Client"), format_ident!("{name}Grain"));
+    let client = client.unwrap_or_else(|| format_ident!("{}Client", name));
+    // Every path is absolute, since a message beside the trait may have any name of the prelude.
+    let (send, future) = (quote!(::core::marker::Send), quote!(::core::future::Future));
     let client_doc = format!("Calls a grain of the kind `{kind}`, see [`{name}`]. A cheap clone.");
     let kind_doc = format!("The kind `{kind}`, whose activations are made by `factory`.");
     let requests = calls.iter().map(|call| call.request(visibility));
@@ -45,7 +46,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
     });
     Ok(quote! {
         #(#attributes)*
-        #visibility trait #name: Send #sync + Sized + 'static #(+ #bounds)* {
+        #visibility trait #name: #send #sync + ::core::marker::Sized + 'static #(+ #bounds)* {
             #(#declarations)*
 
             #(#names)*
@@ -54,9 +55,9 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
             fn on_activate(
                 &mut self,
                 context: &::gristmill::GrainContext,
-            ) -> impl ::core::future::Future<Output = ::core::result::Result<(), ::gristmill::GrainError>> + Send {
+            ) -> impl #future<Output = ::core::result::Result<(), ::gristmill::GrainError>> + #send {
                 let _ = context;
-                async { Ok(()) }
+                async { ::core::result::Result::Ok(()) }
             }
 
             /// As [`Grain::on_deactivate`](::gristmill::Grain::on_deactivate).
@@ -64,7 +65,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 &mut self,
                 reason: ::gristmill::DeactivationReason,
                 context: &::gristmill::GrainContext,
-            ) -> impl ::core::future::Future<Output = ()> + Send {
+            ) -> impl #future<Output = ()> + #send {
                 let _ = (reason, context);
                 async {}
             }
@@ -74,17 +75,18 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 &mut self,
                 call: ::gristmill::Call<'_>,
                 context: &::gristmill::GrainContext,
-            ) -> impl ::core::future::Future<Output = ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError>> + Send
-            {
+            ) -> impl #future<Output = ::core::result::Result<::gristmill::Reply, ::gristmill::GrainError>> + #send {
                 let refusal = ::gristmill::generated::unknown(&call, context);
-                async { Err(refusal) }
+                async { ::core::result::Result::Err(refusal) }
             }
 
             #[doc = #kind_doc]
-            fn kind(factory: impl Fn() -> Self + Send + Sync + 'static) -> ::gristmill::Kind {
-                struct #adapter<G>(G);
+            fn kind(
+                factory: impl ::core::ops::Fn() -> Self + #send + ::core::marker::Sync + 'static,
+            ) -> ::gristmill::Kind {
+                struct __Adapter<__Grain>(__Grain);
 
-                impl<G: #name> ::gristmill::Grain for #adapter<G> {
+                impl<__Grain: #name> ::gristmill::Grain for __Adapter<__Grain> {
                     async fn on_activate(
                         &mut self,
                         context: &::gristmill::GrainContext,
@@ -112,7 +114,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                     }
                 }
 
-                ::gristmill::Kind::new(#kind, move || #adapter(factory()))
+                ::gristmill::Kind::new(#kind, move || __Adapter(factory()))
             }
         }
 
@@ -250,8 +252,19 @@ impl Call {
             ReturnType::Type(_, output) => (**output).clone(),
         };
         signature.asyncness = None;
-        signature.output = parse_quote!(-> impl ::core::future::Future<Output = #output> + Send);
+        // An implementation with another type is then compared with this type, not with the attribute.
+        signature.output = parse_quote_spanned! {self.output_span()=>
+            -> impl ::core::future::Future<Output = #output> + ::core::marker::Send
+        };
         quote!(#(#attributes)* #signature;)
+    }
+
+    /// Where a wrong return type is reported.
+    fn output_span(&self) -> Span {
+        match &self.signature.output {
+            ReturnType::Default => self.signature.ident.span(),
+            ReturnType::Type(_, output) => output.span(),
+        }
     }
 
     /// Whether a timer or a reminder can make the call.
@@ -263,7 +276,7 @@ impl Call {
     fn name(&self) -> TokenStream {
         let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
         let constant = format_ident!("{}", name.to_shouty_snake_case());
-        let docs = format!("Names [`{method}`](Self::{method}) for a timer or a reminder.");
+        let docs = format!("Names [`{method}`](Self::{}) for a timer or a reminder.", method.unraw());
         quote! {
             #[doc = #docs]
             #[allow(dead_code)]
@@ -272,20 +285,23 @@ impl Call {
     }
 
     /// Handles the call on the grain's side.
-    fn arm(&self) -> TokenStream {
+    fn arm(&self, of: &Ident) -> TokenStream {
         let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
         let arguments = self.signature.inputs.iter().skip(1).map(|input| match input {
             FnArg::Typed(input) if is_turn(&input.ty) => quote!(&::gristmill::generated::turn(context)?),
             FnArg::Typed(input) if !is_context(&input.ty) => {
-                quote_spanned!(input.ty.span()=> ::gristmill::generated::message(&call)?)
+                let message = &input.ty;
+                quote!(::gristmill::generated::message::<#message>(&call)?)
             }
             _ => quote!(context),
         });
-        let handled = quote!(self.0.#method(#(#arguments),*).await);
+        let grain = if self.is_shared { quote!(&self.0) } else { quote!(&mut self.0) };
+        // By its path, since `self.0.into()` would be the method of the prelude.
+        let handled = quote_spanned!(self.output_span()=> <__Grain as #of>::#method(#grain #(, #arguments)*).await);
         match &self.reply {
             Some(reply) => {
-                let answer = quote_spanned!(reply.span()=> ::gristmill::generated::reply);
-                quote!(#name => #answer(&#handled?),)
+                let answer = quote_spanned!(self.output_span()=> #handled?);
+                quote!(#name => ::gristmill::generated::reply::<#reply>(&#answer),)
             }
             None => quote!(#name => ::gristmill::generated::reply(&#handled),),
         }
@@ -297,22 +313,16 @@ impl Call {
         let docs = self.attributes.iter().filter(|attribute| attribute.path().is_ident("doc"));
         let parameter = self.message.iter().map(|(name, message)| quote!(, #name: #message));
         let message = self.message.as_ref().map_or_else(|| quote!(()), |(name, _)| quote!(#name));
-        // Where the compiler says that a type is no message.
-        let span = match (&self.message, &self.reply) {
-            (Some((_, message)), _) => message.span(),
-            (None, Some(reply)) => reply.span(),
-            (None, None) => method.span(),
-        };
-        let (reply, send) = match &self.reply {
+        // The types are spelled out, so that the compiler points at the one that is no message.
+        let sent = self.message.as_ref().map_or_else(|| quote!(()), |(_, message)| quote!(#message));
+        let (reply, function, arguments) = match &self.reply {
             Some(reply) => {
-                let call = quote_spanned!(span=> ::gristmill::generated::call);
-                (quote!(#reply), quote!(#call(&self.0, #name, &#message, #idempotent)))
+                (quote!(#reply), quote!(call::<#sent, #reply>), quote!(&self.0, #name, &#message, #idempotent))
             }
-            None => {
-                let notify = quote_spanned!(span=> ::gristmill::generated::notify);
-                (quote!(()), quote!(#notify(&self.0, #name, &#message)))
-            }
+            None => (quote!(()), quote!(notify::<#sent>), quote!(&self.0, #name, &#message)),
         };
+        let span = self.reply.as_ref().map_or_else(|| method.span(), Spanned::span);
+        let send = quote_spanned!(span=> ::gristmill::generated::#function(#arguments).await);
         quote! {
             #(#docs)*
             #visibility fn #method(
@@ -320,36 +330,39 @@ impl Call {
             ) -> ::gristmill::GrainCall<
                 impl ::core::future::Future<Output = ::core::result::Result<#reply, ::gristmill::RequestError>> + '_
             > {
-                ::gristmill::generated::grain_call(async move { #send.await })
+                ::gristmill::generated::grain_call(async move { #send })
             }
         }
     }
 }
 
 fn is_context(argument: &Type) -> bool {
-    matches!(argument, Type::Reference(reference) if is_named(&reference.elem, "GrainContext"))
+    matches!(bare(argument), Type::Reference(reference) if is_named(&reference.elem, "GrainContext"))
 }
 
 fn is_turn(argument: &Type) -> bool {
-    matches!(argument, Type::Reference(reference) if is_named(&reference.elem, "Turn"))
+    matches!(bare(argument), Type::Reference(reference) if is_named(&reference.elem, "Turn"))
+}
+
+/// A type without the invisible group that `macro_rules!` puts around a `$name:ty`.
+fn bare(of: &Type) -> &Type {
+    match of {
+        Type::Group(group) => bare(&group.elem),
+        other => other,
+    }
 }
 
 /// Whether a type has this name, in whichever module.
 fn is_named(of: &Type, name: &str) -> bool {
-    matches!(of, Type::Path(of) if of.path.segments.last().is_some_and(|segment| segment.ident == name))
+    matches!(bare(of), Type::Path(of) if of.path.segments.last().is_some_and(|segment| segment.ident == name))
 }
 
 /// The `T` of a `Result<T, GrainError>`, or of an alias with one parameter.
 fn success(output: &Type) -> Option<&Type> {
-    let Type::Path(output) = output else { return None };
+    let Type::Path(output) = bare(output) else { return None };
     let result = output.path.segments.last().filter(|segment| segment.ident == "Result")?;
     let PathArguments::AngleBracketed(arguments) = &result.arguments else { return None };
-    let is_error = |argument: &GenericArgument| match argument {
-        GenericArgument::Type(Type::Path(error)) => {
-            error.path.segments.last().is_some_and(|segment| segment.ident == "GrainError")
-        }
-        _ => false,
-    };
+    let is_error = |argument: &_| matches!(argument, GenericArgument::Type(error) if is_named(error, "GrainError"));
     match arguments.args.first()? {
         GenericArgument::Type(success) if arguments.args.iter().skip(1).all(is_error) => Some(success),
         _ => None,

@@ -1,5 +1,6 @@
 //! The attribute macro of `gristmill`, which re-exports it.
 
+mod arguments;
 mod grain;
 
 use proc_macro::TokenStream;
@@ -63,10 +64,11 @@ use proc_macro::TokenStream;
 /// # What is added
 /// - To the trait: `on_activate`, `on_deactivate` and `receive` as in `gristmill::Grain`, each with a default, and
 ///   `kind`, which makes the kind for the configuration. Its name is that of the trait in snake case, or the one in
-///   `#[gristmill::grain("name")]`.
+///   `#[gristmill::grain(kind = "name")]`, for short `#[gristmill::grain("name")]`.
 /// - Also to the trait: for each method that takes no message, or a `Reminder`, a constant with its name, such as
 ///   `BALANCE`. Timers and reminders call the method by it: `context.timer(Self::BALANCE, period)`.
 /// - `AccountClient`, which calls the grains. `deadline` and `idempotent` return one with that option.
+///   `#[gristmill::grain(client = Teller)]` gives it another name.
 ///
 /// To test code that calls a grain, start a member in the test that hosts another implementation of the trait.
 #[proc_macro_attribute]

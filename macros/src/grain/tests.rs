@@ -31,6 +31,15 @@ fn a_kind_may_have_another_name() {
     };
     assert!(name("", "ShoppingCart").contains(r#"(("shopping_cart" , name))"#));
     assert!(name(r#""shop.cart""#, "ShoppingCart").contains(r#"(("shop.cart" , name))"#));
+    assert_eq!(name(r#"kind = "shop.cart""#, "Cart"), name(r#""shop.cart""#, "Cart"));
+    assert!(name(r#""cart", client = Shopper"#, "Cart").contains("struct Shopper"));
+}
+
+#[test]
+fn future_has_the_span_of_the_return_type() {
+    let call = Call::parse(syn::parse_str("async fn get(&self) -> Result<i64, GrainError>;").unwrap()).unwrap();
+    let future = call.declaration().into_iter().find(|token| token.to_string() == "Output").unwrap();
+    assert_eq!(future.span().source_text().unwrap(), "Result<i64, GrainError>");
 }
 
 #[test]
