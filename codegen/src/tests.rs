@@ -14,7 +14,7 @@ fn compiled(test: &str, files: &[(&str, &str)]) -> (PathBuf, Result<(), Error>) 
         path
     });
     let paths: Vec<_> = paths.collect();
-    let result = compile_into(&paths, Some(&directory));
+    let result = Builder::new().out_dir(&directory).compile(&paths);
     (directory, result)
 }
 
@@ -40,6 +40,7 @@ fn a_service_becomes_a_trait() {
     result.unwrap();
     let code = fs::read_to_string(directory.join("shop.rs")).unwrap();
     let expected = "/// An account of the shop.
+#[allow(dead_code, clippy::wrong_self_convention)]
 #[::gristmill::grain]
 pub trait Account {
     /// Adds to the balance and returns it.
@@ -69,7 +70,8 @@ fn errors_name_the_mistake() {
     let stream = r#"syntax = "proto3"; message A {} service Prices { rpc Watch(A) returns (stream A); }"#;
     let (directory, result) = compiled("error", &[("stream.proto", stream)]);
     let text = "Prices.Watch streams, which grains cannot do: use a topic, or several calls";
-    assert_eq!(result.unwrap_err().to_string(), text);
+    result.unwrap();
+    assert_eq!(compile(&[directory.join("stream.proto")]).unwrap_err().to_string(), text);
     assert!(compile(&[directory.join("none.proto")]).unwrap_err().to_string().contains("none.proto"));
     fs::remove_dir_all(directory).unwrap();
 }

@@ -1,0 +1,27 @@
+//! What the build script tells cargo.
+
+use std::path::PathBuf;
+use std::{env, fs};
+
+pub(crate) fn report(watched: &[PathBuf], warnings: &[String]) {
+    for path in watched {
+        println!("cargo:rerun-if-changed={}", path.display());
+    }
+    for warning in warnings {
+        println!("cargo:warning={warning}");
+    }
+}
+
+/// Stands in for cargo's default, to watch the whole package, which the first `rerun-if-changed` switches off. The
+/// rest of a build script may rely on it. The package's folder itself will not do: each build changes its `target`.
+pub(crate) fn package_entries() -> Vec<PathBuf> {
+    let output = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
+    let entries = env::var_os("CARGO_MANIFEST_DIR").and_then(|package| fs::read_dir(package).ok());
+    let entries = entries.into_iter().flatten().flatten();
+    entries
+        .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".") && entry.file_name() != "target")
+        .map(|entry| entry.path())
+        .filter(|path| path.exists() && !output.starts_with(path))
+        .filter(|path| !path.join("Cargo.toml").exists() && !path.join("CACHEDIR.TAG").exists())
+        .collect()
+}

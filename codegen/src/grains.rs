@@ -1,0 +1,149 @@
+//! Decides the names of each service's trait, client, kind and methods.
+//!
+//! Stored state and calls on the wire depend on them. So a name departs from the plain rule only where that would not
+//! compile, and kinds and methods never depend on the order in a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use heck::{ToSnakeCase, ToUpperCamelCase};
+use prost_build::Module;
+use protox::prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor};
+
+use crate::error::Error;
+use crate::sources::Sources;
+
+/// The names that `#[grain]` refuses, since the trait or its client has them.
+const TAKEN: [&str; 8] = ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
+
+/// The options of the builder, by full names.
+#[derive(Debug, Default)]
+pub(crate) struct Choices {
+    pub(crate) kinds: BTreeMap<String, String>,
+    pub(crate) turns: BTreeSet<String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Grain {
+    /// The full name in the file.
+    pub(crate) service: String,
+    pub(crate) name: String,
+    pub(crate) client: String,
+    pub(crate) kind: String,
+    /// By the method's name in the file.
+    pub(crate) calls: BTreeMap<String, Call>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Call {
+    /// In Rust and on the wire.
+    pub(crate) name: String,
+    pub(crate) takes_turn: bool,
+}
+
+pub(crate) fn plan(pool: &DescriptorPool, choices: &Choices, warnings: &mut Vec<String>) -> Result<Vec<Grain>, Error> {
+    check_choices(pool, choices)?;
+    let mut taken = type_names(pool);
+    let mut claim = |service: &ServiceDescriptor, mut stem: String, filler: &str, suffix: &str| {
+        while !taken.insert((service.package_name().into(), format!("{stem}{suffix}"))) {
+            stem.push_str(filler);
+        }
+        stem + suffix
+    };
+    // Traits first: a service `AccountClient` keeps its name beside `Account`.
+    let names: Vec<_> = pool.services().map(|of| claim(&of, type_name(of.name()), "Service", "")).collect();
+    let grains = pool.services().zip(names).map(|(service, name)| {
+        let chosen = choices.kinds.get(service.full_name()).cloned();
+        Ok(Grain {
+            service: service.full_name().into(),
+            client: claim(&service, name.clone(), "Grain", "Client"),
+            name,
+            kind: chosen.unwrap_or_else(|| type_name(service.name()).to_snake_case()),
+            calls: calls(&service, choices, warnings)?,
+        })
+    });
+    grains.collect()
+}
+
+pub(crate) fn refuse_only_streams(sources: &Sources) -> Result<(), Error> {
+    let is_given = |method: &_| sources.given.iter().any(|name| name == MethodDescriptor::parent_file(method).name());
+    let methods: Vec<_> = methods(&sources.pool).filter(is_given).collect();
+    match methods.first() {
+        Some(first) if methods.iter().all(streams) => {
+            Err(Error::Streams { service: first.parent_service().name().into(), method: first.name().into() })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn calls(
+    of: &ServiceDescriptor,
+    choices: &Choices,
+    warnings: &mut Vec<String>,
+) -> Result<BTreeMap<String, Call>, Error> {
+    let mut calls = BTreeMap::<String, Call>::new();
+    for method in of.methods() {
+        let full = method.full_name();
+        if streams(&method) {
+            warnings.push(format!("{full} is left out, since grains cannot stream: use a topic, or several calls"));
+            continue;
+        }
+        if is_reenterable(&method) == Some(true) {
+            warnings.push(format!("{full} is `reenterable`, which is ignored: a grain handles one call at a time"));
+        }
+        // The only public way to prost-build's snake case, which escapes keywords.
+        let mut name = Module::from_protobuf_package_name(method.name()).to_string();
+        if TAKEN.contains(&name.as_str()) {
+            name.push('_');
+        }
+        if let Some((other, _)) = calls.iter().find(|(_, call)| call.name == name) {
+            let problem = format!("{full} and {other} are both `{name}` in Rust");
+            return Err(Error::Unsupported { problem, remedy: "rename one of them" });
+        }
+        let takes_turn = choices.turns.contains(full) || choices.turns.contains(of.full_name());
+        calls.insert(method.name().into(), Call { name, takes_turn });
+    }
+    Ok(calls)
+}
+
+/// A misspelt service would silently keep its default kind.
+fn check_choices(pool: &DescriptorPool, choices: &Choices) -> Result<(), Error> {
+    let mut known: Vec<String> = pool.services().map(|service| service.full_name().into()).collect();
+    let unknown = choices.kinds.keys().find(|name| !known.contains(name)).or_else(|| {
+        known.extend(methods(pool).map(|method| method.full_name().into()));
+        choices.turns.iter().find(|name| !known.contains(name))
+    });
+    unknown.map_or(Ok(()), |name| Err(Error::Unknown { name: name.clone(), known }))
+}
+
+/// The package and the Rust name of each message and enum that is not nested.
+fn type_names(pool: &DescriptorPool) -> BTreeSet<(String, String)> {
+    let names = pool.file_descriptor_protos().flat_map(|file| {
+        let names = file.message_type.iter().map(|of| of.name()).chain(file.enum_type.iter().map(|of| of.name()));
+        names.map(|name| (file.package().into(), type_name(name)))
+    });
+    names.collect()
+}
+
+/// As prost-build names a type.
+fn type_name(name: &str) -> String {
+    match name.to_upper_camel_case() {
+        name if name == "Self" => name + "_",
+        name if name.starts_with(char::is_numeric) => format!("_{name}"),
+        name => name,
+    }
+}
+
+fn methods(pool: &DescriptorPool) -> impl Iterator<Item = MethodDescriptor> {
+    pool.services().flat_map(|service| service.methods().collect::<Vec<_>>())
+}
+
+fn streams(method: &MethodDescriptor) -> bool {
+    method.is_client_streaming() || method.is_server_streaming()
+}
+
+/// The option of protoactor-go, if it is imported.
+fn is_reenterable(method: &MethodDescriptor) -> Option<bool> {
+    let options = method.options();
+    let (_, value) = options.extensions().find(|(option, _)| option.full_name() == "options.method_options")?;
+    value.as_message()?.get_field_by_name("reenterable")?.as_bool()
+}

@@ -1,0 +1,130 @@
+//! Writes the files: one for each package, the tree of their modules, and the descriptors.
+//!
+//! A build script may compile several times, so the tree and the warnings cover all that it has written to a folder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::{env, fs, io};
+
+use prost_build::Module;
+
+use crate::grains::Grain;
+use crate::sources::Sources;
+
+/// No package has a hyphen in its name.
+const TREE: &str = "all-packages.rs";
+
+static WRITTEN: Mutex<BTreeMap<PathBuf, Written>> = Mutex::new(BTreeMap::new());
+
+pub(crate) struct Output<'a> {
+    folder: PathBuf,
+    is_out_dir: bool,
+    sources: &'a Sources,
+}
+
+impl<'a> Output<'a> {
+    pub(crate) fn new(folder: Option<PathBuf>, sources: &'a Sources) -> io::Result<Self> {
+        let is_out_dir = folder.is_none();
+        let missing = || io::Error::other("OUT_DIR is not set: compile in build.rs, or set `Builder::out_dir`");
+        let folder = folder.or_else(|| env::var_os("OUT_DIR").map(PathBuf::from)).ok_or_else(missing)?;
+        Ok(Self { folder, is_out_dir, sources })
+    }
+
+    /// The path of the descriptors, as an expression for the generated code.
+    pub(crate) fn descriptors(&self) -> String {
+        match self.is_out_dir {
+            true => format!("concat!(env!(\"OUT_DIR\"), \"/{}\")", self.descriptors_name()),
+            false => format!("{:?}", self.descriptors_name()),
+        }
+    }
+
+    pub(crate) fn write(
+        &self,
+        packages: BTreeMap<Module, String>,
+        grains: &[Grain],
+        warnings: &mut Vec<String>,
+    ) -> io::Result<()> {
+        let mut written = WRITTEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = written.entry(self.folder.clone()).or_default();
+        warnings.extend(grains.iter().filter_map(|grain| written.add_kind(grain)));
+        for (module, code) in packages {
+            self.write_file(&module.to_file_name_or("_"), code.as_bytes())?;
+            warnings.extend(written.add_package(module, self.sources));
+        }
+        if !grains.is_empty() {
+            self.write_file(&self.descriptors_name(), &self.sources.encoded)?;
+        }
+        self.write_file(TREE, written.tree().as_bytes())
+    }
+
+    fn descriptors_name(&self) -> String {
+        format!("descriptors-{:016x}.bin", BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.sources.encoded))
+    }
+
+    /// An unchanged file keeps its time, so that nothing is rebuilt for it.
+    fn write_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let path = self.folder.join(name);
+        if fs::read(&path).is_ok_and(|old| old == content) {
+            return Ok(());
+        }
+        fs::create_dir_all(&self.folder).and_then(|()| fs::write(&path, content)).map_err(|error| {
+            io::Error::new(error.kind(), format!("{}: {error}: make its folder writable", path.display()))
+        })
+    }
+}
+
+#[derive(Default)]
+struct Written {
+    /// The messages, enums and services in the file of each package.
+    packages: BTreeMap<Module, BTreeSet<String>>,
+    /// The kind of each service.
+    kinds: BTreeMap<String, String>,
+}
+
+impl Written {
+    /// Returns a warning if another service has the kind.
+    fn add_kind(&mut self, Grain { service, kind, .. }: &Grain) -> Option<String> {
+        self.kinds.insert(service.clone(), kind.clone());
+        let (other, _) = self.kinds.iter().find(|(other, its_kind)| *other != service && *its_kind == kind)?;
+        Some(format!(
+            "{other} and {service} both have the kind `{kind}`, so a call of one can reach a grain of the other: \
+             give another kind to the one without stored state, as in \
+             `gristmill_build::Builder::new().kind({service:?}, {:?})`",
+            service.to_lowercase().replace('.', "_")
+        ))
+    }
+
+    /// Returns a warning if the package's file has lost something.
+    fn add_package(&mut self, module: Module, sources: &Sources) -> Option<String> {
+        let mut items = BTreeSet::new();
+        for file in sources.pool.files() {
+            if Module::from_protobuf_package_name(file.package_name()) == module {
+                items.extend(file.messages().map(|of| of.full_name().to_owned()));
+                items.extend(file.enums().map(|of| of.full_name().to_owned()));
+                items.extend(file.services().map(|of| of.full_name().to_owned()));
+            }
+        }
+        let file = module.to_file_name_or("_");
+        let lost = self.packages.insert(module, items.clone())?.into_iter().find(|item| !items.contains(item))?;
+        Some(format!("{file} is written again, now without {lost}: compile all files of a package in one call"))
+    }
+
+    fn tree(&self) -> String {
+        let mut code = String::from("// This file is @generated by gristmill-build.\n");
+        let mut open = Vec::new();
+        for module in self.packages.keys() {
+            let parts: Vec<_> = module.parts().collect();
+            let shared = open.iter().zip(&parts).take_while(|(open, part)| open == part).count();
+            code.push_str(&"}\n".repeat(open.len() - shared));
+            for part in parts.iter().skip(shared) {
+                code.push_str("#[allow(dead_code, missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]\n");
+                code.push_str(&format!("pub mod {part} {{\n"));
+            }
+            code.push_str(&format!("include!({:?});\n", module.to_file_name_or("_")));
+            open = parts;
+        }
+        code + &"}\n".repeat(open.len())
+    }
+}

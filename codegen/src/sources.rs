@@ -1,0 +1,147 @@
+//! Finds, reads and links the files.
+//!
+//! A file is identified by its canonical path, not by its name as in `protoc`. So a file that is reached under two
+//! names is read once, and two files may have one name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use prost_types::FileDescriptorProto;
+use protox::Compiler;
+use protox::file::{File, FileResolver, GoogleFileResolver};
+use protox::prost_reflect::DescriptorPool;
+
+use crate::editions;
+use crate::error::Error;
+
+/// Services of protoactor-go import this from its Go module, which a Rust project does not have.
+const GRAIN_OPTIONS: &str = "protoc-gen-go-grain/options/options.proto";
+
+/// The names and numbers that those services rely on.
+const GRAIN_OPTIONS_STAND_IN: &str = "syntax = 'proto3'; package options; import 'google/protobuf/descriptor.proto';
+    extend google.protobuf.MethodOptions { .options.MethodOptions method_options = 50000; }
+    message MethodOptions { bool reenterable = 1; bool future = 2; }";
+
+/// The given files with all that they import.
+pub(crate) struct Sources {
+    pub(crate) pool: DescriptorPool,
+    /// The names of the given files in the pool.
+    pub(crate) given: Vec<String>,
+    /// Every file that was read.
+    pub(crate) paths: Vec<PathBuf>,
+    /// A `FileDescriptorSet` with custom options, without comments.
+    pub(crate) encoded: Vec<u8>,
+}
+
+impl Sources {
+    pub(crate) fn read(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<Self, Error> {
+        let files: Vec<&Path> = files.iter().map(AsRef::as_ref).collect();
+        let folders: BTreeSet<_> = files.iter().filter_map(|file| file.parent()).collect();
+        let link = |nearest_first| {
+            Reader { includes, folders: &folders, nearest_first, names: BTreeMap::new(), parsed: Parsed::default() }
+                .link(&files)
+        };
+        // Two folders that each have a `common.proto` may hold copies, of which only one must be read, or not.
+        link(false).or_else(|_| link(true))
+    }
+}
+
+struct Reader<'a> {
+    includes: &'a [PathBuf],
+    /// Those of the given files.
+    folders: &'a BTreeSet<&'a Path>,
+    /// The folder of the importing file comes before `folders`.
+    nearest_first: bool,
+    /// The name of each canonical path, and the path by which it was found.
+    names: BTreeMap<PathBuf, (String, PathBuf)>,
+    parsed: Parsed,
+}
+
+impl Reader<'_> {
+    fn link(mut self, files: &[&Path]) -> Result<Sources, Error> {
+        let given = files.iter().map(|file| self.read_given(file)).collect::<Result<Vec<_>, _>>()?;
+        let mut compiler = Compiler::with_file_resolver(self.parsed);
+        compiler.include_imports(true).open_files(&given)?;
+        let paths = self.names.into_values().map(|(_, path)| path).collect();
+        Ok(Sources { pool: compiler.descriptor_pool(), given, paths, encoded: compiler.encode_file_descriptor_set() })
+    }
+
+    fn read_given(&mut self, file: &Path) -> Result<String, Error> {
+        let Some(path) = find(file, [Path::new("")].into_iter().chain(self.roots(None))) else {
+            return Ok(built_in(&file.to_string_lossy())?.name().into());
+        };
+        let name = self.includes.iter().find_map(|root| path.strip_prefix(root).ok());
+        let parts = name.or(path.file_name().map(Path::new)).unwrap_or(file).iter().filter(|part| *part != "..");
+        self.read(&path, parts.map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("/"))
+    }
+
+    /// Reads a file and its imports, and returns its name: `name`, unless it has one or that is taken.
+    fn read(&mut self, path: &Path, mut name: String) -> Result<String, Error> {
+        let unreadable = |error: io::Error| {
+            let text = format!("{}: {error}: make the file readable", path.display());
+            protox::Error::from(io::Error::new(error.kind(), text))
+        };
+        let canonical = path.canonicalize().map_err(unreadable)?;
+        if let Some((name, _)) = self.names.get(&canonical) {
+            return Ok(name.clone());
+        }
+        let mut above = canonical.iter().skip(1).collect::<Vec<_>>().into_iter().rev().skip(name.split('/').count());
+        while self.names.values().any(|(other, _)| *other == name) {
+            name = format!("{}/{name}", above.next().map_or("_".into(), |folder| folder.to_string_lossy()));
+        }
+        self.names.insert(canonical.clone(), (name.clone(), path.into()));
+
+        let text = decode(&fs::read(path).map_err(unreadable)?);
+        let mut file = editions::parse(&name, text.trim_start_matches('\u{feff}'))?;
+        for import in &mut file.dependency {
+            // The compiler has the others built in, or reports them.
+            if let Some(found) = self.find_import(import, path) {
+                *import = self.read(&found, import.clone())?;
+            }
+        }
+        self.parsed.0.insert(name.clone(), file);
+        Ok(name)
+    }
+
+    fn find_import(&self, import: &str, importer: &Path) -> Option<PathBuf> {
+        let above = importer.ancestors().skip(1).filter(|_| !import.starts_with("google/protobuf/"));
+        find(Path::new(import), self.roots(importer.parent().filter(|_| self.nearest_first)).chain(above))
+    }
+
+    fn roots<'a>(&'a self, nearest: Option<&'a Path>) -> impl Iterator<Item = &'a Path> {
+        self.includes.iter().map(PathBuf::as_path).chain(nearest).chain(self.folders.iter().copied())
+    }
+}
+
+#[derive(Default)]
+struct Parsed(BTreeMap<String, FileDescriptorProto>);
+
+impl FileResolver for Parsed {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        self.0.get(name).map_or_else(|| built_in(name), |file| Ok(file.clone().into()))
+    }
+}
+
+fn built_in(name: &str) -> Result<File, protox::Error> {
+    match name.ends_with(GRAIN_OPTIONS) {
+        true => File::from_source(name, GRAIN_OPTIONS_STAND_IN),
+        false => GoogleFileResolver::new().open_file(name),
+    }
+}
+
+fn find<'a>(file: &Path, roots: impl Iterator<Item = &'a Path>) -> Option<PathBuf> {
+    roots.map(|root| root.join(file)).find(|path| path.is_file())
+}
+
+/// Lossy, since `protoc` accepts comments in other encodings.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+    };
+    match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into(),
+    }
+}
