@@ -22,6 +22,18 @@ pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::own::{KEYED, KeyedCall, TICKET, WAKE};
 use crate::trace::CallSpan;
 
+/// A message that travels with its name, as in a topic: each type with [`prost::Message`] and [`prost::Name`].
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` needs a name, by which its receivers know it",
+    label = "not a message with a name",
+    note = "beside `#[derive(Clone, PartialEq, prost::Message)]`, write: \
+            impl prost::Name for {Self} {{ const NAME: &str = \"{Self}\"; const PACKAGE: &str = \"app\"; }}"
+)]
+pub trait NamedMessage: Message + Name {}
+
+#[diagnostic::do_not_recommend]
+impl<M: Message + Name> NamedMessage for M {}
+
 /// One message to a grain: a prost message by its full name, not yet decoded.
 #[derive(Debug)]
 pub struct Call<'a>(&'a Envelope);

@@ -220,6 +220,15 @@ pub enum ClusterEvent {
         /// Time since the last change of the topology on this node.
         after: Duration,
     },
+    /// A reminder is due whose grain lacks the method. Each member tries it again when the members have changed, and
+    /// otherwise once an hour. Add the method, or [cancel](crate::GrainContext::cancel_reminder) the reminder.
+    #[non_exhaustive]
+    UnknownReminder {
+        /// The grain.
+        grain: ClusterIdentity,
+        /// The name that it does not know.
+        method: String,
+    },
     /// A connection was established.
     PeerConnected {
         /// The peer.
@@ -280,6 +289,9 @@ impl ClusterEvent {
             Self::Started { member } => info!(%member, "this node has joined"),
             Self::Rejoined { old, new } => info!(%old, %new, "this node has joined again"),
             Self::Ordered { operation, user, reason } => info!(?operation, user, reason, "an operator gave an order"),
+            Self::UnknownReminder { grain, method } => {
+                warn!(%grain, method, "a grain lacks the method of its reminder")
+            }
             Self::Shutdown => info!("this node has shut down"),
             Self::ShutdownFailed { reason } => warn!(reason, "this node has ended"),
             Self::PartFailed { part, reason } => error!(part, reason, "a part of this node has failed"),

@@ -10,7 +10,7 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload
 use prost::Message;
 use smol_str::SmolStr;
 
-use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::call::{Call, GrainError, Reply};
 use crate::context::ClusterContext;
 use crate::grain::GrainContext;
 use crate::request::{GrainRef, RequestError};
@@ -22,6 +22,8 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
     let activation = ActivationId::new(NonZeroU64::MAX);
     GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
 }
+
+pub use crate::timer::jump_clock;
 
 /// What a call takes and returns. Only for its error message.
 #[diagnostic::on_unimplemented(
@@ -55,10 +57,7 @@ pub fn reply<M: GrainMessage>(message: &M) -> Result<Reply, GrainError> {
 /// The answer to a call that the grain does not know.
 #[must_use]
 pub fn unknown(call: &Call<'_>, context: &GrainContext) -> GrainError {
-    let (kind, member, name) = (&context.identity().kind, context.cluster().address(), call.name());
-    let message =
-        format!("the grains `{kind}` on {member} do not know the call `{name}`: they may be an older version");
-    GrainError::new(ErrorCode::Unimplemented, message)
+    GrainError::unknown_call(context.identity(), context.cluster().address().as_str(), call.name())
 }
 
 /// What a method gets that takes a turn.

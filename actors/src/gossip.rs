@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use gristmill_core::KindName;
 use gristmill_core::gossip::{GossipKey, GossipValue, HEARTBEAT, SetRefusal};
 use gristmill_messages::MemberId;
-use prost::{Message, Name};
 use tokio::sync::oneshot;
 
 pub(crate) use self::actor::GossipActor;
@@ -23,6 +22,7 @@ pub use self::consensus::{ConsensusError, ConsensusHandle};
 pub use self::updates::{GossipUpdate, GossipUpdates};
 #[cfg(test)]
 pub(crate) use self::watchers::UPDATES;
+use crate::call::NamedMessage;
 use crate::context::{ClusterContext, NotRunning};
 use crate::gossip::keys::grain_counts;
 use crate::node::{GossipMessage, Role};
@@ -107,7 +107,7 @@ impl ClusterGossip {
     ///
     /// # Errors
     /// See [`GossipError`].
-    pub async fn set<M: Message + Name>(&self, key: &str, message: &M) -> Result<(), GossipError> {
+    pub async fn set<M: NamedMessage>(&self, key: &str, message: &M) -> Result<(), GossipError> {
         may_write(key)?;
         self.write(key, Some(GossipValue::of(message))).await
     }
@@ -125,7 +125,7 @@ impl ClusterGossip {
     ///
     /// # Errors
     /// See [`GossipError`].
-    pub async fn get<M: Message + Name + Default>(&self, key: &str) -> Result<BTreeMap<MemberId, M>, GossipError> {
+    pub async fn get<M: NamedMessage + Default>(&self, key: &str) -> Result<BTreeMap<MemberId, M>, GossipError> {
         let key = GossipKey::new(key);
         let values = self.ask(|reply| GossipMessage::Read { key, reply }).await?;
         Ok(values.into_iter().filter_map(|(member, value)| Some((member, value.decode::<M>()?.ok()?))).collect())

@@ -25,6 +25,7 @@ use std::fmt::Display;
 use std::future::Future;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::SystemTime;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use tokio::task::{AbortHandle, JoinSet};
@@ -38,6 +39,7 @@ use crate::commits::Commits;
 use crate::record::Outcome;
 use crate::storage::{Sql, SqlRow, StorageError};
 use crate::sync::lock;
+use crate::timer::since_1970;
 use crate::trace::{CallSpan, Side};
 pub use gristmill_core::placement::DeactivationReason;
 
@@ -157,6 +159,13 @@ impl GrainContext {
     #[must_use]
     pub const fn epoch(&self) -> ActivationEpoch {
         self.epoch
+    }
+
+    /// The time of day, by which reminders and calls for later come. Use it instead of [`SystemTime::now`]: in a test
+    /// it follows tokio's paused time, and `TestCluster::jump` moves it ahead.
+    #[must_use]
+    pub fn time_of_day(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + since_1970()
     }
 
     /// The cluster, to call other grains with.

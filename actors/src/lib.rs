@@ -61,7 +61,16 @@
 //! | configure failure detection and partitions | [`Timing`], [`Downing`], [`OnEviction`] |
 //! | test | [`MemoryNetwork`] and [`Timing::test`]; the crate `gristmill-testkit` starts, partitions and crashes clusters with them |
 //!
+//! | storage | feature | for |
+//! | --- | --- | --- |
+//! | [`MemoryStorage`] | | tests |
+//! | `SqliteStorage` | `sqlite` | members on one machine |
+//! | `PostgresStorage` | `postgres` | members on many machines |
+//! | `RedbStorage` | `redb` | members in one process |
+//!
 //! `docs/semantics.md` in the repository says what is guaranteed when something fails.
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod address;
 mod call;
 mod cluster;
@@ -106,7 +115,7 @@ mod trace;
 mod turn;
 mod watcher;
 
-pub use call::{Call, DecodeError, ErrorCode, GrainError, Reply};
+pub use call::{Call, DecodeError, ErrorCode, GrainError, NamedMessage, Reply};
 pub use cluster::{
     Cluster, ClusterActor, ClusterArguments, ClusterMessage, ClusterState, Shutdown, ShutdownError, StartError,
 };
@@ -151,14 +160,20 @@ pub use rows::Rows;
 pub use service::ProtoService;
 pub use settings::{OnEviction, Timing};
 pub use state::State;
+/// Needs the feature `sqlite`.
+///
 #[cfg(feature = "sqlite")]
 pub use storage::SqliteStorage;
 pub use storage::{
     Commit, FromSqlValue, GrainStorage, MemoryStorage, NewState, Order, Record, Reminder, RowChange, Sql, SqlRow,
     SqlValue, StateChange, StorageError, StorageFuture, copy_storage,
 };
+/// Needs the feature `postgres`.
+///
 #[cfg(feature = "postgres")]
 pub use storage::{PostgresBuilder, PostgresStorage};
+/// Needs the feature `redb`.
+///
 #[cfg(feature = "redb")]
 pub use storage::{RedbBuilder, RedbStorage};
 pub use topic::Subscription;
@@ -191,5 +206,5 @@ pub mod timing {
 
 /// Runs the code of the README.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
 struct Readme;

@@ -3,10 +3,12 @@
 //! Each member with a storage takes reminders that are due from there, and calls their grains, wherever these are. It
 //! has half a minute to note a reminder as done. After that, the first member that looks takes it again.
 
+mod unknown;
+
 use std::mem::replace;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -19,14 +21,17 @@ use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use self::unknown::{Unknown, is_unknown};
 use crate::ClusterContext;
 use crate::call::{Envelope, Origin, ReplyTo, Unanswered};
+use crate::event::ClusterEvent;
 use crate::grain::GrainContext;
 use crate::indexer::keep_indexes;
 use crate::node::Node;
 use crate::request::GrainRef;
 use crate::state::compare_storages;
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
+use crate::sync::lock;
 use crate::timer::since_1970;
 use crate::trace::Side;
 use crate::watcher::watch;
@@ -86,6 +91,8 @@ impl GrainContext {
     /// may run twice, even after a new reminder has taken the place of this one: compare the `due` of what is returned
     /// here with that of the call. Ask for the next reminder as the last step, since an error after that is not made up
     /// for.
+    ///
+    /// The name is not checked, since `receive` may handle any. See [`ClusterEvent::UnknownReminder`].
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -159,6 +166,7 @@ pub(crate) struct ReminderState {
     cluster: ClusterContext,
     storage: Arc<dyn GrainStorage>,
     calls: JoinSet<()>,
+    unknown: Arc<Mutex<Unknown>>,
     /// Whether the storage has failed when it was last asked.
     fails: bool,
     finishes: bool,
@@ -182,7 +190,7 @@ impl Actor for ReminderActor {
         _others.spawn(compare_storages(cluster.clone(), Arc::clone(&storage)));
         _others.spawn(keep_indexes(Arc::clone(cluster.life()), Arc::clone(&storage)));
         _others.spawn(watch(cluster.clone(), Arc::clone(&storage)));
-        Ok(ReminderState { cluster, storage, calls, fails: false, finishes: false, _others })
+        Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), fails: false, finishes: false, _others })
     }
 
     async fn handle(
@@ -213,7 +221,7 @@ impl Actor for ReminderActor {
                 }
                 for (grain, reminder) in due {
                     let (cluster, storage) = (state.cluster.clone(), Arc::clone(&state.storage));
-                    state.calls.spawn(deliver(cluster, storage, grain, reminder));
+                    state.calls.spawn(deliver(cluster, storage, Arc::clone(&state.unknown), grain, reminder));
                 }
             }
             ReminderMessage::Taken(Err(StorageError::NoReminders)) => return Ok(()),
@@ -259,11 +267,25 @@ async fn take(actor: ActorRef<ReminderMessage>, storage: Arc<dyn GrainStorage>) 
     drop(actor.cast(ReminderMessage::Taken(taken)));
 }
 
-async fn deliver(cluster: ClusterContext, storage: Arc<dyn GrainStorage>, grain: ClusterIdentity, reminder: Reminder) {
+async fn deliver(
+    cluster: ClusterContext,
+    storage: Arc<dyn GrainStorage>,
+    unknown: Arc<Mutex<Unknown>>,
+    grain: ClusterIdentity,
+    reminder: Reminder,
+) {
+    let topology = cluster.topology().hash();
+    if lock(&unknown).has(&reminder, topology) {
+        return;
+    }
     let (node, next) = (Arc::clone(cluster.node()), reminder.next());
     let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(AGAIN_AFTER).idempotent();
     if let Err(error) = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await {
         node.metrics.failed_reminders.add_one();
+        if is_unknown(&reminder.method, &error) {
+            lock(&unknown).add(&reminder, topology);
+            return node.events.publish(ClusterEvent::UnknownReminder { grain, method: reminder.method });
+        }
         tracing::warn!(%grain, method = reminder.method, %error, "a reminder has failed, and comes again");
         return;
     }

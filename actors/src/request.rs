@@ -18,7 +18,7 @@ use gristmill_messages::cluster::DeactivationRequest;
 use gristmill_messages::remote::{RequestContext, SystemActor};
 use gristmill_messages::{ActivationId, ClusterIdentity, Payload, full_name};
 use gristmill_transport::{CallError, Lane, Outcome, PendingCall, Target};
-use prost::{Message, Name};
+use prost::Message;
 use smol_str::SmolStr;
 use tokio::sync::{oneshot, watch};
 use tokio::task::unconstrained;
@@ -27,8 +27,8 @@ use tokio::time::Instant;
 pub(crate) use self::backlog::serve_backlog;
 pub use self::error::{RequestError, Undelivered};
 use crate::call::{
-    Answered, Deadline, Earlier, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Running,
-    Unanswered,
+    Answered, Deadline, Earlier, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, NamedMessage, Origin, Reply,
+    ReplyTo, Running, Unanswered,
 };
 use crate::context::ClusterContext;
 use crate::node::{Pid, Place};
@@ -55,8 +55,8 @@ impl ClusterContext {
     /// See [`RequestError`]; each variant says whether the grain may have run.
     pub async fn request<M, R>(&self, identity: impl Into<ClusterIdentity>, message: M) -> Result<R, RequestError>
     where
-        M: Message + Name,
-        R: Message + Name + Default,
+        M: NamedMessage,
+        R: NamedMessage + Default,
     {
         GrainRef::for_one_call(self.clone(), identity.into()).request(message).await
     }
@@ -68,7 +68,7 @@ impl ClusterContext {
     ///
     /// # Errors
     /// The message was not sent, see [`RequestError`].
-    pub async fn notify<M: Message + Name>(
+    pub async fn notify<M: NamedMessage>(
         &self,
         identity: impl Into<ClusterIdentity>,
         message: M,
@@ -194,8 +194,8 @@ impl GrainRef {
     /// See [`RequestError`]; each variant says whether the grain may have run.
     pub async fn request<M, R>(&self, message: M) -> Result<R, RequestError>
     where
-        M: Message + Name,
-        R: Message + Name + Default,
+        M: NamedMessage,
+        R: NamedMessage + Default,
     {
         let reply = self.deliver(full_name::<M>(), || named(&message), Expect::Reply, self.idempotent).await?;
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
@@ -234,7 +234,7 @@ impl GrainRef {
     ///
     /// # Errors
     /// The message was not sent, see [`RequestError`].
-    pub async fn notify<M: Message + Name>(&self, message: M) -> Result<(), RequestError> {
+    pub async fn notify<M: NamedMessage>(&self, message: M) -> Result<(), RequestError> {
         self.tell(full_name::<M>(), || named(&message)).await
     }
 
@@ -384,6 +384,12 @@ impl GrainRef {
                 Stop::Final(RequestError::NotRunning) => {
                     let maybe_ran = retries.maybe_ran();
                     return Err(maybe_ran.map_or(RequestError::NotRunning, |ran| self.error(ran, call.timeout, 0)));
+                }
+                Stop::Final(RequestError::Rejected(error)) => {
+                    let error = error.answered_by(&self.identity);
+                    // An earlier attempt may have run on a member that has the method.
+                    let maybe_ran = retries.maybe_ran().filter(|_| error.is_unknown_call());
+                    return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, call.timeout, 0)));
                 }
                 Stop::Final(error) => return Err(error),
             };
@@ -593,7 +599,7 @@ pub(crate) async fn stored(mut earlier: watch::Receiver<Earlier>) -> Result<(), 
 /// A message with its name.
 type Encoded = (SmolStr, Payload);
 
-fn named<M: Message + Name>(message: &M) -> Encoded {
+fn named<M: NamedMessage>(message: &M) -> Encoded {
     (SmolStr::new_static(full_name::<M>()), Payload::encode(message))
 }
 

@@ -1,10 +1,18 @@
 //! Deadlines and timers.
 
+use std::collections::HashMap;
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use ractor::ActorRef;
+use tokio::runtime::{Handle, Id};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+
+use crate::sync::lock;
+
+/// How far tests have moved the wall clock of their runtimes. Never set in other programs.
+static JUMPS: OnceLock<Mutex<HashMap<Id, Duration>>> = OnceLock::new();
 
 /// Thirty years: adding more to an [`Instant`] may overflow.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
@@ -21,8 +29,15 @@ pub(crate) fn deadline_after(start: Instant, timeout: Duration) -> Instant {
 /// The wall clock. Where a test has paused the time of tokio, it stands still, too.
 pub(crate) fn since_1970() -> Duration {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let jumped = || lock(JUMPS.get()?).get(&Handle::try_current().ok()?.id()).copied();
+    let since_1970 = since_1970 + jumped().unwrap_or_default();
     let (tokio, system) = (Instant::now().into_std(), std::time::Instant::now());
     (since_1970 + tokio.saturating_duration_since(system)).saturating_sub(system.saturating_duration_since(tokio))
+}
+
+/// Moves the wall clock of all nodes on the current runtime ahead.
+pub fn jump_clock(by: Duration) {
+    *lock(JUMPS.get_or_init(Mutex::default)).entry(Handle::current().id()).or_default() += by;
 }
 
 /// Sends messages to an actor later. Setting it again, or dropping it, cancels the former ones.

@@ -30,7 +30,6 @@ use gristmill_messages::cluster::{
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ClusterIdentity, MemberId, full_name};
 use gristmill_transport::Lane;
-use prost::{Message, Name};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
@@ -38,7 +37,7 @@ use tokio::time::{Instant, timeout};
 pub(crate) use self::actor::MAX_BYTES;
 pub(crate) use self::actor::kind;
 pub(crate) use self::delivery::DeliveryActor;
-use crate::call::DecodeError;
+use crate::call::{DecodeError, NamedMessage};
 use crate::context::ClusterContext;
 use crate::kinds::TOPIC_KIND;
 use crate::node::{DeliveryMessage, Node, Published};
@@ -67,14 +66,14 @@ pub struct Subscription<M> {
     message: PhantomData<fn() -> M>,
 }
 
-impl<M: Message + Name + Default> Subscription<M> {
-    /// The next message, or an error when it is no `M`. None when the node has shut down. Cancel safe.
+impl<M: NamedMessage + Default> Subscription<M> {
+    /// The next message, or an error when it is no `M`. None when the node has shut down or rejoins. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<M, DecodeError>> {
         self.messages.recv().await.map(decode)
     }
 }
 
-impl<M: Message + Name + Default> Stream for Subscription<M> {
+impl<M: NamedMessage + Default> Stream for Subscription<M> {
     type Item = Result<M, DecodeError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -97,7 +96,7 @@ impl<M> fmt::Debug for Subscription<M> {
     }
 }
 
-fn decode<M: Message + Name + Default>(message: Published) -> Result<M, DecodeError> {
+fn decode<M: NamedMessage + Default>(message: Published) -> Result<M, DecodeError> {
     if *message.name != *full_name::<M>() {
         return Err(DecodeError::OtherMessage { name: message.name.to_string() });
     }
@@ -116,7 +115,7 @@ impl ClusterContext {
     /// The topic was not reached, see [`RequestError`].
     pub async fn subscribe<M>(&self, topic: impl Into<String>) -> Result<Subscription<M>, RequestError>
     where
-        M: Message + Name + Default,
+        M: NamedMessage + Default,
     {
         let topic = topic.into();
         let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
@@ -191,7 +190,7 @@ impl ClusterContext {
     /// # Errors
     /// The topic was not reached, or its answer was lost; see [`RequestError`]. Failed deliveries are no error: the
     /// receipt lists them. Nor is a topic without subscribers.
-    pub async fn publish<M: Message + Name>(
+    pub async fn publish<M: NamedMessage>(
         &self,
         topic: impl Into<String>,
         message: M,
@@ -203,7 +202,7 @@ impl ClusterContext {
     ///
     /// # Errors
     /// As [`publish`](Self::publish), and [`RequestError::BatchTooLong`] for more messages.
-    pub async fn publish_batch<M: Message + Name>(
+    pub async fn publish_batch<M: NamedMessage>(
         &self,
         topic: impl Into<String>,
         messages: impl IntoIterator<Item = M>,

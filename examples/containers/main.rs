@@ -1,6 +1,6 @@
 //! Three members, run the way containers run them, and a client that never stops calling while they fail.
 //!
-//! Each member is a process with the `main` of the README. It is configured by environment variables, and its seeds are
+//! Each member is a process with the `main` of the guide. It is configured by environment variables, and its seeds are
 //! names. One member is killed, all are restarted in turn, and one is paused until the others evict it. The client
 //! fails if a call outlives its deadline, if an error claims that a call did not run which did, or if an evicted
 //! process stays behind:
@@ -17,7 +17,7 @@
 //! ok: containers
 //! ```
 
-/// This file is also the code in the README.
+/// This file is also the code in the guide.
 #[allow(unreachable_pub)]
 mod member {
     include!("member.rs");

@@ -16,7 +16,7 @@ fn generated_code_is_that_of_the_proto_files() {
         .btree_map(["."])
         .enable_type_names()
         .out_dir(&folder)
-        .compile_fds(protox::compile(FILES, ["../proto"]).unwrap())
+        .compile_fds(protox::compile(FILES, ["proto"]).unwrap())
         .unwrap();
     for file in ["actor.rs", "cluster.rs", "gristmill.rs", "remote.rs"] {
         let (generated, kept) = (fs::read_to_string(folder.join(file)).unwrap(), Path::new("generated").join(file));

@@ -48,9 +48,9 @@ fn each_message_field_and_value_is_golden() {
 }
 
 fn protos() -> DescriptorPool {
-    let files = fs::read_dir("../proto").unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+    let files = fs::read_dir("proto").unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
     let files = files.filter(|file| file.ends_with(".proto"));
-    protox::Compiler::new(["../proto"]).unwrap().open_files(files).unwrap().descriptor_pool()
+    protox::Compiler::new(["proto"]).unwrap().open_files(files).unwrap().descriptor_pool()
 }
 
 /// For each full name, both sides of each of its lines.

@@ -228,6 +228,12 @@ impl TestCluster {
         self.network.heal();
     }
 
+    /// Moves the [time of day](gristmill::GrainContext::time_of_day) ahead at once, for all nodes on this runtime.
+    /// Reminders and calls for later that are due then come within a second. Timers and deadlines do not notice.
+    pub fn jump(&self, by: Duration) {
+        gristmill::generated::jump_clock(by);
+    }
+
     /// Identities of a kind that a node owns in its own view.
     pub fn owned_by<'a>(&'a self, node: usize, kind: &'a str) -> impl Iterator<Item = ClusterIdentity> + 'a {
         let owner = self.member(node);

@@ -1,4 +1,4 @@
-//! Whole clusters in one process, for tests, and the simulator of memberships ([`simulation`]).
+//! Whole clusters for tests, in one process or [in many](ProcessCluster), and the simulator ([`simulation`]).
 //!
 //! A [`TestCluster`] runs nodes on a network in memory, records their events and waits for conditions. A [`Probe`]
 //! makes kinds of [`TestGrain`]s, which do what a message tells them to, and counts what they did on all nodes.
@@ -40,6 +40,7 @@ mod cluster;
 mod grain;
 mod message;
 mod node;
+mod processes;
 pub mod simulation;
 mod wire;
 
@@ -47,32 +48,4 @@ pub use cluster::{TestCluster, TestClusterBuilder};
 pub use grain::{Probe, TestGrain};
 pub use message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 pub use node::TestNode;
-
-/// Compiles the code of the guide, and runs most of it.
-#[cfg(doctest)]
-mod guide {
-    #[doc = include_str!("../../docs/guide/first-grain.md")]
-    struct FirstGrain;
-    #[doc = include_str!("../../docs/guide/state.md")]
-    struct State;
-    #[doc = include_str!("../../docs/guide/rows.md")]
-    struct Rows;
-    #[doc = include_str!("../../docs/guide/queries.md")]
-    struct Queries;
-    #[doc = include_str!("../../docs/guide/tables.md")]
-    struct Tables;
-    #[doc = include_str!("../../docs/guide/time.md")]
-    struct Time;
-    #[doc = include_str!("../../docs/guide/errors.md")]
-    struct Errors;
-    #[doc = include_str!("../../docs/guide/testing.md")]
-    struct Testing;
-    #[doc = include_str!("../../docs/guide/deploying.md")]
-    struct Deploying;
-    #[doc = include_str!("../../docs/guide/security.md")]
-    struct Security;
-    #[doc = include_str!("../../docs/guide/from-protoactor-go.md")]
-    struct FromProtoactorGo;
-    #[doc = include_str!("../../docs/guide/from-ractor.md")]
-    struct FromRactor;
-}
+pub use processes::ProcessCluster;

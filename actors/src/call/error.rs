@@ -1,7 +1,16 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gristmill_messages::ClusterIdentity;
+
 use crate::call::DecodeError;
+
+/// How the text ends if the grain that was called lacks the method. The text has to tell, since the error can get
+/// neither a field nor another code, and a `const fn` cannot read the details.
+const LACKS_METHOD: &str = ": they may be an older version";
+
+/// The detail that names that grain, on the way to its caller.
+const LACKED_BY: &str = "gristmill:lacked-by";
 
 /// What kind of "no" a grain says. The names are gRPC's.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,6 +111,25 @@ impl GrainError {
     #[must_use]
     pub fn internal(cause: impl fmt::Display) -> Self {
         Self::new(ErrorCode::Internal, cause.to_string())
+    }
+
+    pub(crate) fn unknown_call(grain: &ClusterIdentity, member: &str, method: &str) -> Self {
+        let text = format!("the grains `{}` on {member} do not know the call `{method}`{LACKS_METHOD}", grain.kind);
+        Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
+    }
+
+    /// As the caller of this grain gets it: an [unknown call](Self::unknown_call) of another grain is none of this one.
+    pub(crate) fn answered_by(mut self, grain: &ClusterIdentity) -> Self {
+        if self.is_unknown_call() && self.details.remove(LACKED_BY) != Some(grain.to_string()) {
+            self.message += &format!(" (as {grain} says)");
+        }
+        self
+    }
+
+    pub(crate) const fn is_unknown_call(&self) -> bool {
+        const END: &[u8] = LACKS_METHOD.as_bytes();
+        let text = self.message.as_bytes();
+        matches!((&self.code, text.split_at(text.len().saturating_sub(END.len())).1), (ErrorCode::Unimplemented, END))
     }
 
     /// Whether another activation may succeed where this error has ended one.

@@ -69,15 +69,6 @@ fn off_loopback_a_secret_is_required() {
     assert!(ClusterConfig::builder("shop").listen("[::1]:0").build().is_ok());
 }
 
-#[test]
-fn the_readme_shows_the_code_of_the_examples() {
-    let member = include_str!("../../../examples/containers/member.rs");
-    let (_, build) = include_str!("../../../examples/build.rs").split_once("\n\n").unwrap();
-    for code in [member, build] {
-        assert!(include_str!("../../../README.md").contains(code), "the README does not show:\n{code}");
-    }
-}
-
 /// The numbers of a cell of the table: "16 MiB, 8,192" has two.
 fn numbers(cell: &str) -> Vec<u64> {
     let words: Vec<&str> = cell.split_whitespace().map(|word| word.trim_end_matches([',', ';'])).collect();
@@ -130,7 +121,7 @@ fn the_documented_bounds_are_those_of_the_code() {
         ),
         ("updates that a gossip subscriber", &[crate::gossip::UPDATES]),
     ];
-    let semantics = include_str!("../../../docs/semantics.md");
+    let semantics = include_str!("../../semantics.md");
     let (_, bounds) = semantics.split_once("## Bounds").unwrap();
     let rows: Vec<&str> = bounds.lines().skip(4).take_while(|line| line.starts_with("| ")).collect();
     assert_eq!(rows.len(), expected.len());

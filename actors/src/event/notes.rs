@@ -41,6 +41,10 @@ impl Events {
                 };
                 Note::new(Operators, Info, text, reason)
             }
+            E::UnknownReminder { grain, method } => {
+                let why = format!("{grain} has no method {method}");
+                return self.journal.add_rarely(Note::new(Grains, Warning, "cannot deliver a reminder", why));
+            }
             E::HandoverPending { identities, .. } => {
                 let why = format!("{identities} grains may still run on other members");
                 return self.journal.add_rarely(Note::new(Grains, Warning, "lets calls wait", why));

@@ -12,7 +12,7 @@ use crate::sync::lock;
 /// Failures that are kept, and as many refusals.
 const KEPT: usize = 256;
 
-/// Among so many of the newest a failure is looked for, to count it as a repetition.
+/// Among so many of the newest a failure is looked for, to count it as a repetition. Reports have more than these.
 const REPEATS_AMONG: usize = 16;
 
 /// After so many milliseconds it is no repetition.

@@ -11,7 +11,7 @@ use crate::context::NotRunning;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The grain ran and returned an error.
+    /// The grain ran and returned an error, or it lacks the method: [`may_have_run`](Self::may_have_run) tells.
     #[error("rejected by the grain: {0}")]
     Rejected(#[source] GrainError),
     /// The grain did not run. It was retried until the deadline, or a retry is useless. Calling again is safe.
@@ -98,13 +98,13 @@ impl RequestError {
     /// Whether the grain may have handled the message. If not, it is safe to call again.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
-        matches!(
-            self,
-            Self::Rejected(_)
-                | Self::UnknownOutcome { .. }
-                | Self::DeadlineExceeded { .. }
-                | Self::UnexpectedReply { .. }
-        )
+        match self {
+            Self::Rejected(error) => !error.is_unknown_call(),
+            _ => matches!(
+                self,
+                Self::UnknownOutcome { .. } | Self::DeadlineExceeded { .. } | Self::UnexpectedReply { .. }
+            ),
+        }
     }
 }
 

@@ -60,7 +60,7 @@ async fn the_documented_metrics_are_those_served() {
     let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE gristmill_")?.split_once(' '));
     let served: BTreeSet<_> =
         types.map(|(name, sort)| if sort == "counter" { format!("{name}_total") } else { name.into() }).collect();
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/admin.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/admin.md")).unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `gristmill_")?.split_once("` |"));
     let listed: BTreeSet<_> = rows.map(|(name, _)| name.to_owned()).collect();
     assert!(served == listed, "not documented: {:?}, not served: {:?}", &served - &listed, &listed - &served);

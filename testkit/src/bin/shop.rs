@@ -1,4 +1,4 @@
-//! The member of the README, and a client that calls its accounts. The end-to-end tests run them as containers.
+//! The member of the guide, and a client that calls its accounts. The end-to-end tests run them as containers.
 //!
 //! ```text
 //! shop         a member
@@ -8,7 +8,7 @@
 //! The client prints `members N` when their number changes, `answered N` after each hundred calls, and `error …` for
 //! each call that failed.
 
-/// The program that the README shows.
+/// The program that the guide shows.
 #[allow(missing_docs, unreachable_pub)]
 mod member {
     include!("../../../examples/containers/member.rs");

@@ -16,4 +16,5 @@ mod placement;
 mod requests;
 mod superseding;
 mod topics;
+mod unknown;
 mod updates;

@@ -1,9 +1,10 @@
 //! What changes in rolling restarts: secrets, certificates, settings and schemas.
 
 use gristmill::{
-    Certificates, ClusterConfigBuilder, ClusterEvent, GrainContext, GrainError, Kind, State, TransportConfig,
+    Certificates, ClusterConfigBuilder, ClusterEvent, GrainContext, GrainError, Kind, SqliteStorage, State,
+    TransportConfig,
 };
-use gristmill_testkit::TestCluster;
+use gristmill_testkit::{ProcessCluster, TestCluster};
 
 #[gristmill::grain]
 trait Counter {
@@ -92,4 +93,28 @@ async fn other_settings_are_told_while_they_last() {
     while tokio::time::timeout(std::time::Duration::ZERO, events.next()).await.unwrap().unwrap() != event {}
     cluster.shutdown(0).await.unwrap();
     cluster.eventually("it is over", |_| health.warnings().is_empty()).await;
+}
+
+#[tokio::test]
+async fn state_outlives_each_end_of_a_process() {
+    let mut cluster = ProcessCluster::start(3, async |config, folder| {
+        config.kind(counter::<1, 1>()).storage(SqliteStorage::open(folder.join("state")).unwrap())
+    })
+    .await;
+    let counter = CounterClient::new(cluster.context(), "a").deadline(std::time::Duration::from_secs(60));
+    assert_eq!(counter.add().await, Ok(1));
+    let stalled = cluster.owner(("counter", "a"));
+    cluster.stall(stalled);
+    cluster.gone(stalled).await;
+    cluster.resume(stalled);
+    assert_eq!(counter.once("2").add().await, Ok(2));
+    cluster.restart(stalled).await;
+    cluster.shutdown(cluster.owner(("counter", "a"))).await;
+    assert_eq!(counter.once("3").add().await, Ok(3));
+    cluster.kill_all();
+    cluster.restart(0).await;
+    assert_eq!(counter.once("4").add().await, Ok(4));
+    let folder = cluster.folder().to_owned();
+    drop(cluster);
+    assert!(!folder.exists());
 }

@@ -223,10 +223,11 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
     while !storage.storage.scan(b"Q"..b"R", Order::Ascending, 1).await.unwrap().is_empty()
         || !storage.storage.scan(b"D"..b"E", Order::Ascending, 1).await.unwrap().is_empty()
     {
-        if begin.elapsed() > Duration::from_secs(1_000) {
+        if begin.elapsed() > Duration::from_secs(50) {
             return Err("calls are left".into());
         }
         sleep(Duration::from_secs(1)).await;
+        cluster.jump(Duration::from_secs(19));
     }
     for (name, expected) in expected {
         let stored = storage.storage.load(&ClusterIdentity::new("account", &*name)).await.unwrap().unwrap();

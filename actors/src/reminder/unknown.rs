@@ -1,0 +1,46 @@
+use std::collections::HashSet;
+use std::time::Duration;
+
+use gristmill_messages::TopologyHash;
+
+use crate::call::{DecodeError, GrainError};
+use crate::request::RequestError;
+use crate::storage::Reminder;
+use crate::timer::since_1970;
+
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60 * 60);
+
+/// Further ones are called as often as any that fails.
+const MOST: usize = 100_000;
+
+/// The reminders whose grains lack their method. They stay stored as they are, since a later version may have it. So
+/// this member calls them again when the members have changed, and otherwise once an hour.
+#[derive(Default)]
+pub(super) struct Unknown {
+    versions: HashSet<u64>,
+    topology: TopologyHash,
+    until: Duration,
+}
+
+impl Unknown {
+    pub(super) fn has(&mut self, reminder: &Reminder, topology: TopologyHash) -> bool {
+        let now = since_1970();
+        if topology != self.topology || now >= self.until {
+            *self = Self { versions: HashSet::new(), topology, until: now + FORGOTTEN_AFTER };
+        }
+        self.versions.contains(&reminder.version)
+    }
+
+    /// `topology` is that before the call.
+    pub(super) fn add(&mut self, reminder: &Reminder, topology: TopologyHash) {
+        if topology == self.topology && self.versions.len() < MOST {
+            self.versions.insert(reminder.version);
+        }
+    }
+}
+
+/// Whether this is what a typed grain or an untyped one answers that lacks the method.
+pub(super) fn is_unknown(method: &str, error: &RequestError) -> bool {
+    let untyped = || GrainError::from(DecodeError::OtherMessage { name: method.into() });
+    matches!(error, RequestError::Rejected(error) if error.is_unknown_call() || *error == untyped())
+}

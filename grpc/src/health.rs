@@ -1,0 +1,66 @@
+//! gRPC's health service, answered from the node when it is asked.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::stream::{BoxStream, unfold};
+use gristmill::{ClusterContext, Unhealthy};
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
+
+/// How often the node is looked at for a client that watches.
+const EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub(crate) struct Health {
+    pub(crate) cluster: ClusterContext,
+    /// By the name of the service.
+    pub(crate) kinds: HashMap<&'static str, &'static str>,
+}
+
+impl Health {
+    /// The empty name stands for the node. A service also needs a member that hosts its kind.
+    fn status(&self, service: &str) -> ServingStatus {
+        let is_hosted = match self.kinds.get(service) {
+            Some(kind) => self.cluster.topology().members().iter().any(|member| member.kinds.contains(*kind)),
+            None if service.is_empty() => true,
+            None => return ServingStatus::ServiceUnknown,
+        };
+        if is_hosted && self.cluster.health().is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    }
+}
+
+#[tonic::async_trait]
+impl health_server::Health for Health {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+        match self.status(&request.get_ref().service) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("no such service is served here")),
+            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+        }
+    }
+
+    /// Ends with the node, since a server that shuts down waits for its streams.
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let changes =
+            unfold((self.clone(), request.into_inner().service, None), |(health, service, told)| async move {
+                loop {
+                    let (has_ended, status) =
+                        (health.cluster.health() == Err(Unhealthy::NotRunning), health.status(&service));
+                    if told != Some(status) {
+                        return Some((
+                            Ok(HealthCheckResponse { status: status.into() }),
+                            (health, service, Some(status)),
+                        ));
+                    }
+                    if has_ended {
+                        return None;
+                    }
+                    tokio::time::sleep(EVERY).await;
+                }
+            });
+        Ok(Response::new(Box::pin(changes)))
+    }
+}

@@ -1,0 +1,269 @@
+//! Members that are processes of their own, so that a test can kill them.
+#![allow(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio, exit};
+use std::time::Duration;
+use std::{env, fs, io, thread};
+
+use gristmill::{
+    Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ClusterIdentity, MemberId, Shutdown,
+    Timing,
+};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+/// Tells a process that it is a member: a line each for its address, its seeds and the folder.
+const MEMBER: &str = "GRISTMILL_TEST_MEMBER";
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Members in other processes on loopback, and a client in this one. Dropped, it kills them and removes their folder.
+///
+/// Each member is the running test or program once more, which does not return from [`start`](Self::start). So start it
+/// first, once, on the thread of the test, and do not pause tokio's time. Each method panics after a minute.
+///
+/// ```no_run
+/// use gristmill::SqliteStorage;
+/// use gristmill_testkit::{Probe, ProcessCluster, Said, Say};
+///
+/// # async fn test() {
+/// let mut cluster = ProcessCluster::start(3, async |config, folder| {
+///     config.kind(Probe::new().kind("echo")).storage(SqliteStorage::open(folder.join("state")).unwrap())
+/// })
+/// .await;
+/// cluster.kill(cluster.owner(("echo", "a"))).await;
+/// let _: Said = cluster.context().request(("echo", "a"), Say::new("hello")).await.unwrap();
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct ProcessCluster {
+    members: Members,
+    client: Cluster,
+    context: ClusterContext,
+}
+
+#[derive(Debug)]
+struct Members {
+    /// Those that run this test alone.
+    arguments: Vec<String>,
+    folder: PathBuf,
+    addresses: Vec<String>,
+    /// None for one that the test has ended.
+    processes: Vec<Option<Child>>,
+}
+
+impl ProcessCluster {
+    /// Starts so many members, and returns when all have joined. `configure` runs in each, with a folder that they
+    /// share. It adds kinds and a storage, but no addresses and no secret. The timing is [`Timing::fast_lan`].
+    pub async fn start(
+        members: usize,
+        configure: impl AsyncFnOnce(ClusterConfigBuilder, &Path) -> ClusterConfigBuilder,
+    ) -> Self {
+        Self::start_with(members, configure, async |_, _| {}).await
+    }
+
+    /// The same, and each member runs `beside` once it has joined: a server in front of the grains, for example.
+    pub async fn start_with(
+        members: usize,
+        configure: impl AsyncFnOnce(ClusterConfigBuilder, &Path) -> ClusterConfigBuilder,
+        beside: impl AsyncFnOnce(ClusterContext, &Path),
+    ) -> Self {
+        let config = ClusterConfig::builder("test").timing(Timing::fast_lan());
+        if let [listen, seeds, folder] = env::var(MEMBER).unwrap_or_default().splitn(3, '\n').collect::<Vec<_>>()[..] {
+            let config = configure(config.listen(listen).seeds([seeds]), folder.as_ref()).await;
+            be_member(config, async |context| beside(context, folder.as_ref()).await).await;
+        }
+        let mut members = Members::new(members);
+        (0..members.addresses.len()).for_each(|member| members.spawn(member));
+        let config = config.seeds(members.addresses.clone()).build().expect("the configuration is valid");
+        let started = async {
+            loop {
+                match ClusterActor::start_client(config.clone()).await {
+                    Ok(started) => return started,
+                    Err(_) => sleep(Duration::from_secs(1)).await,
+                }
+            }
+        };
+        let (client, context) = tokio::select! {
+            started = started => started,
+            () = members.until("a member answers", None, || false) => unreachable!("it panics"),
+        };
+        let all = members.addresses.len();
+        members.until("all have joined", None, || context.topology().members().len() == all).await;
+        Self { members, client, context }
+    }
+
+    /// The client, to call grains with.
+    #[must_use]
+    pub const fn context(&self) -> &ClusterContext {
+        &self.context
+    }
+
+    /// The folder that the members share.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.members.folder
+    }
+
+    /// The number of the member that owns a grain.
+    #[must_use]
+    pub fn owner(&self, grain: impl Into<ClusterIdentity>) -> usize {
+        let owner = self.context.owner(grain).expect("no member hosts this kind");
+        self.members.addresses.iter().position(|it| it == owner.address.as_str()).expect("it is not of this cluster")
+    }
+
+    /// Kills a member at once. Returns when the client knows, unless no member is left to tell it.
+    pub async fn kill(&mut self, member: usize) {
+        self.members.kill(member);
+        self.gone(member).await;
+    }
+
+    /// Kills all members at once, as in a power cut.
+    pub fn kill_all(&mut self) {
+        (0..self.members.addresses.len()).for_each(|member| self.members.kill(member));
+    }
+
+    /// Shuts a member down in order, with 10 s for its grains.
+    pub async fn shutdown(&mut self, member: usize) {
+        let (process, deadline) = (self.members.process(member), Instant::now() + PATIENCE);
+        drop(process.stdin.take());
+        while matches!(process.try_wait(), Ok(None)) && Instant::now() < deadline {
+            sleep(Duration::from_millis(10)).await;
+        }
+        assert!(matches!(process.try_wait(), Ok(Some(end)) if end.success()), "member {member} did not end in order");
+        self.kill(member).await;
+    }
+
+    /// Starts a member again at its address, and returns when it has joined. One that still runs is killed first.
+    pub async fn restart(&mut self, member: usize) {
+        let (context, address) = (&self.context, self.members.addresses[member].clone());
+        let old = id_at(context, &address);
+        self.members.kill(member);
+        self.members.spawn(member);
+        self.members
+            .until("it has joined", Some(member), || id_at(context, &address).is_some_and(|id| Some(id) != old))
+            .await;
+    }
+
+    /// Lets the process of a member stand still. The others declare it dead after a few seconds.
+    #[cfg(unix)]
+    pub fn stall(&mut self, member: usize) {
+        self.members.signal(member, "STOP");
+    }
+
+    /// Lets it go on. If it was declared dead, it ends.
+    #[cfg(unix)]
+    pub fn resume(&mut self, member: usize) {
+        self.members.signal(member, "CONT");
+    }
+
+    /// Waits until the client knows that a member has left or is dead, unless no member is left to tell it.
+    pub async fn gone(&mut self, member: usize) {
+        let deadline = Instant::now() + PATIENCE;
+        while self.members.any_runs() && id_at(&self.context, &self.members.addresses[member]).is_some() {
+            assert!(Instant::now() < deadline, "member {member} is still in {:?}", self.context.topology());
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+impl Drop for ProcessCluster {
+    fn drop(&mut self) {
+        self.client.actor().stop(None);
+    }
+}
+
+impl Members {
+    fn new(count: usize) -> Self {
+        assert!(count > 0, "a cluster needs a member");
+        let arguments = match thread::current().name() {
+            Some("main") | None => env::args().skip(1).collect(),
+            Some(test) => [test, "--exact", "--include-ignored", "--nocapture"].map(String::from).into(),
+        };
+        let folder = env::temp_dir().join(format!("gristmill-test-{:016x}", rand::random::<u64>()));
+        fs::create_dir(&folder).expect("cannot make a temporary folder");
+        // Below the ports of outgoing connections, so that they are still free for a restart.
+        let addresses = (rand::random_range(10_000..30_000)..32_000).map(|port| format!("127.0.0.1:{port}"));
+        let addresses = addresses.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect();
+        Self { arguments, folder, addresses, processes: (0..count).map(|_| None).collect() }
+    }
+
+    fn spawn(&mut self, member: usize) {
+        let mut command = Command::new(env::current_exe().expect("this program has no path"));
+        let role = format!("{}\n{}\n{}", self.addresses[member], self.addresses.join(","), self.folder.display());
+        command.args(&self.arguments).env(MEMBER, role).stdin(Stdio::piped()).stdout(Stdio::null());
+        self.processes[member] = Some(command.spawn().expect("cannot start this program again"));
+    }
+
+    fn process(&mut self, member: usize) -> &mut Child {
+        self.processes[member].as_mut().expect("this member was ended before")
+    }
+
+    fn any_runs(&mut self) -> bool {
+        self.processes.iter_mut().flatten().any(|process| matches!(process.try_wait(), Ok(None)))
+    }
+
+    fn kill(&mut self, member: usize) {
+        if let Some(mut process) = self.processes[member].take() {
+            drop((process.kill(), process.wait()));
+        }
+    }
+
+    #[cfg(unix)]
+    fn signal(&mut self, member: usize, signal: &str) {
+        let process = self.process(member);
+        assert!(matches!(process.try_wait(), Ok(None)), "member {member} has ended");
+        let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {}", process.id())]).status();
+        assert!(sent.is_ok_and(|status| status.success()), "cannot signal member {member}");
+    }
+
+    /// Waits while one member starts, or all.
+    async fn until(&mut self, what: &str, only: Option<usize>, holds: impl Fn() -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds() {
+            assert!(Instant::now() < deadline, "waited in vain until {what}");
+            for member in only.map_or(0..self.processes.len(), |only| only..only + 1) {
+                if let Ok(Some(end)) = self.process(member).try_wait() {
+                    panic!("member {member} did not start ({end}); it was run with {:?}", self.arguments);
+                }
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+impl Drop for Members {
+    fn drop(&mut self) {
+        (0..self.processes.len()).for_each(|member| self.kill(member));
+        drop(fs::remove_dir_all(&self.folder));
+    }
+}
+
+fn id_at(context: &ClusterContext, address: &str) -> Option<MemberId> {
+    context.topology().members().iter().rfind(|member| member.address.as_str() == address).map(|member| member.id)
+}
+
+/// Ends with its standard input, and so with the test, however that ends.
+async fn be_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(ClusterContext)) -> ! {
+    let (close, closed) = oneshot::channel::<()>();
+    thread::spawn(|| {
+        drop((io::copy(&mut io::stdin(), &mut io::sink()), close));
+        thread::sleep(GRACE * 2);
+        exit(1)
+    });
+    let started = ClusterActor::start_member(config.build().expect("the configuration is invalid")).await;
+    let (cluster, context) = started.expect("the member did not start");
+    let ending = async {
+        tokio::select! {
+            _ = closed => {}
+            _ = cluster.ended() => {}
+        }
+        let ended = cluster.shutdown(Shutdown::graceful(GRACE)).await;
+        exit(ended.inspect_err(|error| eprintln!("a member has ended: {error}")).map_or(1, |()| 0))
+    };
+    let ((), ()) = tokio::join!(beside(context), ending);
+    unreachable!("the process has ended")
+}
