@@ -18,7 +18,7 @@ use crate::traits::Traits;
 ///     .include("proto")
 ///     .kind("shop.v2.Account", "account_v2")
 ///     .turn("shop.v2.Account.Deposit")
-///     .prost(|config| config.btree_map(["."]))
+///     .prost(|config| config.bytes(["."]))
 ///     .compile(&["proto/shop/v1/account.proto", "proto/shop/v2/account.proto"])?;
 /// # Ok::<(), gristmill_build::Error>(())
 /// ```

@@ -3,19 +3,47 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::*;
+use protox::prost_reflect::DescriptorPool;
 
-fn compiled(test: &str, files: &[(&str, &str)]) -> (PathBuf, Result<(), Error>) {
-    let directory = std::env::temp_dir().join(format!("gristmill-build-{}-{test}", std::process::id()));
-    fs::create_dir_all(&directory).unwrap();
-    let paths = files.iter().map(|(name, text)| {
-        let path = directory.join(name);
-        fs::write(&path, text).unwrap();
-        path
-    });
-    let paths: Vec<_> = paths.collect();
-    let result = Builder::new().out_dir(&directory).compile(&paths);
-    (directory, result)
+use super::*;
+use crate::sources::Sources;
+
+struct Folder(PathBuf);
+
+impl Folder {
+    fn with(test: &str, files: &[(&str, &str)]) -> Self {
+        let folder = std::env::temp_dir().join(format!("gristmill-build-{}-{test}", std::process::id()));
+        for (name, text) in files {
+            fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
+            fs::write(folder.join(name), text).unwrap();
+        }
+        Self(folder)
+    }
+
+    fn read(&self, files: &[&str], includes: &[&str]) -> Result<Sources, Error> {
+        let paths = |names: &[&str]| names.iter().map(|name| self.0.join(name)).collect::<Vec<_>>();
+        Sources::read(&paths(files), &paths(includes))
+    }
+
+    /// Returns the warnings.
+    fn compile(&self, builder: Builder, files: &[&str]) -> Result<String, Error> {
+        Ok(builder.out_dir(&self.0).generate(&self.read(files, &[])?)?.join("\n"))
+    }
+
+    fn code(&self, name: &str) -> String {
+        fs::read_to_string(self.0.join(name)).unwrap()
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "`{part}` is not in: {text}");
 }
 
 #[test]
@@ -36,9 +64,9 @@ fn a_service_becomes_a_trait() {
         message Balance { int64 cents = 1; }
     "#;
     let money = r#"syntax = "proto3"; package money; message Amount { int64 cents = 1; }"#;
-    let (directory, result) = compiled("trait", &[("shop.proto", shop), ("money.proto", money)]);
-    result.unwrap();
-    let code = fs::read_to_string(directory.join("shop.rs")).unwrap();
+    let folder = Folder::with("trait", &[("shop.proto", shop), ("money.proto", money)]);
+    folder.compile(Builder::new(), &["shop.proto", "money.proto"]).unwrap();
+    let code = folder.code("shop.rs");
     let expected = "/// An account of the shop.
 #[allow(dead_code, clippy::wrong_self_convention)]
 #[::gristmill::grain]
@@ -62,16 +90,125 @@ pub trait Account {
 }
 ";
     assert!(code.contains(expected), "{code}");
-    fs::remove_dir_all(directory).unwrap();
 }
 
 #[test]
-fn errors_name_the_mistake() {
-    let stream = r#"syntax = "proto3"; message A {} service Prices { rpc Watch(A) returns (stream A); }"#;
-    let (directory, result) = compiled("error", &[("stream.proto", stream)]);
+fn streaming_methods_are_left_out() {
+    let prices = "message A {} service Prices { rpc Watch(A) returns (stream A); }";
+    let shop = "import 'prices.proto'; service Shop { rpc Buy(A) returns (A); rpc Fill(stream A) returns (A); }";
+    let folder = Folder::with("streams", &[("prices.proto", prices), ("shop.proto", shop)]);
+    let warnings = folder.compile(Builder::new(), &["shop.proto"]).unwrap();
+    assert_has(&warnings, "Prices.Watch is left out");
+    assert_has(&warnings, "Shop.Fill is left out");
+    assert_has(&folder.code("_.rs"), r#"("Buy", "buy", false)"#);
+    assert!(!folder.code("_.rs").contains("fill"));
+
+    grains::refuse_only_streams(&folder.read(&["prices.proto", "shop.proto"], &[]).unwrap()).unwrap();
     let text = "Prices.Watch streams, which grains cannot do: use a topic, or several calls";
-    result.unwrap();
-    assert_eq!(compile(&[directory.join("stream.proto")]).unwrap_err().to_string(), text);
-    assert!(compile(&[directory.join("none.proto")]).unwrap_err().to_string().contains("none.proto"));
-    fs::remove_dir_all(directory).unwrap();
+    assert_eq!(compile(&[folder.0.join("prices.proto")]).unwrap_err().to_string(), text);
+}
+
+#[test]
+fn equal_kinds_warn_until_one_is_named() {
+    let folder =
+        Folder::with("kinds", &[("1/a.proto", "package v1; service S {}"), ("2/a.proto", "package v2; service S {}")]);
+    assert_eq!(folder.compile(Builder::new().kind("v2.S", "t"), &["1/a.proto", "2/a.proto"]).unwrap(), "");
+    let warning = folder.compile(Builder::new(), &["2/a.proto"]).unwrap();
+    assert_has(&warning, "v1.S and v2.S both have the kind `s`");
+    assert_has(&warning, r#".kind("v2.S", "v2_s")"#);
+}
+
+#[test]
+fn a_replaced_package_warns() {
+    let folder =
+        Folder::with("twice", &[("a.proto", "package p; message A {}"), ("b.proto", "package p; message B {}")]);
+    assert_eq!(folder.compile(Builder::new(), &["a.proto"]).unwrap(), "");
+    assert_has(&folder.compile(Builder::new(), &["b.proto"]).unwrap(), "p.rs is written again, now without p.A");
+}
+
+#[test]
+fn imports_are_found_and_watched() {
+    let files = [("own/p/a.proto", "import 'p/b.proto';"), ("own/p/b.proto", "message B {}"), ("root/p/b.proto", "")];
+    let folder = Folder::with("imports", &files);
+    let [a, b, other] = files.map(|(name, _)| folder.0.join(name));
+    assert_eq!(folder.read(&["own/p/b.proto", "own/p/a.proto"], &[]).unwrap().paths, [a.clone(), b]);
+    assert_eq!(folder.read(&["own/p/a.proto"], &["root", "own"]).unwrap().paths, [a, other]);
+}
+
+#[test]
+fn the_package_is_watched_without_nested_ones() {
+    let is_watched = |name| cargo::package_entries().iter().any(|path| path.ends_with(name));
+    assert!(is_watched("src") && !is_watched("cases") && !is_watched("target"));
+}
+
+#[test]
+fn imports_of_one_name_may_differ() {
+    for (common, other, read) in [("message C {}", "C", 3), ("message D {}", "D", 4)] {
+        let b = format!("import 'c.proto'; message B {{ optional {other} c = 1; }}");
+        let files = [
+            ("1/a.proto", "import 'c.proto';"),
+            ("1/c.proto", "message C {}"),
+            ("2/b.proto", &b),
+            ("2/c.proto", common),
+        ];
+        assert_eq!(Folder::with("common", &files).read(&["1/a.proto", "2/b.proto"], &[]).unwrap().paths.len(), read);
+    }
+}
+
+#[test]
+fn files_from_windows_are_read() {
+    let b = "\u{feff}import 'c.proto';\r\n// One.\r\n// Two.\r\nmessage B {}\r\n";
+    let folder = Folder::with("windows", &[("a.proto", "\u{feff}import 'b.proto';"), ("b.proto", b)]);
+    let utf16: Vec<_> = "\u{feff}message C {}".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(folder.0.join("c.proto"), utf16).unwrap();
+    folder.compile(Builder::new(), &["a.proto"]).unwrap();
+    assert_has(&folder.code("_.rs"), "/// One.\n/// Two.\n");
+}
+
+#[test]
+fn comments_keep_their_text() {
+    let folder = Folder::with("comments", &[("a.proto", "// See [B], `[c]`:\n//\n//     {\"a\": [1]}\nmessage A {}")]);
+    folder.compile(Builder::new(), &["a.proto"]).unwrap();
+    assert_has(&folder.code("_.rs"), "/// See \\[B\\], `[c]`:\n/// \n/// ```text\n///     {\"a\": [1]}\n/// ```\n");
+}
+
+#[test]
+fn options_of_protoactor_go_are_kept() {
+    let text = "import 'protobuf/protoc-gen-go-grain/options/options.proto'; message A {}
+        service S { rpc Ask(A) returns (A) { option (options.method_options).reenterable = true; } }";
+    let folder = Folder::with("options", &[("a.proto", text)]);
+    assert_has(&folder.compile(Builder::new(), &["a.proto"]).unwrap(), "S.Ask is `reenterable`");
+    let pool = DescriptorPool::decode(&*folder.read(&["a.proto"], &[]).unwrap().encoded).unwrap();
+    assert_eq!(pool.services().next().unwrap().methods().next().unwrap().options().extensions().count(), 1);
+}
+
+#[test]
+fn chosen_methods_take_a_turn() {
+    let text = "message A {} service S { rpc Put(A) returns (A); rpc Get(A) returns (A); }";
+    let folder = Folder::with("turns", &[("a.proto", text)]);
+    for (name, turns) in [("S.Put", 1), ("S", 2)] {
+        folder.compile(Builder::new().turn(name), &["a.proto"]).unwrap();
+        assert_eq!(folder.code("_.rs").matches("&::gristmill::Turn").count(), turns);
+    }
+}
+
+#[test]
+fn errors_say_what_to_do() {
+    let refusal = |builder, text| {
+        format!("{:?}", Folder::with("errors", &[("a.proto", text)]).compile(builder, &["a.proto"]).unwrap_err())
+    };
+    for (text, expected) in [
+        ("import 'x/y.proto';", "a.proto: import 'x/y.proto' not found: correct the path, or add the folder"),
+        ("import 'a.proto';", "a.proto -> a.proto"),
+        ("\nmessage {", "a.proto:2:9: "),
+        ("\nmessage A { optional B b = 1; }", "a.proto:2:22: "),
+        ("enum E { E_A = 0; A = 1; }", "rename it in the file"),
+        ("edition = '2023'; option features.message_encoding = DELIMITED;", "write this file as proto2"),
+        ("message A {} service S { rpc ID(A) returns (A); rpc Id(A) returns (A); }", "both `id` in Rust: rename"),
+    ] {
+        assert_has(&refusal(Builder::new(), text), expected);
+    }
+    assert_has(&refusal(Builder::new().kind("S", "s"), "package p; service S {}"), "use one of [p.S]");
+    assert_has(&refusal(Builder::new().turn("S.Put"), "service S {}"), "build.rs names `S.Put`");
+    assert_has(&format!("{:?}", compile(&["none.proto"]).unwrap_err()), "'none.proto' not found");
 }

@@ -1,0 +1,13 @@
+//! Compiles twice into one folder. Cases that warn are in the tests of `gristmill-build`, to keep builds quiet.
+
+use gristmill_build::{Builder, Error};
+
+fn main() -> Result<(), Error> {
+    Builder::new()
+        .include("proto")
+        .kind("hello.v2.Greeter", "greeter_v2")
+        .turn("hello.v2.Guests.Add")
+        .prost(|config| config.bytes(["."]))
+        .compile(&["proto/hello/v1/greeter.proto", "hello/v2/greeter.proto"])?;
+    gristmill_build::compile(&["names", "comments", "no_package", "edition"].map(|name| format!("proto/{name}.proto")))
+}

@@ -1,0 +1,19 @@
+//! Hard cases for generated code. That this passes rustc, clippy, rustdoc and its doctests is most of the test.
+
+pub mod declared;
+
+/// From the files in `proto/`.
+#[allow(missing_docs)]
+pub mod packages {
+    include!(concat!(env!("OUT_DIR"), "/all-packages.rs"));
+}
+
+/// Two packages again, without the lints that `all-packages.rs` allows.
+#[allow(missing_docs)]
+pub mod linted {
+    include!(concat!(env!("OUT_DIR"), "/comments.rs"));
+    include!(concat!(env!("OUT_DIR"), "/names.r#type.rs"));
+}
+
+#[cfg(test)]
+mod tests;
