@@ -283,3 +283,11 @@ fn a_leaving_member_that_refuses_has_left() {
     node.gossip(400, C, vec![record(B, 3, Stage::Removed)]);
     assert_eq!((node.status(B), node.reason(B)), (Some(MemberStatus::Removed), None));
 }
+
+#[test]
+fn a_node_never_probes_itself() {
+    let mut node = Node::new();
+    node.fail(0, node.membership.me().id(), SendFailure::Unreachable);
+    node.run_to(5_000);
+    assert_eq!(node.membership.stats().probes, 0);
+}
