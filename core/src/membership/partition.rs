@@ -151,6 +151,11 @@ impl Partition {
         }
     }
 
+    /// The others no longer count this node. While its grains end, it needs the majority of them.
+    pub(super) fn leave(&mut self, me: MemberId) {
+        self.members.remove(&me);
+    }
+
     fn add(&mut self, newcomer: MemberId, cx: &mut Context) {
         self.members.insert(newcomer, Standing::New { view: self.views + 1, seen: None });
         self.confirmed.clear();
