@@ -34,6 +34,8 @@ mod guide {
     struct Running;
     #[doc = include_str!("../docs/guide/grpc.md")]
     struct Grpc;
+    #[doc = include_str!("../macros/src/example.md")]
+    struct Macro;
 }
 
 #[test]

@@ -148,6 +148,8 @@ pub(crate) struct Running {
     pub(crate) activates: bool,
     /// Of the message that it handles.
     pub(crate) span: Option<Box<CallSpan>>,
+    /// The text of its last panic, which is told to operators but not to callers.
+    pub(crate) panic: String,
 }
 
 /// What has become of the turns before one.

@@ -411,8 +411,15 @@ impl Commits {
         let end = self.lock().pipeline.under_way().map(|waiting| waiting.deadline).reduce(later).flatten();
         let deadline = end.map(|end| Deadline { halfway: end, end });
         let (grain, member, origin) = (Arc::clone(&self.grain), self.cluster.id(), Origin { deadline, context: None });
-        let mut running =
-            Some(Box::new(Running { grain, member, origin, activates: false, earlier: None, span: None }));
+        let mut running = Some(Box::new(Running {
+            grain,
+            member,
+            origin,
+            activates: false,
+            earlier: None,
+            span: None,
+            panic: String::new(),
+        }));
         let mut stored = pin!(caught(self.storage.commit(commit)));
         poll_fn(|cx| Running::run(&mut running, || stored.as_mut().poll(cx))).await
     }

@@ -17,7 +17,7 @@ use prost::{Message, Name, Oneof};
 
 use self::grain::GrainReport;
 use self::node::{NodeReport, Wanted};
-use self::order::Order;
+use self::order::{Order, Refusal};
 use crate::node::{Node, PeerRequest, refuse_unknown};
 use crate::remoting::{ContactError, Endpoint};
 use crate::timer::deadline_in;
@@ -48,7 +48,7 @@ pub enum ReportError {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Inquiry {
-    /// Unless it is empty, the receiver passes the question on to its client with this id.
+    /// Unless it is empty, the receiver passes the question on to its peer with this id.
     #[prost(string, tag = "1")]
     pub(crate) client: String,
     #[prost(oneof = "Question", tags = "2, 3, 4")]
@@ -73,8 +73,8 @@ pub(crate) struct Findings {
     #[prost(message, optional, tag = "3")]
     pub(crate) grain: Option<GrainReport>,
     /// Why an order is not carried out.
-    #[prost(string, optional, tag = "4")]
-    pub(crate) refusal: Option<String>,
+    #[prost(message, optional, tag = "4")]
+    pub(crate) refusal: Option<Refusal>,
 }
 
 impl Name for Inquiry {
@@ -132,6 +132,7 @@ async fn answer(node: &Arc<Node>, Inquiry { client, question }: Inquiry) -> Resu
     match question {
         Question::Node(wanted) => findings.node = Some(node::report(node, wanted).await),
         Question::Grain(grain) => findings.grain = Some(grain::report(node, &grain).await),
+        Question::Order(Order { task: None, .. }) => return Err(ReportError::OlderVersion),
         Question::Order(order) => findings.refusal = order.carry_out(node).err(),
     }
     Ok(findings)

@@ -153,7 +153,7 @@ pub use index::Index;
 pub use key::{Key, TupleKey};
 pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 pub use node::MemberInfo;
-pub use operator::{DrainPlan, Operator, OperatorError};
+pub use operator::{DrainPlan, Operator, OperatorError, Returned};
 pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
 pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
 pub use rows::Rows;

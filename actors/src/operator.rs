@@ -7,7 +7,7 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 use tokio::time::{sleep, timeout};
 
 use crate::context::ClusterContext;
-use crate::inquiry::order::{Order, Task, may_drain};
+use crate::inquiry::order::{Order, Refusal, Task, may_drain};
 use crate::inquiry::{Inquiry, Question, ask, owner};
 use crate::report::{ReportError, Wanted, is_drained, kinds};
 use crate::storage::milliseconds;
@@ -30,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// let operator = context.operator("oncall").reason("the disk is failing");
 /// println!("{} grains move", operator.plan_drain(id).await?.grains);
 /// let drained = operator.drain(id).await?;
-/// operator.reason("it has a new disk").host(drained).await?;
+/// operator.reason("it has a new disk").host(drained.id).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -56,16 +56,33 @@ pub struct DrainPlan {
     pub grace: Duration,
 }
 
-/// Why an order was not carried out, or may not have been. Giving it again does no harm.
+/// A member that was drained, or hosts again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Returned {
+    /// Its id from now on.
+    pub id: MemberId,
+    /// The grains that outlasted the grace, and were stopped without `on_deactivate`.
+    pub cut_off: u64,
+}
+
+/// Why an order was not carried out, or may not have been. Giving it again does no harm, but a member that has carried
+/// it out has another id: look for its address in the topology.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperatorError {
-    /// The member was not asked, or did not answer. In that case it may have begun.
+    /// The member was not found, or did not answer. In that case it may have begun.
     #[error(transparent)]
-    NotAsked(#[from] ReportError),
-    /// The member leaves, or is the last that hosts one of its kinds. Nothing has changed.
-    #[error("refused: {0}")]
-    Refused(String),
+    NotReached(#[from] ReportError),
+    /// It shuts down, or carries out an earlier order. Nothing has changed.
+    #[error("the member leaves just now: wait until it is back")]
+    Leaving,
+    /// Its grains would have no place. If that turns out only after the drain, it goes back to hosting by itself.
+    #[error("no other member hosts {}: start one first, or let a drained one host again", kinds.join(", "))]
+    LastHost {
+        /// The kinds that only this member hosts.
+        kinds: Vec<String>,
+    },
     /// The member has begun, and has not joined again in time. It goes on trying unless it has ended.
     #[error("the member has not joined again within {0:?}: look at its log")]
     NotBack(Duration),
@@ -98,7 +115,7 @@ impl Operator {
     /// Why it would fail.
     pub async fn plan_drain(&self, member: MemberId) -> Result<DrainPlan, OperatorError> {
         let (topology, member) = (self.cluster.topology(), self.member(member)?);
-        may_drain(&topology, &member).map_err(OperatorError::Refused)?;
+        may_drain(&topology, &member).map_err(refused)?;
         let grains = self.cluster.report_of(member.id, Wanted::default()).await?.grains.values().sum();
         let takes_over =
             |other: &&Member| other.id != member.id && kinds(&member).any(|kind| other.kinds.contains(kind));
@@ -116,7 +133,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`OperatorError`].
-    pub async fn drain(&self, member: MemberId) -> Result<MemberId, OperatorError> {
+    pub async fn drain(&self, member: MemberId) -> Result<Returned, OperatorError> {
         self.change(member, false).await
     }
 
@@ -124,7 +141,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`OperatorError`].
-    pub async fn host(&self, member: MemberId) -> Result<MemberId, OperatorError> {
+    pub async fn host(&self, member: MemberId) -> Result<Returned, OperatorError> {
         self.change(member, true).await
     }
 
@@ -137,7 +154,7 @@ impl Operator {
         self.order(owner(self.cluster.node(), &grain)?, Task::End(grain)).await
     }
 
-    async fn change(&self, id: MemberId, hosts: bool) -> Result<MemberId, OperatorError> {
+    async fn change(&self, id: MemberId, hosts: bool) -> Result<Returned, OperatorError> {
         let member = self.member(id)?;
         let is_done = |it: &&Member| it.address == member.address && is_drained(it) != hosts;
         if !is_done(&&member) {
@@ -152,20 +169,29 @@ impl Operator {
             }
         };
         let patience = self.grace.saturating_add(self.cluster.node().config.timing.membership.join_timeout * 3);
-        timeout(patience, back).await.map_err(|_| OperatorError::NotBack(patience))
+        let id = timeout(patience, back).await.map_err(|_| OperatorError::NotBack(patience))?;
+        if hosts {
+            return Ok(Returned { id, cut_off: 0 });
+        }
+        may_drain(&self.cluster.topology(), &member).map_err(refused)?;
+        Ok(Returned { id, cut_off: self.cluster.report_of(id, Wanted::default()).await?.cut_off })
     }
 
     async fn order(&self, member: MemberId, task: Task) -> Result<(), OperatorError> {
         let (user, reason, grace) = (self.user.clone(), self.reason.clone(), milliseconds(self.grace));
         let order = Inquiry::new(Question::Order(Order { user, reason, grace, task: Some(task) }));
-        ask(self.cluster.node(), member, order).await?.refusal.map_or(Ok(()), |why| Err(OperatorError::Refused(why)))
+        ask(self.cluster.node(), member, order).await?.refusal.map_or(Ok(()), |why| Err(refused(why)))
     }
 
     fn member(&self, id: MemberId) -> Result<Member, OperatorError> {
         let topology = self.cluster.topology();
         if topology.leaving().iter().any(|member| member.id == id) {
-            return Err(OperatorError::Refused("it leaves already".into()));
+            return Err(OperatorError::Leaving);
         }
         Ok(topology.member(id).ok_or(ReportError::NoMember(id))?.clone())
     }
+}
+
+fn refused(Refusal { last_of: kinds }: Refusal) -> OperatorError {
+    if kinds.is_empty() { OperatorError::Leaving } else { OperatorError::LastHost { kinds } }
 }

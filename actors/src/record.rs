@@ -6,6 +6,7 @@ mod failures;
 mod journal;
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ pub use self::counts::{CallCounts, Minute, Outcome};
 pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub(crate) use self::journal::Journal;
-pub use self::journal::{Level, Note, Topic};
+pub use self::journal::{Level, Note, Subject};
 use crate::storage::milliseconds;
 use crate::sync::lock;
 use crate::timer::since_1970;
@@ -42,6 +43,8 @@ const CHARACTERS: usize = 500;
 pub(crate) struct Records {
     /// Tells readers which reports belong together.
     pub(crate) run: OnceLock<u64>,
+    /// By the last drain.
+    pub(crate) cut_off: AtomicU64,
     pub(crate) calls: Calls,
     pub(crate) failures: Failures,
     pub(crate) pauses: Mutex<Pauses>,
@@ -88,8 +91,8 @@ impl Records {
                 *pauses = Pauses { count: pauses.count + 1, total: pauses.total + last, last, at: time_of_day() };
             }
             if pause >= LONG_PAUSE {
-                let text = format!("stood still for {pause:.1?}");
-                journal.add(Note::new(Topic::Members, Level::Warning, text, "its timers were late"));
+                let text = format!("stood still for {:.1} s", pause.as_secs_f64());
+                journal.add(Note::new(Subject::Members, Level::Warning, text, "its timers were late"));
             }
         }
     }

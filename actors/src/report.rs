@@ -22,7 +22,7 @@
 pub use crate::inquiry::ReportError;
 pub use crate::inquiry::grain::{Activation, FormerOwner, GrainReport, Stored, StoredCall};
 pub use crate::inquiry::node::{NodeReport, Sighting, Wanted};
-pub use crate::record::{CallCounts, Failure, Level, Minute, Note, Outcome, Pauses, Topic};
+pub use crate::record::{CallCounts, Failure, Level, Minute, Note, Outcome, Pauses, Subject};
 
 use gristmill_core::Member;
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -37,7 +37,7 @@ impl ClusterContext {
         inquiry::node::report(self.node(), wanted).await
     }
 
-    /// Asks a member for its report, also one that leaves.
+    /// Asks a member for its report.
     ///
     /// # Errors
     /// See [`ReportError`].
@@ -45,17 +45,18 @@ impl ClusterContext {
         Ok(ask(self.node(), member, Inquiry::new(Question::Node(wanted))).await?.node.unwrap_or_default())
     }
 
-    /// Asks one of the [clients](NodeReport::clients) of a member for its report, through that member.
+    /// Asks through a member for the report of a node that this one does not know: one of its
+    /// [clients](NodeReport::clients), or on a client a member that [leaves](NodeReport::sightings).
     ///
     /// # Errors
     /// See [`ReportError`].
-    pub async fn report_of_client(
+    pub async fn report_through(
         &self,
         member: MemberId,
-        client: MemberId,
+        node: MemberId,
         wanted: Wanted,
     ) -> Result<NodeReport, ReportError> {
-        let inquiry = Inquiry { client: client.to_string(), ..Inquiry::new(Question::Node(wanted)) };
+        let inquiry = Inquiry { client: node.to_string(), ..Inquiry::new(Question::Node(wanted)) };
         Ok(ask(self.node(), member, inquiry).await?.node.unwrap_or_default())
     }
 

@@ -93,7 +93,11 @@ pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, n
     let (mut request, body) = request.into_parts();
     let Some(user) = access.user(&request) else {
         let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="Gristmill", charset="UTF-8""#)];
-        let why = if access.has_login() { "log in first" } else { "without a login it has to be called as localhost" };
+        let why = if access.has_login() {
+            "the login is missing or wrong"
+        } else {
+            "without a login it has to be called as localhost"
+        };
         return (access.users.first().map(|_| challenge), Refusal::new(StatusCode::UNAUTHORIZED, why)).into_response();
     };
     if !request.method.is_safe()

@@ -8,7 +8,7 @@ mod members;
 mod problems;
 mod words;
 
-use gristmill::report::Topic;
+use gristmill::report::Subject;
 use serde_json::{Value, json};
 
 pub(crate) use self::grain::grain;
@@ -43,9 +43,9 @@ pub(crate) fn cluster(name: &str, survey: &Survey) -> Value {
 /// Newest first.
 pub(crate) fn events(survey: &Survey, most: usize) -> Value {
     let event = |Event { id, note, .. }: &Event| {
-        let topic = match note.topic() {
-            Topic::Grains => "grains",
-            Topic::Operators => "operators",
+        let topic = match note.subject() {
+            Subject::Grains => "grains",
+            Subject::Operators => "operators",
             _ => "members",
         };
         json!({

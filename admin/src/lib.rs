@@ -117,7 +117,8 @@ impl Admin {
         Ok(Server { address, end, task: tokio::spawn(serving.into_future()) })
     }
 
-    /// The routes for your own axum server, under any path. They always need a login.
+    /// The routes for your own server of axum 0.8, under any path. They always need a login. A later axum will get a
+    /// method beside this one.
     ///
     /// ```
     /// use gristmill_admin::{Admin, User};

@@ -8,7 +8,7 @@ use axum::extract::{Path, Query};
 use axum::http::{StatusCode, Uri};
 use axum::{Extension, Json};
 use gristmill::report::is_drained;
-use gristmill::{ClusterContext, DrainPlan, Member, Operator};
+use gristmill::{ClusterContext, DrainPlan, Member, Operator, Returned};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,6 +18,10 @@ use crate::refusal::Refusal;
 use crate::served::State;
 
 type Answer = Result<Json<Value>, Refusal>;
+
+/// What each rejoin means.
+const MEANWHILE: &str = "Calls go on, but it is not ready meanwhile. Its subscriptions and shared values end, and \
+                         grains that move lose what they have not saved.";
 
 /// The body of a `POST`, which may be empty.
 #[derive(Default, Deserialize)]
@@ -41,9 +45,8 @@ pub(crate) async fn plan_drain(served: State, Path(name): Path<String>, uri: Uri
     let (grains, takers, takes) =
         (count(grains, "grain"), count(takers.len() as u64, "other member"), takes.as_secs().max(1));
     let text = format!(
-        "{address} hands over {grains} to {takers}, and then hosts none. Calls go on. Its subscriptions to topics end, \
-         and its grains lose what they have not saved. It takes about {takes} s; grains that still run after {} s are \
-         cut off.",
+        "{address} hands over {grains} to {takers}, and then hosts none. {MEANWHILE} It takes about {takes} s; \
+         grains that still run after {} s are cut off.",
         grace.as_secs()
     );
     plan(text, takes)
@@ -52,9 +55,10 @@ pub(crate) async fn plan_drain(served: State, Path(name): Path<String>, uri: Uri
 pub(crate) async fn drain(served: State, user: Extension<User>, Path(name): Path<String>, body: Bytes) -> Answer {
     let context = served.context()?;
     let Member { id, address, .. } = member(&context, &name)?;
-    let id = Terms::read(&body)?.operator(&context, &user.name).drain(id).await?;
+    let Returned { id, cut_off, .. } = Terms::read(&body)?.operator(&context, &user.name).drain(id).await?;
     served.changed().await;
-    Ok(Json(json!({ "text": format!("{address} is drained."), "id": id.to_string() })))
+    let but = if cut_off > 0 { format!(", but {} had to be cut off", count(cut_off, "grain")) } else { String::new() };
+    Ok(Json(json!({ "text": format!("{address} is drained{but}."), "id": id.to_string(), "cut_off": cut_off })))
 }
 
 pub(crate) async fn plan_host(served: State, Path(name): Path<String>) -> Answer {
@@ -66,8 +70,7 @@ pub(crate) async fn plan_host(served: State, Path(name): Path<String>) -> Answer
     // It leaves and joins as in a drain, without any grains.
     let takes = context.operator("").plan_drain(member.id).await?.takes.as_secs().max(1);
     let text = format!(
-        "{} joins again and takes its share of the grains from the other members. Calls go on. Its subscriptions to \
-         topics end, and grains that move lose what they have not saved. It takes about {takes} s.",
+        "{} joins again and takes its share of the grains. {MEANWHILE} It takes about {takes} s.",
         member.address
     );
     plan(text, takes)
@@ -76,7 +79,7 @@ pub(crate) async fn plan_host(served: State, Path(name): Path<String>) -> Answer
 pub(crate) async fn host(served: State, user: Extension<User>, Path(name): Path<String>, body: Bytes) -> Answer {
     let context = served.context()?;
     let Member { id, address, .. } = member(&context, &name)?;
-    let id = Terms::read(&body)?.operator(&context, &user.name).host(id).await?;
+    let id = Terms::read(&body)?.operator(&context, &user.name).host(id).await?.id;
     served.changed().await;
     Ok(Json(json!({ "text": format!("{address} hosts grains."), "id": id.to_string() })))
 }

@@ -42,8 +42,8 @@ impl From<ReportError> for Refusal {
 impl From<OperatorError> for Refusal {
     fn from(error: OperatorError) -> Self {
         match error {
-            OperatorError::NotAsked(error) => error.into(),
-            OperatorError::Refused(why) => Self::new(StatusCode::CONFLICT, why),
+            OperatorError::NotReached(error) => error.into(),
+            OperatorError::Leaving | OperatorError::LastHost { .. } => Self::new(StatusCode::CONFLICT, error),
             error => Self::new(StatusCode::GATEWAY_TIMEOUT, error),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::report::{CallCounts, NodeReport, ReportError, Sighting};
-use gristmill::{ClusterContext, MemberId, Topology};
+use gristmill::{ClusterContext, MemberId, MemberStatus, Topology};
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use self::events::{Event, Events};
@@ -83,13 +83,13 @@ impl Survey {
     /// For each address the worst that a member says of its newest id, unless another id has joined there.
     pub(crate) fn sightings(&self) -> BTreeMap<&str, &Sighting> {
         let is_replaced = |it: &Sighting| {
-            self.nodes
-                .get(&it.address)
-                .is_some_and(|node| node.id > it.id || (node.is_asked && node.id != it.id && it.status == "dead"))
+            self.nodes.get(&it.address).is_some_and(|node| {
+                node.id > it.id || (node.is_asked && node.id != it.id && it.status() == MemberStatus::Dead)
+            })
         };
         let mut all: Vec<_> =
             self.reports().flat_map(|(_, node)| &node.report.sightings).filter(|it| !is_replaced(it)).collect();
-        all.sort_by_key(|it| (&it.id, it.status == "dead", it.status == "suspect"));
+        all.sort_by_key(|it| (&it.id, it.status()));
         all.into_iter().map(|it| (&*it.address, it)).collect()
     }
 
@@ -126,20 +126,22 @@ impl Survey {
     async fn ask_all(&self, context: &ClusterContext, topology: &Topology) -> (Answer, Vec<Answer>) {
         let (id, deadline) = (context.id(), Instant::now() + PATIENCE);
         let wanted = |name: &str| self.nodes.get(name).unwrap_or(&Node::default()).wanted();
-        let asked = Mutex::new(BTreeSet::from([id]));
+        let known = topology.leaving().iter().chain(topology.members());
+        let most = known.clone().count() + CLIENTS;
+        let asked = Mutex::new(known.map(|it| it.id).chain([id]).collect::<BTreeSet<_>>());
         let is_new =
-            |client: &MemberId| asked.lock().is_ok_and(|mut asked| asked.len() <= CLIENTS && asked.insert(*client));
-        // One that does not answer has probably ended.
-        let ask_client = |member, id| async move {
-            let name = client_name(id);
-            let report = timeout_at(deadline, context.report_of_client(member, id, wanted(&name))).await.ok()?.ok()?;
-            Some(Answer { name, id, is_client: true, report: Ok(report) })
+            |client: &MemberId| asked.lock().is_ok_and(|mut asked| asked.len() <= most && asked.insert(*client));
+        let late = |_| Err(ReportError::Unanswered(format!("it was silent for {} s", PATIENCE.as_secs())));
+        let ask_through = |member, (name, id, is_client): (String, _, _)| async move {
+            let report = timeout_at(deadline, context.report_through(member, id, wanted(&name))).await;
+            // After an error it has ended, or is of an older version.
+            let report = report.map_or_else(|elapsed| Some(late(elapsed)), |answer| answer.ok().map(Ok))?;
+            Some(Answer { name, id, is_client, report })
         };
         let ask = |name: String, id, is_client| async move {
-            let late = |_| Err(ReportError::Unanswered(format!("it was silent for {} s", PATIENCE.as_secs())));
             let report = timeout_at(deadline, context.report_of(id, wanted(&name))).await.unwrap_or_else(late);
-            let clients: Vec<_> = report.iter().flat_map(NodeReport::clients).filter(is_new).collect();
-            let clients = join_all(clients.into_iter().map(|client| ask_client(id, client))).await;
+            let clients: Vec<_> = report.iter().flat_map(behind).filter(|(_, id, _)| is_new(id)).collect();
+            let clients = join_all(clients.into_iter().map(|client| ask_through(id, client))).await;
             (Answer { name, id, is_client, report }, clients)
         };
         let own = match context.address().as_str() {
@@ -154,6 +156,14 @@ impl Survey {
         let others = others.into_iter().flat_map(|(member, clients)| clients.into_iter().chain([Some(member)]));
         (own, others.chain(clients).flatten().collect())
     }
+}
+
+/// The nodes that can be asked through a member, and whether each is a client. The topology of a client lacks the
+/// members that leave.
+fn behind(member: &NodeReport) -> Vec<(String, MemberId, bool)> {
+    let leaving = member.sightings.iter().filter(|it| it.status() == MemberStatus::Leaving);
+    let leaving = leaving.filter_map(|it| Some((it.address.clone(), it.id.parse().ok()?, false)));
+    leaving.chain(member.clients().map(|id| (client_name(id), id, true))).collect()
 }
 
 /// The end of an id is random.

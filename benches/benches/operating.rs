@@ -55,10 +55,10 @@ async fn drain() {
     for _ in 0..repetitions() {
         sleep(Duration::from_secs(2)).await;
         let begun = Instant::now();
-        id = operator.drain(id).await.unwrap();
+        id = operator.drain(id).await.unwrap().id;
         times.push(begun.elapsed().as_secs_f64());
         sleep(Duration::from_secs(1)).await;
-        id = operator.host(id).await.unwrap();
+        id = operator.host(id).await.unwrap().id;
     }
     sleep(Duration::from_secs(1)).await;
     DONE.store(true, Ordering::Relaxed);

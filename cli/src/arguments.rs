@@ -38,6 +38,8 @@ pub(crate) enum Command {
     Status,
     /// List the members and their clients
     Members,
+    /// List the last errors of each kind, with their grains
+    Errors,
     /// Show where a grain lives, its errors, reminders and stored calls
     Grain {
         /// Such as account/alice

@@ -44,6 +44,12 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
             let nodes = json!({ "at": cluster["at"], "members": cluster["members"], "clients": cluster["clients"] });
             out.print(&nodes, show::members)
         }
+        Command::Errors => {
+            let cluster = server.get("cluster", "kinds")?;
+            let failures: Vec<_> =
+                words::list(&cluster["kinds"]).iter().flat_map(|it| words::list(&it["failures"])).collect();
+            out.print(&json!({ "at": cluster["at"], "failures": failures }), show::errors)
+        }
         Command::Grain { grain } => out.print(&server.get(&grain.path(), "kind")?, show::grain),
         Command::Events { follow: true } => follow::follow(server, out),
         Command::Events { follow: false } => out.print(&json!({ "events": server.events()? }), show::events),

@@ -10,7 +10,7 @@ use crate::words::{list, milliseconds, percent, rate, relative, text, time};
 pub(crate) fn status(sheet: &mut Sheet, cluster: &Value) {
     let [headline, name, seen_by] = texts(cluster, ["headline", "cluster", "seen_by"]);
     let members = list(&cluster["members"]);
-    let up = members.iter().filter(|member| member["state"] == "up").count();
+    let up = members.iter().filter(|member| member["state"] == "up" || member["state"] == "drained").count();
     sheet.line(style(&cluster["level"]), &headline);
     sheet.line(Plain, &format!("{name}: {up} of {} members up, as seen by {seen_by}", members.len()));
     for problem in list(&cluster["problems"]) {
@@ -66,7 +66,7 @@ pub(crate) fn grain(sheet: &mut Sheet, grain: &Value) {
     field(sheet, "why", &text(&grain["why"]));
     if let before @ Value::Object(_) = &grain["before"] {
         let [member, why] = texts(before, ["member", "why"]);
-        field(sheet, "before", &format!("{member}, until {why} {}", relative(&before["until"], now)));
+        field(sheet, "before", &format!("owned by {member}, until {why} {}", relative(&before["until"], now)));
     }
     if activation.is_object() {
         field(sheet, "since", &format!("{} ({})", time(&activation["since"]), relative(&activation["since"], now)));
@@ -79,6 +79,18 @@ pub(crate) fn grain(sheet: &mut Sheet, grain: &Value) {
         field(sheet, "advice", &text(&failure["advice"]));
     }
     stored(sheet, grain);
+}
+
+pub(crate) fn errors(sheet: &mut Sheet, document: &Value) {
+    let row = |it: &Value| {
+        let [method, outcome, times, what] = texts(it, ["method", "outcome", "times", "text"]);
+        (Plain, [relative(&it["at"], &document["at"]), identity(it), method, outcome, times, what])
+    };
+    let columns = [Left("LAST"), Left("GRAIN"), Left("METHOD"), Left("OUTCOME"), Right("TIMES"), Left("ERROR")];
+    match list(&document["failures"]) {
+        [] => sheet.line(Plain, "No node remembers an error."),
+        failures => sheet.table(columns, failures.iter().map(row)),
+    }
 }
 
 pub(crate) fn events(sheet: &mut Sheet, document: &Value) {

@@ -58,7 +58,7 @@ async fn show() -> Result<(), Failure> {
     println!("{:?}", operator.plan_drain(member.id).await?);
     let drained = operator.drain(member.id).await?;
     headline(&page, &format!("All is well. {} is drained.", member.address)).await?;
-    operator.host(drained).await?;
+    operator.host(drained.id).await?;
     headline(&page, "All is well.").await?;
 
     let (ready, metrics) = (get(&page, "readyz")?, get(&page, "metrics")?);

@@ -7,43 +7,7 @@ use proc_macro::TokenStream;
 
 /// Makes a trait the contract of a kind of grain: what its callers can ask, and what its grains implement.
 ///
-/// ```
-/// use gristmill::{ClusterActor, ClusterConfig, GrainContext, GrainError};
-///
-/// #[gristmill::grain]
-/// pub trait Account {
-///     /// Adds to the balance and returns it.
-///     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-///     #[call(idempotent)]
-///     async fn balance(&self, context: &GrainContext) -> Result<i64, GrainError>;
-/// }
-///
-/// #[derive(Default)]
-/// struct Ledger {
-///     cents: i64,
-/// }
-///
-/// impl Account for Ledger {
-///     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
-///         self.cents += cents;
-///         Ok(self.cents)
-///     }
-///
-///     async fn balance(&self, _: &GrainContext) -> Result<i64, GrainError> {
-///         Ok(self.cents)
-///     }
-/// }
-///
-/// # #[tokio::main]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let config = ClusterConfig::builder("shop").kind(Ledger::kind(Ledger::default)).build()?;
-/// let (_cluster, context) = ClusterActor::start_member(config).await?;
-/// let alice = AccountClient::new(&context, "alice");
-/// assert_eq!(alice.deposit(100).await?, 100);
-/// assert_eq!(alice.balance().await?, 100);
-/// # Ok(())
-/// # }
-/// ```
+#[doc = include_str!("example.md")]
 ///
 /// # The calls
 /// Each method is an `async fn` that takes at most one prost message, besides a `&GrainContext` if it wants one, and

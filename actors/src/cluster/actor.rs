@@ -180,6 +180,7 @@ impl ClusterState {
             }
             // Others know the next life before this actor does.
             Phase::Rejoining { .. } => self.next_change = Some(change),
+            Phase::Running(life) if life.node.fenced().is_some() => self.next_change = Some(change),
             Phase::Running(_) | Phase::Ending(..) | Phase::Over => {}
         }
     }
@@ -187,7 +188,7 @@ impl ClusterState {
     /// After an eviction, or for a change. Runs in a task, so that a shutdown can end it.
     fn rejoin(&mut self, root: ActorRef<ClusterMessage>, change: Option<Change>) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Running(life) if life.node.fenced().is_some() == change.is_none() => {
+            Phase::Running(life) if change.is_some() || life.node.fenced().is_some() => {
                 let (told, old) = (Told(root.clone(), News::Rejoined), life.node.me.id);
                 let rejoin = Rejoin { root, end: CancellationToken::new(), hurry: CancellationToken::new() };
                 let (end, hurry) = (rejoin.end.clone().drop_guard(), rejoin.hurry.clone().drop_guard());

@@ -2,19 +2,21 @@
 //! to host again. The kinds of an id never change, so members of any version understand all three.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::Address;
 use ractor::ActorRef;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::life::{Life, cut_off};
-use crate::cluster::{ClusterMessage, ShutdownError};
+use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::config::ClusterConfig;
 use crate::event::FenceReason;
+use crate::inquiry::order::may_drain;
 use crate::node::{Change, Node};
-use crate::record::{Level, Note, Topic};
+use crate::record::{Level, Note, Subject};
 use crate::timer::deadline_in;
 
 /// The next life; none after a shutdown, or an error if that has cut grains off.
@@ -40,27 +42,34 @@ impl Rejoin {
     /// them until the next life has begun, and those under way end there.
     pub(super) async fn after_drain(self, mut life: Box<Life>, Change { hosts, grace }: Change) -> Next {
         let old = Arc::clone(&life.node);
-        let (before, grains, begun) = (addresses(&old), old.doors.len(), Instant::now());
+        let (before, grains) = (addresses(&old), old.doors.len());
         let drained =
             self.hurry.run_until_cancelled(life.drain(grace)).await.unwrap_or_else(|| cut_off(old.doors.len()));
+        let ended = drained.and(life.stop_actors().await).and(life.free_port().await);
         if !hosts {
-            let text = format!("has ended {grains} activations in {:.1?}", begun.elapsed());
-            old.events.journal.add(match &drained {
-                Ok(()) => {
-                    Note::new(Topic::Grains, Level::Info, text, "they start on other members when they are called")
-                }
-                Err(error) => Note::new(Topic::Grains, Level::Warning, text, error),
-            });
+            record_drain(&old, grains, &ended);
         }
-        let stopped = life.stop_actors().await.and(life.free_port().await);
         // If no other member has stayed, its own address is among the seeds, so that it may form the cluster anew.
         let known = Some(addresses(&old)).filter(|others| !others.is_empty()).unwrap_or(before);
         let Some(mut next) = self.join(&old, &life.config, hosts, &known).await else {
             old.under_way.close();
-            self.hurry.run_until_cancelled(life.await_calls(deadline_in(grace))).await;
-            return drained.and(stopped).map(|()| None);
+            self.hurry.run_until_cancelled(life.await_calls(deadline_in(Duration::MAX))).await;
+            return ended.map(|()| None);
         };
         next.follow(life);
+        // The other hosts may have been drained at the same moment.
+        if !hosts
+            && may_drain(next.node.view.load().topology(), &old.me).is_err()
+            && let Some(parts) = next.node.parts()
+        {
+            old.events.journal.add(Note::new(
+                Subject::Operators,
+                Level::Warning,
+                "hosts again",
+                "no other host was left",
+            ));
+            (parts.change)(Change { hosts: true, grace });
+        }
         Ok(Some(next))
     }
 
@@ -85,7 +94,7 @@ impl Rejoin {
             let mut next = match Life::listen(config.clone(), old.role, hosts, Arc::clone(&old.records)).await {
                 Ok(next) => next,
                 Err(error) => {
-                    tracing::warn!(%error, "not rejoined yet");
+                    not_yet(old, &error);
                     continue;
                 }
             };
@@ -94,11 +103,33 @@ impl Rejoin {
                     old.succeeded_by(&next.node);
                     return Some(Box::new(next));
                 }
-                Some(Err(error)) => tracing::info!(%error, "not rejoined yet"),
+                Some(Err(error)) => not_yet(old, &error),
                 None => {}
             }
             drop(next.stop().await);
         }
+    }
+}
+
+fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
+    let cut_off = if let Err(ShutdownError::CutOff { grains }) = ended { *grains } else { 0 };
+    node.records.cut_off.store(cut_off as u64, Ordering::Relaxed);
+    node.events.journal.add(match ended {
+        Ok(()) => {
+            Note::new(Subject::Grains, Level::Info, "was drained in order", format!("activations ended: {grains}"))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "this member was not drained in order");
+            Note::new(Subject::Grains, Level::Warning, "was not drained in order", error)
+        }
+    });
+}
+
+fn not_yet(old: &Node, error: &StartError) {
+    tracing::warn!(%error, "not rejoined yet");
+    // A node that was fenced tells that already.
+    if old.fenced().is_none() && old.isolated().is_none() {
+        old.set_isolated(Some(error.to_string()));
     }
 }
 

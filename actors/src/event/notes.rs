@@ -5,7 +5,7 @@ use gristmill_core::MemberStatus;
 use super::{ClusterEvent, Events, Operation};
 use crate::record::Level::{Error, Info, Warning};
 use crate::record::Note;
-use crate::record::Topic::{Grains, Members, Operators};
+use crate::record::Subject::{Grains, Members, Operators};
 
 impl Events {
     /// What has happened to this node.

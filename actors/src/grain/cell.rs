@@ -37,7 +37,6 @@ use crate::record::Outcome;
 use crate::request::serve_backlog;
 use crate::storage::StorageError;
 use crate::sync::lock;
-use crate::trace::CallSpan;
 
 /// Turns after which a busy grain lets other tasks of its worker run.
 const TURN_BUDGET: u32 = 128;
@@ -219,7 +218,9 @@ impl<G: Grain> Cell<G> {
             let handled =
                 self.run(self.settings.turn_timeout, &mut running, || grain.receive(Call::new(message), &self.context));
             let handled = handled.await;
-            self.record(message, running.as_mut().and_then(|running| running.span.take()), &handled);
+            if let Some(running) = &mut running {
+                self.record(message, running, &handled);
+            }
             if turns == 1 {
                 self.context.has_begun();
             }
@@ -268,17 +269,14 @@ impl<G: Grain> Cell<G> {
 
     /// Ends the span of a turn, and writes down its error.
     #[inline]
-    fn record(
-        &self,
-        call: &Envelope,
-        span: Option<Box<CallSpan>>,
-        handled: &Result<Result<Reply, GrainError>, Broken>,
-    ) {
+    fn record(&self, call: &Envelope, running: &mut Running, handled: &Result<Result<Reply, GrainError>, Broken>) {
+        let span = running.span.take();
         let failed =
             |outcome, error: &dyn fmt::Display| self.context.failed(&call.message, span.as_deref(), outcome, error);
         match handled {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => failed(Outcome::of(error), error),
+            Err(Broken::Panicked) => failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic)),
             Err(broken) => failed(Outcome::Failed, &format_args!("the grain {broken}")),
         }
     }
@@ -404,7 +402,15 @@ impl<G: Grain> Cell<G> {
 
     fn running(&self, activates: bool) -> Option<Box<Running>> {
         let (grain, member) = (Arc::clone(&self.context.identity), self.context.cluster.id());
-        Some(Box::new(Running { grain, member, origin: Origin::default(), earlier: None, activates, span: None }))
+        Some(Box::new(Running {
+            grain,
+            member,
+            origin: Origin::default(),
+            earlier: None,
+            activates,
+            span: None,
+            panic: String::new(),
+        }))
     }
 
     /// Runs user code, which may wait for as long as the limit.
@@ -423,6 +429,10 @@ impl<G: Grain> Cell<G> {
                 running.forget_callers();
             }
             if let Poll::Ready(done) = Running::run(running, || code.as_mut().poll(cx)) {
+                if let (Err(panic), Some(running)) = (&done, &mut *running) {
+                    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+                    running.panic = text.unwrap_or("see the log").into();
+                }
                 return Poll::Ready(done.map_err(|_| Broken::Panicked));
             }
             if !std::mem::replace(&mut waits, true) {

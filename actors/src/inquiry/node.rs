@@ -83,11 +83,14 @@ pub struct NodeReport {
     /// Its last 1,000 events, as far as [wanted](Wanted::notes_after). Oldest first.
     #[prost(message, repeated, tag = "17")]
     pub notes: Vec<Note>,
-    /// The members that it takes to be joining, suspect or dead.
+    /// The members that it takes to be joining, leaving, suspect or dead.
     #[prost(message, repeated, tag = "18")]
     pub sightings: Vec<Sighting>,
     #[prost(string, repeated, tag = "19")]
     clients: Vec<String>,
+    /// The grains that were cut off when it was last drained.
+    #[prost(uint64, tag = "20")]
+    pub cut_off: u64,
 }
 
 /// What a member knows of another one that is not simply up.
@@ -100,9 +103,8 @@ pub struct Sighting {
     /// Where it listens.
     #[prost(string, tag = "2")]
     pub address: String,
-    /// `joining`, `suspect` or `dead`.
     #[prost(string, tag = "3")]
-    pub status: String,
+    status: String,
     /// When it was first suspected, if it was.
     #[prost(uint64, optional, tag = "4")]
     pub since: Option<u64>,
@@ -122,6 +124,19 @@ impl Wanted {
     #[must_use]
     pub const fn minutes_from(self, time: u64) -> Self {
         Self { from_minute: Some(time), ..self }
+    }
+}
+
+impl Sighting {
+    /// `Joining`, `Leaving`, `Suspect` or `Dead`.
+    #[must_use]
+    pub fn status(&self) -> MemberStatus {
+        match &*self.status {
+            "joining" => MemberStatus::Joining,
+            "leaving" => MemberStatus::Leaving,
+            "dead" => MemberStatus::Dead,
+            _ => MemberStatus::Suspect,
+        }
     }
 }
 
@@ -160,6 +175,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         failures: records.failures.last(FAILURES, |_| true),
         notes: wanted.after_note.map(|after| node.events.journal.after(after)).unwrap_or_default(),
         sightings,
+        cut_off: records.cut_off.load(Ordering::Relaxed),
         clients: node.remoting.clients().iter().map(MemberId::to_string).collect(),
     }
 }
@@ -167,7 +183,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
 async fn sightings(context: &ClusterContext) -> Vec<Sighting> {
     let mut sightings = Vec::new();
     for MemberInfo { member, status } in context.members().await.unwrap_or_default() {
-        if !matches!(status, MemberStatus::Joining | MemberStatus::Suspect | MemberStatus::Dead) {
+        if matches!(status, MemberStatus::Up | MemberStatus::Removed) {
             continue;
         }
         let known = context.explain(member.id).await.ok().flatten().unwrap_or_default();

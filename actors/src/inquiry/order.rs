@@ -33,14 +33,21 @@ pub(crate) enum Task {
     End(ClusterIdentity),
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Refusal {
+    /// The kinds that no other member hosts. Without any, the member leaves.
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) last_of: Vec<String>,
+}
+
 impl Order {
     /// Begins with it, or says why not.
-    pub(super) fn carry_out(self, node: &Arc<Node>) -> Result<(), String> {
+    pub(super) fn carry_out(self, node: &Arc<Node>) -> Result<(), Refusal> {
         let parts =
-            node.parts().filter(|_| node.role == Role::Member && !node.is_stopping()).ok_or("it leaves already")?;
+            node.parts().filter(|_| node.role == Role::Member && !node.is_stopping()).ok_or_else(Refusal::default)?;
         let (user, reason) = (shortened(self.user), shortened(self.reason));
         let tell = |operation| node.events.publish(ClusterEvent::Ordered { operation, user, reason });
-        match self.task.ok_or("it does not know this order")? {
+        match self.task.ok_or_else(Refusal::default)? {
             Task::End(grain) => {
                 tell(Operation::End(grain.clone()));
                 parts.directory.deactivate(node, &grain);
@@ -58,13 +65,12 @@ impl Order {
 }
 
 /// Refuses if grains or topics of the member would have no place.
-pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), String> {
+pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), Refusal> {
     let is_last = |kind: &&str| !topology.members().iter().any(|it| it.id != member.id && it.kinds.contains(*kind));
-    let last: Vec<_> = member.kinds.iter().map(KindName::as_str).filter(is_last).collect();
-    let users: Vec<_> = last.iter().copied().filter(|kind| !is_own(kind)).collect();
-    match (users.is_empty(), last.contains(&TOPIC_KIND)) {
-        (false, _) => Err(format!("no other member hosts {}: start one first", users.join(", "))),
-        (true, true) => Err("no other member hosts topics: start one first".into()),
-        (true, false) => Ok(()),
+    let mut last = member.kinds.iter().map(KindName::as_str).filter(is_last);
+    let mut last_of: Vec<_> = last.clone().filter(|kind| !is_own(kind)).map(String::from).collect();
+    if last_of.is_empty() {
+        last_of.extend(last.find(|kind| *kind == TOPIC_KIND).map(String::from));
     }
+    if last_of.is_empty() { Ok(()) } else { Err(Refusal { last_of }) }
 }

@@ -19,8 +19,8 @@ pub struct Note {
     /// When its node learned of it.
     #[prost(uint64, tag = "2")]
     pub at: u64,
-    #[prost(enumeration = "Topic", tag = "3")]
-    topic: i32,
+    #[prost(enumeration = "Subject", tag = "3")]
+    subject: i32,
     #[prost(enumeration = "Level", tag = "4")]
     level: i32,
     /// The address of the member that it is about; empty for the node that tells it.
@@ -38,7 +38,7 @@ pub struct Note {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, prost::Enumeration)]
 #[non_exhaustive]
 #[repr(i32)]
-pub enum Topic {
+pub enum Subject {
     /// Joins, leaves, suspicions, pauses, connections and settings.
     Members = 0,
     /// Handovers, storages and reminders.
@@ -61,8 +61,14 @@ pub enum Level {
 }
 
 impl Note {
-    pub(crate) fn new(topic: Topic, level: Level, text: impl ToString, why: impl ToString) -> Self {
-        Self { topic: topic.into(), level: level.into(), text: shortened(text), why: shortened(why), ..Self::default() }
+    pub(crate) fn new(subject: Subject, level: Level, text: impl ToString, why: impl ToString) -> Self {
+        Self {
+            subject: subject.into(),
+            level: level.into(),
+            text: shortened(text),
+            why: shortened(why),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn about(self, member: impl ToString) -> Self {
@@ -102,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_last_thousand_are_kept_without_floods() {
-        let (journal, note) = (Journal::default(), |text| Note::new(Topic::Members, Level::Info, text, ""));
+        let (journal, note) = (Journal::default(), |text| Note::new(Subject::Members, Level::Info, text, ""));
         (0..1_500).for_each(|_| journal.add(note("has joined")));
         (0..1_500).for_each(|_| journal.add_rarely(note("refuses connections")));
         assert!(journal.after(0).iter().map(|note| note.number).eq(502..=1_501));

@@ -2,7 +2,7 @@ use std::task::Waker;
 
 use gristmill_messages::cluster::{DeliverBatchRequestTransport, PubSubBatchTransport, PubSubEnvelope};
 use gristmill_transport::MemoryNetwork;
-use prost::Name as _;
+use prost::{Message as _, Name as _};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

@@ -1,15 +1,16 @@
 use std::collections::BTreeSet;
 
-use gristmill::Member;
-use gristmill::report::{CallCounts, Level, Note, ReportError, Sighting, Topic, is_drained, kinds};
+use gristmill::report::{CallCounts, Level, Note, ReportError, Sighting, Subject, is_drained, kinds};
+use gristmill::{Member, MemberStatus};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::words::time;
 use crate::survey::{Node, Survey};
 
-/// For so many milliseconds a member is shown that has left in order to come back.
+/// A member that has left in order to come back is a problem after so many milliseconds, and forgotten after so many.
 const RETURNS_WITHIN: u64 = 30_000;
+const MISSED_FOR: u64 = 600_000;
 
 /// The most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -40,8 +41,7 @@ pub(super) struct Row<'a> {
 /// Trouble first, then by name.
 pub(super) fn all(survey: &Survey) -> Vec<Row<'_>> {
     let sightings = survey.sightings();
-    let is_shown =
-        |node: &Node| node.is_asked || (node.report.is_returning && survey.at < node.asked_at + RETURNS_WITHIN);
+    let is_shown = |node: &Node| node.is_asked || (node.report.is_returning && survey.at < node.asked_at + MISSED_FOR);
     let nodes = survey.nodes.iter().filter(|(_, node)| is_shown(node)).map(|(name, _)| &**name);
     let names: BTreeSet<_> = nodes.chain(sightings.keys().copied()).collect();
     let mut rows: Vec<_> = names.into_iter().map(|name| Row::new(survey, name, sightings.get(name).copied())).collect();
@@ -53,7 +53,7 @@ impl<'a> Row<'a> {
     fn new(survey: &'a Survey, name: &'a str, sighting: Option<&'a Sighting>) -> Self {
         let (node, member) =
             (survey.nodes.get(name), survey.topology.members().iter().find(|it| it.address.as_str() == name));
-        let (state, silence) = (state(node, member, sighting), node.and_then(|node| node.silence.as_ref()));
+        let (state, silence) = (state(survey.at, node, member, sighting), node.and_then(|node| node.silence.as_ref()));
         let last = |wanted: fn(&Note) -> bool| {
             survey.events.newest_first().map(|event| &event.note).find(|note| note.about == name && wanted(note))
         };
@@ -63,9 +63,11 @@ impl<'a> Row<'a> {
             State::Dead => {
                 last(|note| note.level() == Level::Error).map(|it| (Some(it.at), it.why.clone())).or_else(sighted)
             }
-            State::Silent => silence.map(|(since, error)| (Some(*since), error.to_string())),
+            State::Silent => silence
+                .map(|(since, error)| (Some(*since), error.to_string()))
+                .or_else(|| Some((Some(node?.asked_at), "it has not joined again".into()))),
             State::Draining | State::Drained => {
-                last(|note| note.topic() == Topic::Operators).map(|Note { at, text, why, .. }| {
+                last(|note| note.subject() == Subject::Operators).map(|Note { at, text, why, .. }| {
                     (Some(*at), format!("it {text}{}{why}", if why.is_empty() { "" } else { ": " }))
                 })
             }
@@ -112,19 +114,21 @@ impl<'a> Row<'a> {
 }
 
 /// `member` is none unless it is in the topology.
-fn state(node: Option<&Node>, member: Option<&Member>, sighting: Option<&Sighting>) -> State {
+fn state(now: u64, node: Option<&Node>, member: Option<&Member>, sighting: Option<&Sighting>) -> State {
     let is_silent = node.is_some_and(|node| matches!(node.silence, Some((_, ReportError::Unanswered(_)))));
+    let is_client = node.is_some_and(|node| node.is_client);
+    let is_overdue = node.is_some_and(|node| node.report.is_returning && now > node.asked_at + RETURNS_WITHIN);
     let report = node.map(|node| &node.report).filter(|report| report.is_returning);
-    match (sighting.map(|it| &*it.status), member, report) {
-        (Some("dead"), ..) => State::Dead,
-        (Some("suspect"), ..) => State::Suspect,
-        (_, Some(_), _) if is_silent => State::Silent,
+    match (sighting.map(Sighting::status), member, report) {
+        (Some(MemberStatus::Dead), ..) => State::Dead,
+        (Some(MemberStatus::Suspect), ..) => State::Suspect,
+        _ if is_silent && (member.is_some() || is_client) || is_overdue => State::Silent,
         (.., Some(returning)) if returning.is_drained => State::Joining,
         (.., Some(_)) => State::Draining,
         (_, Some(member), _) if is_drained(member) => State::Drained,
         (_, Some(_), _) => State::Up,
-        (Some(_), ..) => State::Joining,
-        _ if node.is_some_and(|node| node.is_client) => State::Up,
+        (Some(MemberStatus::Joining), ..) => State::Joining,
+        _ if is_client => State::Up,
         _ => State::Leaving,
     }
 }

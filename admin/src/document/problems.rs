@@ -38,8 +38,24 @@ pub(super) struct Problem<'a> {
 pub(super) fn all<'a>(survey: &'a Survey, members: &[Row<'a>], kinds: &[Kind<'a>]) -> Vec<Problem<'a>> {
     let left = members.iter().filter(|row| row.state == State::Up && row.hosts()).count();
     let mut all: Vec<_> = members.iter().filter_map(|row| of_member(row, left)).collect();
+    if !members.iter().any(Row::hosts) {
+        let (text, effect) = (
+            "sees no member that hosts grains".into(),
+            "Each call fails. Start a member, or let one host again.".into(),
+        );
+        let since = survey.events.newest_first().next().map(|event| event.note.at);
+        all.push(Problem {
+            level: Level::Error,
+            about: "member",
+            who: &survey.seen_by,
+            text,
+            since,
+            effect,
+            see: None,
+        });
+    }
     all.extend(kinds.iter().filter_map(|kind| of_kind(survey, kind)));
-    all.extend(survey.reports().flat_map(|(name, node)| in_report(name, &node.report)));
+    all.extend(survey.reports().flat_map(|(name, node)| in_report(survey, name, &node.report)));
     all.sort_by_key(|problem| Reverse(problem.level));
     all
 }
@@ -109,16 +125,21 @@ fn failing_since(survey: &Survey, kind: &str) -> Option<u64> {
     (0..=survey.at / MINUTE).rev().map(|minute| minute * MINUTE).take_while(has_failed).last()
 }
 
-fn in_report<'a>(who: &'a str, report: &NodeReport) -> Vec<Problem<'a>> {
+fn in_report<'a>(survey: &Survey, who: &'a str, report: &NodeReport) -> Vec<Problem<'a>> {
+    // A problem with the words of a note began with that note.
+    let noted = |text: &str| {
+        survey.events.newest_first().map(|it| &it.note).find(|it| it.about == who && it.text == text).map(|it| it.at)
+    };
     let mut all = Vec::new();
-    let mut add = |level, text: &str, since, effect: &str| {
+    let mut add = |level, text: &str, since: Option<u64>, effect: &str| {
+        let since = since.or_else(|| noted(text));
         all.push(Problem { level, about: "member", who, text: text.into(), since, effect: effect.into(), see: None });
     };
     if let Some(why) = &report.isolated {
         add(Level::Error, "reaches no member", None, &format!("Its calls fail, while the others may be well: {why}."));
     }
-    if let Some(warning) = report.warnings.first() {
-        add(Level::Warning, "has a wrong setting", None, warning);
+    if let Some(warning) = report.warnings.last() {
+        add(Level::Warning, "has a wrong setting or certificate", None, warning);
     }
     if report.held > 0 {
         let effect = format!("{} cannot start, since other members may still run them.", count(report.held, "grain"));

@@ -59,7 +59,7 @@ async fn text_cannot_control_the_terminal() {
     let (node, text) = (Node::start(member()).await, "a\x1b[2J\u{9b}\u{202e}\nb");
     node.account("alice").fail(text.into()).await.unwrap_err();
     let escaped = r"a\u001b[2J\u009b\u202e\nb";
-    for command in [&["status"][..], &["grain", "account/alice"], &["status", "--json"]] {
+    for command in [&["status"][..], &["errors"], &["grain", "account/alice"], &["status", "--json"]] {
         let answer = until(|| node.site.run(command), |it| it.text.contains(escaped));
         assert!(!answer.text.contains(['\x1b', '\u{9b}', '\u{202e}']), "{answer:?}");
     }

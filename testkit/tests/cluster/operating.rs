@@ -50,7 +50,9 @@ async fn a_client_tells_its_calls_through_a_member() {
     tokio::time::timeout(Duration::from_secs(1), say(&client, ("echo", "c"))).await.unwrap_err();
 
     assert!(member.report(Wanted::default()).await.clients().eq([client.id()]));
-    let report = member.report_of_client(member.id(), client.id(), Wanted::default().minutes_from(0)).await.unwrap();
+    let report = member.report_through(member.id(), client.id(), Wanted::default().minutes_from(0)).await.unwrap();
+    let panic = member.grain_report(("echo", "b")).await.unwrap().failures.remove(0).text;
+    assert!(panic.starts_with("the grain panicked: ") && !panic.ends_with("see the log"), "{panic}");
     let outcomes = [Outcome::Ok, Outcome::Sent, Outcome::Failed, Outcome::DeadlineExceeded, Outcome::Cancelled];
     let calls = &report.calls["echo"];
     assert_eq!((outcomes.map(|it| calls.of(it)), calls.total(), calls.time().as_secs()), ([1; 5], 5, 6));
@@ -73,7 +75,7 @@ async fn a_report_has_version_pauses_and_events() {
     assert_eq!((&*report.version, report.pauses.count), ("2.14.1", 1));
     assert!((650..=900).contains(&report.pauses.last), "{:?}", report.pauses);
     assert!(report.notes.iter().any(|note| note.about == dead && note.text == "is dead" && note.at < report.at));
-    assert!(report.sightings.iter().map(|it| (&it.address, &*it.status)).eq([(&dead, "dead")]));
+    assert!(report.sightings.iter().map(|it| (&it.address, it.status())).eq([(&dead, gristmill::MemberStatus::Dead)]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,12 +153,12 @@ async fn draining_and_hosting_fail_no_call() {
         sleep(Duration::from_secs(1)).await;
         let (first, plan) = (member.id(), operator.plan_drain(member.id()).await.unwrap());
         assert_eq!((plan.grains, plan.takers.len()), (grains().await, 4));
-        let drained = operator.drain(first).await.unwrap();
+        let drained = operator.drain(first).await.unwrap().id;
         sleep(Duration::from_secs(1)).await;
         assert_eq!((member.id(), grains().await, member.health()), (drained, 0, Ok(())));
         assert!(drained != first && is_drained(member.topology().member(drained).unwrap()));
-        assert_eq!(operator.drain(drained).await, Ok(drained));
-        let hosts = operator.host(drained).await.unwrap();
+        assert_eq!(operator.drain(drained).await.unwrap().id, drained);
+        let hosts = operator.host(drained).await.unwrap().id;
         assert!(context(&cluster, by).topology().member(hosts).unwrap().kinds.contains("echo"));
         let told =
             |it: &_| matches!(it, ClusterEvent::Ordered { operation: Operation::Drain, user, .. } if user == "oncall");
@@ -181,8 +183,8 @@ async fn a_long_call_outlasts_its_members_drain() {
 async fn the_last_host_stays_and_can_return() {
     let (mut cluster, _probe) = start(2).await;
     let (first, second) = (context(&cluster, 0), context(&cluster, 1));
-    let drained = first.operator("oncall").drain(second.id()).await.unwrap();
-    let refused = OperatorError::Refused("no other member hosts echo: start one first".into());
+    let drained = first.operator("oncall").drain(second.id()).await.unwrap().id;
+    let refused = OperatorError::LastHost { kinds: vec!["echo".into()] };
     assert_eq!(first.operator("oncall").drain(first.id()).await, Err(refused));
     cluster.shutdown(0).await.unwrap();
     second.operator("oncall").host(drained).await.unwrap();
@@ -216,4 +218,38 @@ async fn a_leaving_member_awaits_its_own_calls() {
         probe.release(1);
     });
     assert_eq!((ended, call.await.unwrap()), (Ok(()), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_during_a_drain_runs_nothing_twice() {
+    for members in [2, 3] {
+        let (cluster, probe) = start(members).await;
+        cluster.settled().await;
+        let ((name, _call), member) = (held(&cluster, &probe, 1, 0).await, context(&cluster, 0));
+        let drain = tokio::spawn(async move { member.operator("oncall").drain(member.id()).await });
+        sleep(Duration::from_secs(1)).await;
+        cluster.partition([0], 1..members);
+        while say(&context(&cluster, 1), &name).await.is_err() {}
+        assert_eq!(probe.most_alive(&name), 1);
+        cluster.heal();
+        drain.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn draining_all_at_once_leaves_a_host() {
+    let (cluster, _probe) = start(3).await;
+    let drain = async |node| context(&cluster, node).operator("oncall").drain(cluster.member(node).id()).await;
+    assert!(futures_util::future::join_all((0..3).map(drain)).await.iter().any(Result::is_err));
+    sleep(Duration::from_secs(60)).await;
+    assert!(cluster.all_agree(), "{}", cluster.describe());
+    say(&context(&cluster, 0), ("echo", "a")).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_tells_what_it_cut_off() {
+    let (cluster, probe) = start(2).await;
+    let _call = held(&cluster, &probe, 0, 1).await;
+    let operator = context(&cluster, 0).operator("oncall").grace(Duration::from_secs(2));
+    assert_eq!(operator.drain(cluster.member(1).id()).await.unwrap().cut_off, 1);
 }
