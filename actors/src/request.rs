@@ -386,7 +386,6 @@ impl GrainRef {
                     return Err(maybe_ran.map_or(RequestError::NotRunning, |ran| self.error(ran, call.timeout, 0)));
                 }
                 Stop::Final(RequestError::Rejected(error)) => {
-                    let error = error.answered_by(&self.identity);
                     // An earlier attempt may have run on a member that has the method.
                     let maybe_ran = retries.maybe_ran().filter(|_| error.is_unknown_call());
                     return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, call.timeout, 0)));
@@ -431,11 +430,15 @@ impl GrainRef {
     /// member of an older version.
     fn reconsider(&self, stop: Stop) -> Stop {
         let Stop::Final(RequestError::Rejected(error)) = stop else { return stop };
+        let error = error.answered_by(&self.identity);
         match error.code {
             ErrorCode::Aborted | ErrorCode::Unknown if self.key.is_some() => {
                 Failure::UnknownOutcome(error.message).into()
             }
-            ErrorCode::Unimplemented if self.key.is_some() => {
+            // Any other one comes from a method that has run.
+            ErrorCode::Unimplemented
+                if self.key.is_some() && (error.is_unknown_call() || error.message.contains(KEYED)) =>
+            {
                 Failure::NotDelivered(NotDeliveredReason::TryAgain, error.message).into()
             }
             _ => Stop::Final(RequestError::Rejected(error)),

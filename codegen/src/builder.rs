@@ -93,7 +93,7 @@ impl Builder {
 
     /// Writes the code, and returns the warnings.
     pub(crate) fn generate(mut self, sources: &Sources) -> Result<Vec<String>, Error> {
-        let mut warnings = Vec::new();
+        let mut warnings = sources.warnings.clone();
         let grains = grains::plan(&sources.pool, &self.choices, &mut warnings)?;
         let output = Output::new(self.out_dir, sources)?;
         self.config.service_generator(Box::new(Traits { grains: grains.clone(), descriptors: output.descriptors() }));

@@ -1,6 +1,7 @@
 //! What the build script tells cargo.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{env, fs};
 
 pub(crate) fn report(watched: &[PathBuf], warnings: &[String]) {
@@ -23,5 +24,11 @@ pub(crate) fn package_entries() -> Vec<PathBuf> {
         .map(|entry| entry.path())
         .filter(|path| path.exists() && !output.starts_with(path))
         .filter(|path| !path.join("Cargo.toml").exists() && !path.join("CACHEDIR.TAG").exists())
+        .filter(|path| !is_ignored(path))
         .collect()
+}
+
+/// Cargo leaves out what git ignores, such as a database that each run of the program changes.
+fn is_ignored(path: &Path) -> bool {
+    Command::new("git").args(["check-ignore", "--quiet"]).arg(path).output().is_ok_and(|git| git.status.success())
 }

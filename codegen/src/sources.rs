@@ -32,15 +32,25 @@ pub(crate) struct Sources {
     pub(crate) paths: Vec<PathBuf>,
     /// A `FileDescriptorSet` with custom options, without comments.
     pub(crate) encoded: Vec<u8>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Sources {
     pub(crate) fn read(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<Self, Error> {
         let files: Vec<&Path> = files.iter().map(AsRef::as_ref).collect();
         let folders: BTreeSet<_> = files.iter().filter_map(|file| file.parent()).collect();
+        let missing =
+            includes.iter().filter(|root| !root.is_dir()).map(|root| format!("the import root {root:?} is no folder"));
         let link = |nearest_first| {
-            Reader { includes, folders: &folders, nearest_first, names: BTreeMap::new(), parsed: Parsed::default() }
-                .link(&files)
+            Reader {
+                includes,
+                folders: &folders,
+                nearest_first,
+                names: BTreeMap::new(),
+                parsed: Parsed::default(),
+                warnings: missing.clone().collect(),
+            }
+            .link(&files)
         };
         // Two folders that each have a `common.proto` may hold copies, of which only one must be read, or not.
         link(false).or_else(|_| link(true))
@@ -56,6 +66,7 @@ struct Reader<'a> {
     /// The name of each canonical path, and the path by which it was found.
     names: BTreeMap<PathBuf, (String, PathBuf)>,
     parsed: Parsed,
+    warnings: Vec<String>,
 }
 
 impl Reader<'_> {
@@ -64,7 +75,13 @@ impl Reader<'_> {
         let mut compiler = Compiler::with_file_resolver(self.parsed);
         compiler.include_imports(true).open_files(&given)?;
         let paths = self.names.into_values().map(|(_, path)| path).collect();
-        Ok(Sources { pool: compiler.descriptor_pool(), given, paths, encoded: compiler.encode_file_descriptor_set() })
+        Ok(Sources {
+            pool: compiler.descriptor_pool(),
+            given,
+            paths,
+            warnings: self.warnings,
+            encoded: compiler.encode_file_descriptor_set(),
+        })
     }
 
     fn read_given(&mut self, file: &Path) -> Result<String, Error> {
@@ -97,6 +114,11 @@ impl Reader<'_> {
         for import in &mut file.dependency {
             // The compiler has the others built in, or reports them.
             if let Some(found) = self.find_import(import, path) {
+                let beside = path.with_file_name(&*import);
+                if self.includes.is_empty() && fs::read(&beside).is_ok_and(|it| fs::read(&found).ok() != Some(it)) {
+                    let remedy = "import it by its path from a root, see `Builder::include`";
+                    self.warnings.push(format!("{path:?} imports {found:?} and not {beside:?}: {remedy}"));
+                }
                 *import = self.read(&found, import.clone())?;
             }
         }

@@ -212,3 +212,12 @@ fn errors_say_what_to_do() {
     assert_has(&refusal(Builder::new().turn("S.Put"), "service S {}"), "build.rs names `S.Put`");
     assert_has(&format!("{:?}", compile(&["none.proto"]).unwrap_err()), "'none.proto' not found");
 }
+
+#[test]
+fn doubtful_imports_and_roots_give_a_warning() {
+    let files =
+        [("a/a.proto", ""), ("a/c.proto", "message C {}"), ("b/b.proto", "import 'c.proto';"), ("b/c.proto", "")];
+    let folder = Folder::with("doubtful", &files);
+    assert!(folder.read(&["a/a.proto", "b/b.proto"], &[]).unwrap().warnings[0].contains("and not"));
+    assert!(folder.read(&["a/a.proto"], &["none"]).unwrap().warnings[0].contains("is no folder"));
+}

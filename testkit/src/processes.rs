@@ -1,6 +1,7 @@
 //! Members that are processes of their own, so that a test can kill them.
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use std::cell::Cell;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio, exit};
@@ -19,6 +20,10 @@ const MEMBER: &str = "GRISTMILL_TEST_MEMBER";
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const GRACE: Duration = Duration::from_secs(10);
+
+thread_local! {
+    static HAS_STARTED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Members in other processes on loopback, and a client in this one. Dropped, it kills them and removes their folder.
 ///
@@ -71,14 +76,22 @@ impl ProcessCluster {
         configure: impl AsyncFnOnce(ClusterConfigBuilder, &Path) -> ClusterConfigBuilder,
         beside: impl AsyncFnOnce(ClusterContext, &Path),
     ) -> Self {
-        let config = ClusterConfig::builder("test").timing(Timing::fast_lan());
+        assert!(!HAS_STARTED.replace(true), "a test starts one ProcessCluster: members only get as far as the first");
+        let before = Instant::now();
+        thread::sleep(Duration::from_millis(1));
+        assert!(Instant::now() > before, "a ProcessCluster needs the real time: remove `start_paused`");
+        // By their name, members of other tests are refused that get the port of a killed one.
+        let config = |folder: &Path| {
+            ClusterConfig::builder(folder.file_name().unwrap_or_default().to_string_lossy()).timing(Timing::fast_lan())
+        };
         if let [listen, seeds, folder] = env::var(MEMBER).unwrap_or_default().splitn(3, '\n').collect::<Vec<_>>()[..] {
-            let config = configure(config.listen(listen).seeds([seeds]), folder.as_ref()).await;
+            let config = configure(config(folder.as_ref()).listen(listen).seeds([seeds]), folder.as_ref()).await;
             be_member(config, async |context| beside(context, folder.as_ref()).await).await;
         }
         let mut members = Members::new(members);
         (0..members.addresses.len()).for_each(|member| members.spawn(member));
-        let config = config.seeds(members.addresses.clone()).build().expect("the configuration is valid");
+        let config =
+            config(&members.folder).seeds(members.addresses.clone()).build().expect("the configuration is valid");
         let started = async {
             loop {
                 match ClusterActor::start_client(config.clone()).await {
@@ -110,8 +123,10 @@ impl ProcessCluster {
 
     /// The number of the member that owns a grain.
     #[must_use]
+    #[track_caller]
     pub fn owner(&self, grain: impl Into<ClusterIdentity>) -> usize {
-        let owner = self.context.owner(grain).expect("no member hosts this kind");
+        let grain = grain.into();
+        let Some(owner) = self.context.owner(&grain) else { panic!("no member hosts the kind {:?}", grain.kind) };
         self.members.addresses.iter().position(|it| it == owner.address.as_str()).expect("it is not of this cluster")
     }
 

@@ -188,7 +188,7 @@ where
     /// Queues a message, if there are fewer than the limit.
     fn take_in(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
         if envelope.is_own() {
-            let problem = "an actor takes no stored calls, and no calls with a key: that needs a grain";
+            let problem = "an actor takes no stored calls, and no calls with a key (+once): that needs a grain";
             envelope.reply.take().answer(Err(GrainError::new(ErrorCode::Unimplemented, problem)));
             return Ok(());
         }

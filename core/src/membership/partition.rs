@@ -59,7 +59,7 @@ use crate::{MemberStatus, Timestamp};
 /// Why a node has fenced itself: it could not reach the majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
-    /// The members that counted, ascending; this node only if it had settled.
+    /// The members that counted, ascending; this node only if it had settled and was not leaving.
     pub members: Vec<MemberId>,
     /// The members that it could not reach, ascending.
     pub unreachable: Vec<MemberId>,

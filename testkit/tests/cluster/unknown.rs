@@ -77,3 +77,10 @@ async fn an_unknown_reminder_is_told_and_rare() {
     cluster.member(0).context().operator("test").drain(cluster.member(other).id()).await.unwrap();
     assert_eq!(tries_after(&cluster, DAY / 100).await, 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_key_does_not_hide_that_it_ran() {
+    let cluster = start(1).await;
+    let error = AlarmClient::new(cluster.member(0).context(), "a").once("key").pass_on().await.unwrap_err();
+    assert!(error.may_have_run() && matches!(error, RequestError::Rejected(_)), "{error}");
+}
