@@ -130,8 +130,8 @@ impl Origin {
 /// How long a caller waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
-    /// When half of the time has passed since the message was sent, or came to this node.
-    pub(crate) halfway: Instant,
+    /// When the message was sent, or came to this node.
+    pub(crate) begin: Instant,
     pub(crate) end: Instant,
 }
 
@@ -181,12 +181,16 @@ impl Running {
     /// Runs code of the grain, whose panics are caught.
     #[inline]
     pub(crate) fn run<T>(this: &mut Option<Box<Self>>, code: impl FnOnce() -> T) -> T {
-        let span = this.as_ref().and_then(|running| running.span.as_ref());
-        let _entered = span.map(|it| Box::new(it.span.clone().entered()));
-        RUNNING.with_borrow_mut(|running| swap(running, this));
-        let result = code();
-        RUNNING.with_borrow_mut(|running| swap(running, this));
-        result
+        RUNNING.with(|running| {
+            let entered = this.as_ref().and_then(|this| this.span.as_deref()).map(CallSpan::enter);
+            swap(&mut *running.borrow_mut(), this);
+            let result = code();
+            swap(&mut *running.borrow_mut(), this);
+            if let Some(entered) = entered {
+                entered.exit();
+            }
+            result
+        })
     }
 
     #[inline]

@@ -409,7 +409,7 @@ impl Commits {
         // Stored calls have none, and those who wait for a shorter time are told.
         let later = |one: Option<Instant>, other: Option<Instant>| one.zip(other).map(|(one, other)| one.max(other));
         let end = self.lock().pipeline.under_way().map(|waiting| waiting.deadline).reduce(later).flatten();
-        let deadline = end.map(|end| Deadline { halfway: end, end });
+        let deadline = end.map(|end| Deadline { begin: end, end });
         let (grain, member, origin) = (Arc::clone(&self.grain), self.cluster.id(), Origin { deadline, context: None });
         let mut running = Some(Box::new(Running {
             grain,

@@ -533,8 +533,7 @@ impl GrainRef {
         let (deadline, reply, begun) = match call.expect {
             Expect::Reply => {
                 let (caller, answer) = oneshot::channel();
-                let halfway = now + call.deadline.saturating_duration_since(now) / 2;
-                let deadline = Deadline { halfway, end: call.deadline };
+                let deadline = Deadline { begin: now, end: call.deadline };
                 (
                     Some(deadline),
                     ReplyTo::local(caller),

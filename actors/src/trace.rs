@@ -4,6 +4,7 @@ use std::fmt::{Debug, Display};
 
 use gristmill_messages::ClusterIdentity;
 use tracing::field::{Empty, display};
+use tracing::span::EnteredSpan;
 use tracing::{Span, info_span};
 
 use crate::kinds::is_own;
@@ -32,7 +33,7 @@ pub(crate) enum Side {
 /// The span of one end of a call. Boxed, so that it takes little room where there is none.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
-    pub(crate) span: Span,
+    span: Span,
     /// Names this span.
     pub(crate) traceparent: String,
 }
@@ -71,6 +72,10 @@ impl CallSpan {
             propagator.set_parent(&span, parent);
         }
         Some(Box::new(Self { traceparent: propagator.traceparent(&span)?, span }))
+    }
+
+    pub(crate) fn enter(&self) -> Box<EnteredSpan> {
+        Box::new(self.span.clone().entered())
     }
 
     pub(crate) fn failed(&self, outcome: Outcome, error: &dyn Display) {

@@ -1,3 +1,4 @@
+use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
 
@@ -31,7 +32,11 @@ impl Payload {
                 message.encode_raw(&mut place);
                 Self(Place::Here { length, bytes })
             }
-            _ => Self(Place::Shared(message.encode_to_vec().into())),
+            _ => {
+                let mut bytes = Vec::with_capacity(length);
+                message.encode_raw(&mut bytes);
+                Self(Place::Shared(bytes.into_boxed_slice().into()))
+            }
         }
     }
 

@@ -167,7 +167,7 @@ impl Handler for Router {
 
 fn envelope(request: IncomingRequest) -> Envelope {
     let IncomingRequest { message, data, context, received, timeout, responder, .. } = request;
-    let deadline = timeout.map(|timeout| Deadline { halfway: received + timeout / 2, end: received + timeout });
+    let deadline = timeout.map(|timeout| Deadline { begin: received, end: received + timeout });
     let reply = if timeout.is_some() { ReplyTo::remote(responder) } else { ReplyTo::default() };
     Envelope { message, data, origin: Origin { deadline, context }, reply }
 }

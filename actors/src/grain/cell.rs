@@ -213,12 +213,14 @@ impl<G: Grain> Cell<G> {
             if let Some(running) = &mut running {
                 running.origin.clone_from(&message.origin);
                 running.earlier = earlier;
-                running.span = self.context.span(message);
+                if let Some(span) = self.context.span(message) {
+                    running.span = Some(span);
+                }
             }
             let handled =
                 self.run(self.settings.turn_timeout, &mut running, || grain.receive(Call::new(message), &self.context));
             let handled = handled.await;
-            if let Some(running) = &mut running {
+            if let Some(running) = running.as_mut().filter(|it| it.span.is_some() || !matches!(handled, Ok(Ok(_)))) {
                 self.record(message, running, &handled);
             }
             if turns == 1 {
@@ -268,7 +270,7 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Ends the span of a turn, and writes down its error.
-    #[inline]
+    #[cold]
     fn record(&self, call: &Envelope, running: &mut Running, handled: &Result<Result<Reply, GrainError>, Broken>) {
         let span = running.span.take();
         let failed =

@@ -78,7 +78,7 @@ impl HostedCall {
         // Only this and `drop` take it.
         let Some((mut envelope, place)) = this.0.take() else { unreachable!("a call is opened once") };
         let (method, span) = (envelope.message.clone(), place.0.context.span(&envelope));
-        let _entered = span.as_ref().map(|it| it.span.clone().entered());
+        let _entered = span.as_deref().map(CallSpan::enter);
         let answer = Answer { reply: envelope.reply.take(), mailbox: Arc::clone(&place.0), method, span };
         place.0.context.has_begun();
         drop(place);

@@ -84,15 +84,16 @@ pub(super) struct Overload {
 
 impl Overload {
     fn is_in_time(&mut self, envelope: &Envelope, now: Instant) -> bool {
-        let Some(Deadline { halfway, end }) = envelope.origin.deadline else { return true };
+        let Some(Deadline { begin, end }) = envelope.origin.deadline else { return true };
         if !self.crowded {
             self.late_since = None;
             return envelope.reply.is_local() || now < end;
         }
-        if now < halfway {
+        let left = end.saturating_duration_since(now);
+        if now.saturating_duration_since(begin) < left {
             self.late_since = None;
             return true;
         }
-        now.saturating_duration_since(*self.late_since.get_or_insert(now)) < end.saturating_duration_since(now)
+        now.saturating_duration_since(*self.late_since.get_or_insert(now)) < left
     }
 }

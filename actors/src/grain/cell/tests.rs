@@ -235,7 +235,7 @@ type Answer = oneshot::Receiver<Answered>;
 fn call(cell: &Cell<Script>, name: &str, timeout: Duration) -> (Result<(), NotDeliveredReason>, Answer) {
     let (caller, answer) = oneshot::channel();
     let now = Instant::now();
-    let deadline = Some(Deadline { halfway: now + timeout / 2, end: now + timeout });
+    let deadline = Some(Deadline { begin: now, end: now + timeout });
     let (origin, reply) = (Origin { deadline, ..Origin::default() }, ReplyTo::local(caller));
     let delivered = cell.deliver(Envelope { message: name.into(), data: Payload::default(), origin, reply });
     (delivered.map_err(|(reason, _)| reason), answer)
