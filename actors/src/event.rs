@@ -262,7 +262,7 @@ pub enum ClusterEvent {
     Ordered {
         /// What it does.
         operation: Operation,
-        /// Who has ordered it.
+        /// The name of the operator.
         user: String,
         /// In that user's words; may be empty.
         reason: String,

@@ -1,4 +1,4 @@
-//! Who has made a request, and whether it may change something.
+//! The user of a request, and whether that user may change something.
 //!
 //! A browser sends the login with the requests of other sites, too. So a change also needs a token, in a header and in
 //! a cookie: other sites can neither read it nor set the header. No server has to remember it, so that a load balancer
@@ -33,7 +33,7 @@ pub enum Role {
     Operator,
 }
 
-/// Somebody who has logged in.
+/// The user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     pub(crate) name: String,

@@ -75,10 +75,10 @@ pub enum AdminError {
         /// The error of the system.
         source: std::io::Error,
     },
-    /// It could be reached from other hosts, and nobody could log in.
+    /// It could be reached from other hosts, and has no login.
     #[error("only a port on localhost needs no login: add a user(), or a login() of your own")]
     NoLogin,
-    /// A user could not log in, or anybody could.
+    /// The name or the password is empty, or the name has a colon.
     #[error("the user {0:?} needs a name without a colon, and a password: is the file or variable filled?")]
     InvalidUser(String),
 }

@@ -30,7 +30,7 @@ impl Served {
         Ok(survey)
     }
 
-    /// Whoever has changed something sees that with the next request.
+    /// The next request makes a new survey, so that it shows the change.
     pub(crate) async fn changed(&self) {
         self.survey.lock().await.outdate();
     }

@@ -1,4 +1,4 @@
-//! Asks all members and their clients for reports when somebody looks, and keeps what the next look needs: earlier
+//! Asks all members and their clients for reports at each request, and keeps what the next request needs: earlier
 //! counters for rates, and the events and minutes that need not be sent again.
 
 mod events;

@@ -108,7 +108,7 @@ pub struct Sighting {
     /// When it was first suspected, if it was.
     #[prost(uint64, optional, tag = "4")]
     pub since: Option<u64>,
-    /// Who accuses it, or why it was declared dead.
+    /// Its first accuser, or why it was declared dead.
     #[prost(string, tag = "5")]
     pub why: String,
 }

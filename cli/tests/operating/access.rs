@@ -20,13 +20,13 @@ async fn only_health_checks_need_no_login() {
         until(|| site.get(path), |it| it.code == 200);
     }
     for path in LOOKS {
-        site.get(path).says(401, "log in");
-        site.ask("GET", path, &[("authorization", &basic("stranger"))]).says(401, "log in");
+        site.get(path).says(401, "the login is missing");
+        site.ask("GET", path, &[("authorization", &basic("stranger"))]).says(401, "the login is missing");
         assert_eq!(site.ask("GET", path, &[("authorization", &basic("guest"))]).code, 200, "{path}");
     }
     for path in CHANGES {
-        site.get(path).says(401, "log in");
-        site.ask("POST", path, &[]).says(401, "log in");
+        site.get(path).says(401, "the login is missing");
+        site.ask("POST", path, &[]).says(401, "the login is missing");
     }
 }
 
