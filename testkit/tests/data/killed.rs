@@ -55,7 +55,8 @@ impl Buyer for Fan {
 
     async fn stall(&mut self, turn: &Turn) -> Result<(), GrainError> {
         self.buy(-1, turn).await?;
-        signal("-STOP", std::process::id());
+        // Another thread may take the signal later, and this one would commit meanwhile.
+        shell("kill -STOP $PPID; while ps -o state= -p $PPID | grep -qv T; do :; done");
         Ok(())
     }
 
@@ -64,8 +65,8 @@ impl Buyer for Fan {
     }
 }
 
-fn signal(name: &str, process: u32) {
-    assert!(Command::new("kill").args([name, &process.to_string()]).status().unwrap().success());
+fn shell(commands: &str) {
+    assert!(Command::new("sh").args(["-c", commands]).status().unwrap().success());
 }
 
 /// The other processes. One ends when it is evicted, or with its stdin.
@@ -166,7 +167,7 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
         assert!(BuyerClient::new(&context, "0").stall().await.is_err());
         assert!(buy(&context, 0, 1_000_000).await);
         sold.insert(1_000_000, 0);
-        signal("-CONT", stale.0.id());
+        shell(&format!("kill -CONT {}", stale.0.id()));
         eventually("the stale member ends", async || stale.0.try_wait().unwrap().is_some()).await;
     }
 
