@@ -81,9 +81,24 @@ impl io::Write for Log {
     }
 }
 
+fn keep_log() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
+}
+
+#[test]
+fn a_short_secret_gets_a_warning() {
+    keep_log();
+    let is_warned = |bytes| {
+        gristmill::ClusterConfig::builder("shop").secret("x".repeat(bytes)).build().unwrap();
+        String::from_utf8(LOGGED.take()).unwrap().contains("openssl rand -hex 16")
+    };
+    assert_eq!([0, 1, 15, 16].map(is_warned), [false, true, true, false]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn members_log_who_comes_and_goes() {
-    tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init();
+    keep_log();
     let lines = |text: &str| {
         let logged = LOGGED.with_borrow(|logged| String::from_utf8(logged.clone()).unwrap());
         logged.lines().filter(|line| line.contains(text)).count()
