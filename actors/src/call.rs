@@ -5,7 +5,6 @@ mod error;
 mod own;
 
 use std::cell::RefCell;
-use std::mem::swap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,6 +86,7 @@ impl<'a> Call<'a> {
     }
 
     /// The message, whatever its name is.
+    #[inline]
     pub(crate) fn decode_unnamed<M: Message + Default>(&self) -> Result<M, DecodeError> {
         self.0.data.decode().map_err(|source| DecodeError::Malformed { name: self.0.message.to_string(), source })
     }
@@ -136,18 +136,20 @@ pub(crate) struct Deadline {
 }
 
 /// A grain whose code runs on this thread.
+// What each turn uses comes first, in one cache line.
 #[derive(Debug)]
+#[repr(C)]
 pub(crate) struct Running {
-    pub(crate) grain: Arc<ClusterIdentity>,
-    pub(crate) member: MemberId,
     /// Of the message that it handles.
     pub(crate) origin: Origin,
     /// What earlier turns of the grain have changed, if it was not stored when this one began.
     pub(crate) earlier: Option<watch::Receiver<Earlier>>,
-    /// If that fails, its callers try again.
-    pub(crate) activates: bool,
     /// Of the message that it handles.
     pub(crate) span: Option<Box<CallSpan>>,
+    pub(crate) grain: Arc<ClusterIdentity>,
+    pub(crate) member: MemberId,
+    /// If that fails, its callers try again.
+    pub(crate) activates: bool,
     /// The text of its last panic, which is told to operators but not to callers.
     pub(crate) panic: String,
 }
@@ -181,16 +183,14 @@ impl Running {
     /// Runs code of the grain, whose panics are caught.
     #[inline]
     pub(crate) fn run<T>(this: &mut Option<Box<Self>>, code: impl FnOnce() -> T) -> T {
-        RUNNING.with(|running| {
-            let entered = this.as_ref().and_then(|this| this.span.as_deref()).map(CallSpan::enter);
-            swap(&mut *running.borrow_mut(), this);
-            let result = code();
-            swap(&mut *running.borrow_mut(), this);
-            if let Some(entered) = entered {
-                entered.exit();
-            }
-            result
-        })
+        let entered = this.as_ref().and_then(|this| this.span.as_deref()).map(CallSpan::enter);
+        let outer = RUNNING.replace(this.take());
+        let result = code();
+        *this = RUNNING.replace(outer);
+        if let Some(entered) = entered {
+            entered.exit();
+        }
+        result
     }
 
     #[inline]

@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use crate::call::{Call, GrainError, Reply};
 use crate::context::ClusterContext;
 use crate::grain::GrainContext;
-use crate::request::{GrainRef, RequestError};
+use crate::request::{GrainRef, RequestError, Typed};
 use crate::turn::{GrainCall, Turn, is_taken};
 
 /// The context of a grain that a test calls directly.
@@ -42,6 +42,7 @@ impl<M: Message + Default> GrainMessage for M {}
 ///
 /// # Errors
 /// It does not decode.
+#[inline]
 pub fn message<M: GrainMessage>(call: &Call<'_>) -> Result<M, GrainError> {
     Ok(call.decode_unnamed()?)
 }
@@ -50,6 +51,7 @@ pub fn message<M: GrainMessage>(call: &Call<'_>) -> Result<M, GrainError> {
 ///
 /// # Errors
 /// None.
+#[inline]
 pub fn reply<M: GrainMessage>(message: &M) -> Result<Reply, GrainError> {
     Ok(Reply { message: SmolStr::default(), data: Payload::encode(message) })
 }
@@ -86,7 +88,11 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     if is_taken(grain.identity(), method, message) {
         return pending().await;
     }
-    grain.call_method(method, message, idempotent).await
+    let reply = grain.call(&Typed(method, message), idempotent).await?;
+    reply.data.decode().map_err(|error| RequestError::UnexpectedReply {
+        expected: format!("the answer to {method}"),
+        problem: error.to_string(),
+    })
 }
 
 /// Calls a one-way method of a grain.
@@ -97,5 +103,5 @@ pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, mes
     if is_taken(grain.identity(), method, message) {
         return pending().await;
     }
-    grain.notify_method(method, message).await
+    grain.tell(Typed(method, message)).await
 }

@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dashmap::DashMap;
-use fnv::FnvBuildHasher;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
+use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -35,6 +35,7 @@ pub(crate) use self::message::{
     PlacementMessage, Published, Update, Values,
 };
 pub(crate) use self::pid_cache::{Pid, PidCache, Place};
+pub(crate) use self::under_way::Entered;
 use self::under_way::UnderWay;
 use crate::call::{Door, Ended};
 use crate::event::{ClusterEvent, Events, FenceReason};
@@ -79,7 +80,7 @@ pub(crate) struct Node {
     /// Changes when the placement has applied a new view.
     pub(crate) view_applied: watch::Sender<()>,
     /// The running grains; written by the directory alone.
-    pub(crate) doors: DashMap<ActivationId, Arc<dyn Door>, FnvBuildHasher>,
+    pub(crate) doors: DashMap<ActivationId, Arc<dyn Door>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) backlog: Backlog,
     pub(crate) remoting: Remoting,

@@ -55,5 +55,5 @@ async fn a_call_allocates_little() {
     };
     assert_eq!(allocations(tell).await, 0);
     // On both sides together.
-    assert_eq!(allocations(async || call(&there).await).await, 2);
+    assert_eq!(allocations(async || call(&there).await).await, 1);
 }

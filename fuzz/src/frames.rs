@@ -10,6 +10,7 @@ use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
 use prost::Message;
 
 use crate::request::{Request, Target};
+use crate::transport::frame::decoder::Decoded;
 use crate::transport::frame::{self, Decoder, Frame, FrameError, PREFIX};
 
 pub fn run(input: &[u8]) {
@@ -64,18 +65,18 @@ struct Read {
 }
 
 fn read(mut stream: &[u8], limit: usize, lengths: &[usize]) -> Read {
-    let (mut decoder, mut frames) = (Decoder::new(limit), Vec::new());
+    let (mut decoder, mut frames, mut decoded) = (Decoder::new(limit), Vec::new(), Decoded::default());
     let chunks = lengths.iter().cycle().map_while(|length| stream.split_off(..stream.len().clamp(1, *length)));
     let end = { chunks }.try_for_each(|chunk| {
         decoder.buffer().extend_from_slice(chunk);
-        while let Some(frame) = decoder.next_frame()? {
-            frames.push(frame);
+        while decoder.next_into(&mut decoded)? {
+            frames.extend(decoded.frame.take());
         }
         assert!(decoder.buffer().len() < limit.saturating_add(PREFIX), "less than one frame waits");
         Ok(())
     });
     let last = decoder.last_read().map(|last| (last.short, last.long));
-    Read { frames, end, parts: decoder.parts_read(), names: decoder.names().clone(), last }
+    Read { frames, end, parts: decoder.parts_read(), names: decoded.grains, last }
 }
 
 fn encode(frame: &Frame) -> Vec<u8> {

@@ -102,6 +102,7 @@ impl ActivationId {
 impl TryFrom<u64> for ActivationId {
     type Error = InvalidId;
 
+    #[inline]
     fn try_from(value: u64) -> Result<Self, InvalidId> {
         NonZeroU64::new(value).map(Self).ok_or_else(|| InvalidId::new("activation id", value))
     }

@@ -1,8 +1,9 @@
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Deref;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use prost::{DecodeError, Message};
 
 /// An encoded message. Most are short, and are kept in place instead of in memory of their own.
@@ -24,6 +25,7 @@ enum Place {
 impl Payload {
     /// Encodes a message.
     #[must_use]
+    #[inline]
     pub fn encode(message: &impl Message) -> Self {
         let length = message.encoded_len();
         let mut bytes = [0; SHORT];
@@ -45,15 +47,17 @@ impl Payload {
     ///
     /// # Errors
     /// These bytes are no `M`.
+    #[inline]
     pub fn decode<M: Message + Default>(&self) -> Result<M, DecodeError> {
         match &self.0 {
             Place::Shared(bytes) if bytes.len() > COPY_UP_TO => M::decode(bytes.clone()),
-            _ => M::decode(&**self),
+            _ => M::decode(Copying(self)),
         }
     }
 
     /// Copies `data`: into the payload itself if it is short, else to the end of `block`, whose memory it then shares.
     #[must_use]
+    #[inline(always)]
     pub fn copy_to(block: &mut BytesMut, data: &[u8]) -> Self {
         let mut bytes = [0; SHORT];
         if let (Ok(length), Some(place)) = (u8::try_from(data.len()), bytes.get_mut(..data.len())) {
@@ -62,6 +66,34 @@ impl Payload {
         }
         block.extend_from_slice(data);
         Self(Place::Shared(block.split().freeze()))
+    }
+}
+
+/// A slice that makes [`Bytes`] in one step, where that of a plain one goes through a [`BytesMut`].
+struct Copying<'a>(&'a [u8]);
+
+impl Buf for Copying<'_> {
+    #[inline]
+    fn remaining(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    fn chunk(&self) -> &[u8] {
+        self.0
+    }
+
+    #[inline]
+    fn advance(&mut self, count: usize) {
+        self.0.advance(count);
+    }
+
+    #[inline]
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        // Prost has checked the length.
+        let (bytes, rest) = self.0.split_at(length);
+        self.0 = rest;
+        Box::<[u8]>::from(bytes).into()
     }
 }
 
@@ -74,6 +106,7 @@ impl Default for Payload {
 impl Deref for Payload {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Place::Here { length, bytes } => bytes.get(..usize::from(*length)).unwrap_or_default(),

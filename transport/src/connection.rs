@@ -21,6 +21,9 @@
 //!   back and forth over several hops can still fill both windows, and then end by their deadlines.
 //! - A silent peer is only noticed while something is sent to it; membership probes do that.
 
+mod arrived;
+mod by_id;
+mod caller;
 mod calls;
 mod gate;
 mod pace;
@@ -39,7 +42,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use gristmill_core::session::Peer;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -47,7 +50,7 @@ use crate::config::Local;
 use crate::frame::{Decoder, FrameError, LastRead, name_len};
 use crate::network::Stream;
 use crate::{Handler, Outcome, Request};
-use calls::Answer;
+use caller::{Answer, Caller};
 use traffic::{Farewell, Refused, Traffic};
 
 /// Why a connection ended.
@@ -219,6 +222,7 @@ impl Connection {
     ///
     /// # Errors
     /// All but [`CallError::ConnectionLost`]; nothing was sent then.
+    #[inline]
     pub fn try_send(
         &self,
         request: &Request,
@@ -243,6 +247,7 @@ impl Connection {
         self.try_queue(request, Way::Notice(grain), time).map(|sent| sent.map(drop))
     }
 
+    #[inline]
     fn try_queue(
         &self,
         request: &Request,
@@ -274,7 +279,7 @@ impl Connection {
         let milliseconds = |left: Duration| u32::try_from(left.as_millis()).unwrap_or(u32::MAX).saturating_add(1);
         let call = limit.filter(|_| way.is_call()).map(|(deadline, left)| (deadline, milliseconds(left)));
         match shared.traffic.send(request, grain, bytes, call) {
-            Ok(sent) => Some(Ok(sent.map(|(id, answer)| PendingCall { connection: Arc::clone(shared), id, answer }))),
+            Ok(sent) => Some(Ok(sent.map(|(id, caller)| PendingCall { connection: Arc::clone(shared), id, caller }))),
             Err(Refused::Closed) => Some(Err(CallError::NotSent { reason: shared.reason() })),
             Err(Refused::Full) => None,
         }
@@ -295,6 +300,7 @@ impl Connection {
 
     /// Whether it has ended, or is about to: then no request is sent any more.
     #[must_use]
+    #[inline]
     pub fn is_closed(&self) -> bool {
         self.shared.is_closed()
     }
@@ -325,26 +331,27 @@ pub struct PendingCall {
     connection: Arc<Shared>,
     /// 0 once it has ended.
     id: u64,
-    answer: oneshot::Receiver<Answer>,
+    caller: Caller,
 }
 
 impl Future for PendingCall {
     type Output = Result<Outcome, CallError>;
 
+    #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = ready!(Pin::new(&mut self.answer).poll(context));
+        let answer = ready!(self.caller.poll(context));
         self.id = 0;
         Poll::Ready(match answer {
-            Ok(Answer::Received(outcome)) => Ok(outcome),
-            Ok(Answer::Late) => Err(CallError::Expired { sent: false }),
-            Ok(Answer::NotSent) => Err(CallError::NotSent { reason: self.connection.reason() }),
-            Ok(Answer::Lost) => Err(CallError::ConnectionLost { reason: self.connection.reason() }),
-            Err(_) => Err(CallError::Expired { sent: true }),
+            Answer::Received(outcome) => Ok(outcome),
+            Answer::Expired { sent } => Err(CallError::Expired { sent }),
+            Answer::NotSent => Err(CallError::NotSent { reason: self.connection.reason() }),
+            Answer::Lost => Err(CallError::ConnectionLost { reason: self.connection.reason() }),
         })
     }
 }
 
 impl Drop for PendingCall {
+    #[inline]
     fn drop(&mut self) {
         if self.id != 0 {
             self.connection.traffic.give_up(self.id);
@@ -371,6 +378,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    #[inline]
     fn is_closed(&self) -> bool {
         self.reason.get().is_some()
     }
@@ -381,11 +389,13 @@ impl Shared {
     }
 
     /// Answers a request of the peer, unless it was answered or cancelled before.
-    pub(crate) fn respond(&self, request_id: u64, outcome: Outcome) {
+    #[inline]
+    pub(crate) fn respond(&self, request_id: u64, outcome: &Outcome) {
         self.traffic.respond(request_id, outcome);
     }
 
     /// Whether the caller of a request that was not answered yet has gone.
+    #[inline]
     pub(crate) fn is_cancelled(&self, request_id: u64) -> bool {
         self.is_closed() || self.traffic.is_cancelled(request_id)
     }

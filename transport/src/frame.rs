@@ -28,16 +28,21 @@
 //!
 //! A length is checked against the limit before anything is reserved for it, and memory grows with the bytes that
 //! arrive, not with the length that is claimed.
+//!
+//! [`SystemActor`]: gristmill_messages::remote::SystemActor
+//! [`RequestContext`]: gristmill_messages::remote::RequestContext
+//! [`remote::Frame`]: gristmill_messages::remote::Frame
 
-use std::sync::Arc;
+pub(crate) mod decoder;
 
 use bytes::buf::Chain;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use gristmill_messages::remote::{self, RequestContext, Response, SystemActor, frame::MessageType, response::Outcome};
-use gristmill_messages::{ActivationId, Payload};
-use prost::{Message, decode_length_delimiter, encode_length_delimiter, length_delimiter_len};
+use bytes::{Buf, BufMut, Bytes};
+use gristmill_messages::Payload;
+use gristmill_messages::remote::{Response, frame::MessageType, response::Outcome};
+use prost::{Message, encode_length_delimiter, length_delimiter_len};
 use smol_str::SmolStr;
 
+pub use self::decoder::Decoder;
 use crate::request::{Request, Target};
 
 /// Bytes of the length before each frame.
@@ -55,16 +60,13 @@ const LAST_READ: u8 = 7;
 pub(crate) const PART_SIZE: usize = 64 * 1024;
 
 const REQUEST_HEADER: usize = 30;
+const REPLY_HEADER: usize = 13;
 
 /// Begins the name of the grain in a context: field 3, length-delimited.
 const GRAIN: u8 = 0x1a;
 
 /// Bytes of a rejection, at most: its metadata takes up to 40 times its encoded size in memory. Checked by the sender.
 const MAX_REJECTION: usize = 64 * 1024;
-
-/// Frames up to this size are copied out of the read buffer, into blocks of this size, so that a small payload does not
-/// keep all of the buffer.
-const COPY_UP_TO: usize = 4 * 1024;
 
 /// What one side of a connection sends the other.
 #[derive(Debug, Clone, PartialEq)]
@@ -123,7 +125,7 @@ impl Frame {
     fn encoded_len(&self) -> usize {
         match self {
             Self::Request { request, .. } => request.encoded_len(),
-            Self::Reply { message, data, .. } => 13 + message.len() + data.len(),
+            Self::Reply { message, data, .. } => reply_len(message, data),
             Self::Other(message) => message.encoded_len(),
             Self::PartsRead(_) => 5,
             Self::Unknown => 0,
@@ -137,12 +139,14 @@ impl Request {
     }
 
     /// As a frame, without the length before it.
+    #[inline]
     pub(crate) fn encoded_len(&self) -> usize {
         REQUEST_HEADER + self.message.len() + self.context_len() + self.data.len()
     }
 }
 
 /// Bytes that the encoded name of a grain adds to a request; an empty one adds none.
+#[inline]
 pub(crate) fn name_len(grain: &[u8]) -> usize {
     if grain.is_empty() { 0 } else { 1 + length_delimiter_len(grain.len()) + grain.len() }
 }
@@ -182,6 +186,7 @@ pub fn encode(frame: &Frame, limit: usize, out: &mut impl BufMut) -> Result<usiz
 
 /// Appends a request with its length to `out`. The caller has checked the limit. A one-way request may name its grain.
 #[expect(clippy::cast_possible_truncation, reason = "it is shorter than the limit")]
+#[inline]
 pub(crate) fn encode_request(
     id: u64,
     milliseconds: u32,
@@ -194,6 +199,20 @@ pub(crate) fn encode_request(
     out.put_u32(length as u32);
     put_request_header(id, milliseconds, request, grain, out);
     out.put_slice(&request.data);
+}
+
+/// Bytes of a reply, without the length before it.
+pub(crate) const fn reply_len(message: &str, data: &[u8]) -> usize {
+    REPLY_HEADER + message.len() + data.len()
+}
+
+/// Appends a reply with its length to `out`. The caller has checked the limit.
+#[expect(clippy::cast_possible_truncation, reason = "it is shorter than the limit")]
+#[inline]
+pub(crate) fn encode_reply(id: u64, message: &str, data: &[u8], out: &mut Vec<u8>) {
+    out.put_u32(reply_len(message, data) as u32);
+    put_reply_header(id, message, out);
+    out.put_slice(data);
 }
 
 /// What is left to send of a long frame.
@@ -248,6 +267,7 @@ pub(crate) fn put_drop_parts(out: &mut Vec<u8>) {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "parts are shorter than the whole, whose length fits")]
+#[inline]
 fn put_reply_header(id: u64, message: &str, out: &mut impl BufMut) {
     out.put_u8(REPLY);
     out.put_u64(id);
@@ -256,6 +276,7 @@ fn put_reply_header(id: u64, message: &str, out: &mut impl BufMut) {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "parts are shorter than the whole, whose length fits")]
+#[inline]
 fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8], out: &mut impl BufMut) {
     let Request { target, message, context, .. } = request;
     let (actor, activation) = match target {
@@ -281,193 +302,6 @@ fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8
     }
     if let Some(context) = context {
         context.encode_raw(out);
-    }
-}
-
-fn malformed(error: impl ToString) -> FrameError {
-    FrameError::Malformed(error.to_string())
-}
-
-fn part<'a>(body: &mut &'a [u8], length: u32) -> Result<&'a [u8], FrameError> {
-    let part = usize::try_from(length).ok().and_then(|length| body.split_off(..length));
-    part.ok_or_else(|| malformed("a part is longer than the frame"))
-}
-
-fn name(body: &mut &[u8], length: u32) -> Result<SmolStr, FrameError> {
-    str::from_utf8(part(body, length)?).map(SmolStr::new).map_err(malformed)
-}
-
-/// Takes the name of the grain out of a context that begins with it.
-fn grain<'a>(context: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
-    if context.first() != Some(&GRAIN) {
-        return Ok(&[]);
-    }
-    context.advance(1);
-    let length = decode_length_delimiter(&mut *context).map_err(malformed)?;
-    context.split_off(..length).ok_or_else(|| malformed("a name is longer than its context"))
-}
-
-/// `payload` makes the rest of the body into the message. The grain that a request names is added to `names`.
-fn decode(mut body: &[u8], names: &mut Vec<u8>, payload: impl FnOnce(&[u8]) -> Payload) -> Result<Frame, FrameError> {
-    Ok(match body.first() {
-        Some(&REQUEST) => {
-            body.advance(1);
-            let actor = body.try_get_u8().map_err(malformed)?;
-            let milliseconds = body.try_get_u32().map_err(malformed)?;
-            let id = body.try_get_u64().map_err(malformed)?;
-            let target = match ActivationId::try_from(body.try_get_u64().map_err(malformed)?) {
-                Ok(activation) => Target::Activation(activation),
-                Err(_) => Target::System(SystemActor::try_from(i32::from(actor)).unwrap_or_default()),
-            };
-            let (message, context) = (body.try_get_u32().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
-            let (message, mut context) = (name(&mut body, message)?, part(&mut body, context)?);
-            names.extend_from_slice(grain(&mut context)?);
-            let context = match context.is_empty() {
-                true => None,
-                false => Some(Arc::new(RequestContext::decode(context).map_err(malformed)?)),
-            };
-            let request = Request { target, message, context, data: payload(body) };
-            Frame::Request { id, milliseconds, request }
-        }
-        Some(&REPLY) => {
-            body.advance(1);
-            let (id, message) = (body.try_get_u64().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
-            Frame::Reply { id, message: name(&mut body, message)?, data: payload(body) }
-        }
-        Some(&PARTS_READ) => {
-            body.advance(1);
-            Frame::PartsRead(body.try_get_u32().map_err(malformed)?)
-        }
-        _ => remote::Frame::decode(body).map_err(malformed)?.message_type.map_or(Frame::Unknown, Frame::Other),
-    })
-}
-
-/// Takes frames out of the bytes that were read.
-///
-/// ```
-/// use gristmill_messages::remote::{CancelRequest, frame::MessageType};
-/// use gristmill_transport::frame::{self, Decoder, Frame};
-///
-/// let cancel = Frame::Other(MessageType::CancelRequest(CancelRequest { request_id: 7 }));
-/// let mut decoder = Decoder::new(1024);
-/// frame::encode(&cancel, 1024, decoder.buffer())?;
-/// assert_eq!(decoder.next_frame()?, Some(cancel));
-/// assert_eq!(decoder.next_frame()?, None);
-/// # Ok::<_, frame::FrameError>(())
-/// ```
-#[derive(Debug)]
-pub struct Decoder {
-    buffer: BytesMut,
-    copies: BytesMut,
-    /// Of a long frame.
-    parts: BytesMut,
-    /// Parts since they were last asked for.
-    parts_read: u32,
-    /// The encoded names of grains that requests were for, one behind the other.
-    names: Vec<u8>,
-    /// The last request that a peer has read which closes the connection.
-    last_read: Option<LastRead>,
-    limit: usize,
-}
-
-impl Decoder {
-    /// Refuses frames of more than `limit` bytes, the prefix not counted.
-    #[must_use]
-    pub fn new(limit: usize) -> Self {
-        let (buffer, copies, parts) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
-        Self { buffer, copies, parts, parts_read: 0, names: Vec::new(), last_read: None, limit }
-    }
-
-    /// Changes the limit for the frames to come.
-    pub fn set_limit(&mut self, limit: usize) {
-        self.limit = limit;
-    }
-
-    /// The buffer to append to.
-    pub fn buffer(&mut self) -> &mut BytesMut {
-        &mut self.buffer
-    }
-
-    /// How many parts of long frames were read since this was last called. The sender waits for that number, see
-    /// [`Frame::PartsRead`].
-    pub fn parts_read(&mut self) -> u32 {
-        std::mem::take(&mut self.parts_read)
-    }
-
-    /// The grains that requests were for, each encoded, one behind the other. To be cleared when they are not needed
-    /// any more.
-    pub(crate) const fn names(&mut self) -> &mut Vec<u8> {
-        &mut self.names
-    }
-
-    pub(crate) const fn last_read(&self) -> Option<LastRead> {
-        self.last_read
-    }
-
-    /// Forgets all that it has read. Returns whether no bytes were left.
-    pub(crate) fn restart(&mut self) -> bool {
-        std::mem::replace(self, Self::new(self.limit)).buffer.is_empty()
-    }
-
-    /// The next complete frame, or `None` when more bytes are needed.
-    ///
-    /// # Errors
-    /// Frames after an error cannot be told apart: close the connection.
-    pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        loop {
-            let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(None) };
-            let length = usize::try_from(u32::from_be_bytes(*prefix)).unwrap_or(usize::MAX);
-            if length > self.limit {
-                return Err(FrameError::TooLarge { claimed: length, limit: self.limit });
-            }
-            let Some(body) = self.buffer.get(PREFIX..PREFIX + length) else { return Ok(None) };
-            let body = match body.first() {
-                Some(&(PART | LAST_PART | DROP_PARTS)) => match self.take_part(length)? {
-                    Some(whole) => whole,
-                    None => continue,
-                },
-                Some(&LAST_READ) => {
-                    let mut ids = body.get(1..).unwrap_or_default();
-                    let mut id = || ids.try_get_u64().map_err(malformed);
-                    self.last_read = Some(LastRead { short: id()?, long: id()? });
-                    self.buffer.advance(PREFIX + length);
-                    continue;
-                }
-                _ if length <= COPY_UP_TO => {
-                    if self.copies.capacity() < length {
-                        self.copies = BytesMut::with_capacity(COPY_UP_TO);
-                    }
-                    let frame = decode(body, &mut self.names, |data| Payload::copy_to(&mut self.copies, data));
-                    self.buffer.advance(PREFIX + length);
-                    return frame.map(Some);
-                }
-                _ => {
-                    self.buffer.advance(PREFIX);
-                    self.buffer.split_to(length).freeze()
-                }
-            };
-            return decode(&body, &mut self.names, |data| body.slice_ref(data).into()).map(Some);
-        }
-    }
-
-    /// Takes the part of a long frame that comes next, and returns the whole with the last one.
-    fn take_part(&mut self, length: usize) -> Result<Option<Bytes>, FrameError> {
-        self.buffer.advance(PREFIX);
-        let part = self.buffer.split_to(length);
-        let claimed = self.parts.len() + length - 1;
-        if claimed > self.limit {
-            return Err(FrameError::TooLarge { claimed, limit: self.limit });
-        }
-        self.parts.extend_from_slice(part.get(1..).unwrap_or_default());
-        self.parts_read += u32::from(part.first() != Some(&DROP_PARTS));
-        Ok(match part.first() {
-            Some(&PART) => None,
-            Some(&LAST_PART) => Some(std::mem::take(&mut self.parts).freeze()),
-            _ => {
-                self.parts.clear();
-                None
-            }
-        })
     }
 }
 

@@ -110,23 +110,26 @@ impl Responder {
 
     /// Queues the answer, and never waits. For an answer over the frame limit, the caller gets [`Outcome::Rejected`].
     /// When the caller no longer waits, the answer is dropped.
+    #[inline(always)]
     pub fn respond(mut self, outcome: Outcome) {
         if let Some((connection, request_id)) = self.open.take() {
-            connection.respond(request_id, outcome);
+            connection.respond(request_id, &outcome);
         }
     }
 
     /// Whether the caller no longer waits: it gave up, or its connection is closed. False when no answer is wanted.
     #[must_use]
+    #[inline]
     pub fn is_cancelled(&self) -> bool {
         self.open.as_ref().is_some_and(|(connection, request_id)| connection.is_cancelled(*request_id))
     }
 }
 
 impl Drop for Responder {
+    #[inline]
     fn drop(&mut self) {
         if let Some((connection, request_id)) = self.open.take() {
-            connection.respond(request_id, Outcome::unknown("dropped without an answer"));
+            connection.respond(request_id, &Outcome::unknown("dropped without an answer"));
         }
     }
 }

@@ -91,6 +91,7 @@ impl Envelope {
     }
 
     /// Whether it is a message of the library itself.
+    #[inline]
     pub(crate) fn is_own(&self) -> bool {
         self.message.as_bytes().first() == Some(&BEGIN)
     }
@@ -101,6 +102,7 @@ impl Envelope {
     }
 
     /// When a caller on this node gives up.
+    #[inline]
     pub(crate) fn local_deadline(&self) -> Option<Instant> {
         self.origin.deadline.filter(|_| self.reply.is_local()).map(|deadline| deadline.end)
     }
@@ -170,6 +172,7 @@ impl ReplyTo {
     }
 
     /// Whether the caller has gone.
+    #[inline]
     pub(crate) fn is_cancelled(&self) -> bool {
         match &self.0 {
             Some(Way::Local(caller)) => caller.is_closed(),
@@ -183,6 +186,7 @@ impl ReplyTo {
         matches!(self.0, Some(Way::Local(_)))
     }
 
+    #[inline(always)]
     pub(crate) fn answer(mut self, answer: Result<Reply, GrainError>) {
         match (self.0.take(), answer) {
             // Sending fails if the caller has gone.

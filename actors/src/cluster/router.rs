@@ -165,6 +165,7 @@ impl Handler for Router {
     }
 }
 
+#[inline(always)]
 fn envelope(request: IncomingRequest) -> Envelope {
     let IncomingRequest { message, data, context, received, timeout, responder, .. } = request;
     let deadline = timeout.map(|timeout| Deadline { begin: received, end: received + timeout });
@@ -173,6 +174,7 @@ fn envelope(request: IncomingRequest) -> Envelope {
 }
 
 /// Hands a message to a grain. A caller is told if it is refused, and a one-way message goes to the next activation.
+#[inline(always)]
 fn deliver(node: &Arc<Node>, door: &dyn Door, envelope: Envelope) {
     let grain = door.identity();
     if node.backlog.has(grain) {

@@ -81,7 +81,7 @@ impl Question {
         loop {
             let grain = GrainRef::for_one_call(cluster.clone(), (WATCHERS, finder.to_string()).into());
             finder = (finder + 1) % FINDERS;
-            match grain.call_method(METHOD, self, true).await {
+            match crate::generated::call(&grain, METHOD, self, true).await {
                 // Its member has an older version.
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
                 answer => return answer,

@@ -50,6 +50,7 @@ impl Backlog {
     pub(crate) const BYTES: usize = 64 * 1024 * 1024;
 
     /// Whether messages of the grain wait. Later ones then have to wait behind them.
+    #[inline]
     pub(crate) fn has(&self, grain: &ClusterIdentity) -> bool {
         self.grains.load(Ordering::Acquire) > 0 && lock(&self.queues).of.contains_key(grain)
     }

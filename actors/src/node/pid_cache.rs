@@ -33,6 +33,7 @@ pub(crate) struct Place {
 
 impl Place {
     /// Whether the cache still has it.
+    #[inline]
     pub(crate) fn is_known(&self) -> bool {
         !self.forgotten.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::metrics::{PARTS, own_part};
 
@@ -10,21 +10,24 @@ pub(crate) struct UnderWay {
     closed: AtomicBool,
 }
 
+/// A call may end on another thread than it began on. Each counts in its own part, so only the sums match.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct Part(AtomicUsize);
+struct Part {
+    begun: AtomicU64,
+    ended: AtomicU64,
+}
 
-/// One call. It leaves the part that it has entered, on whichever thread it ends, so that no part is zero too early.
-pub(crate) struct Entered<'a>(&'a Part);
+/// One call.
+pub(crate) struct Entered<'a>(&'a UnderWay);
 
 impl UnderWay {
     /// None once it is closed.
     #[inline]
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
-        let part = self.parts.get(own_part())?;
         // Counted first: a call that finds it open is seen by whoever closes it.
-        part.0.fetch_add(1, SeqCst);
-        Some(Entered(part)).filter(|_| !self.is_closed())
+        self.parts.get(own_part())?.begun.fetch_add(1, SeqCst);
+        Some(Entered(self)).filter(|_| !self.is_closed())
     }
 
     pub(crate) fn close(&self) {
@@ -37,13 +40,34 @@ impl UnderWay {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.parts.iter().all(|part| part.0.load(SeqCst) == 0)
+        // Ends first: a call whose end is counted has its begin counted, too, and so hides no other.
+        let ended: u64 = self.parts.iter().map(|part| part.ended.load(SeqCst)).sum();
+        ended == self.parts.iter().map(|part| part.begun.load(SeqCst)).sum::<u64>()
     }
 }
 
 impl Drop for Entered<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, SeqCst);
+        if let Some(part) = self.0.parts.get(own_part()) {
+            part.ended.fetch_add(1, SeqCst);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_may_end_on_another_thread() {
+        let under_way = UnderWay::default();
+        let calls: Vec<_> = (0..PARTS).map(|_| under_way.enter().unwrap()).collect();
+        under_way.close();
+        for call in calls {
+            assert!(under_way.enter().is_none() && !under_way.is_empty());
+            std::thread::scope(|scope| scope.spawn(|| drop(call)).join().unwrap());
+        }
+        assert!(under_way.is_empty());
     }
 }

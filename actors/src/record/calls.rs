@@ -8,6 +8,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use fnv::FnvBuildHasher;
+use gristmill_messages::ClusterIdentity;
 
 use super::counts::BOUNDS;
 use super::{CallCounts, Minute, Outcome, push_within};
@@ -27,20 +28,21 @@ const MINUTES: usize = 60;
 #[derive(Debug)]
 pub(crate) struct Calls {
     /// A hash table with linear probing.
-    slots: Box<[OnceLock<Box<Slot>>]>,
+    slots: Box<[OnceLock<Box<Tally>>]>,
     history: Mutex<History>,
 }
 
+/// The counters of one kind.
 #[derive(Debug)]
-struct Slot {
+pub(crate) struct Tally {
     kind: Box<str>,
-    parts: [Tally; PARTS],
+    parts: [Part; PARTS],
 }
 
 /// The counters of one kind for some threads.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct Tally {
+struct Part {
     outcomes: [AtomicU64; Outcome::ALL.len()],
     microseconds: AtomicU64,
     buckets: [AtomicU64; BOUNDS.len() + 1],
@@ -60,24 +62,28 @@ impl Default for Calls {
 }
 
 impl Calls {
-    /// The counters of a kind for this thread. The caller keeps `known` for the next time; at first it is `usize::MAX`.
+    /// The counters of a grain's kind. The caller keeps `known` for the next time; at first it is `usize::MAX`.
     #[inline]
-    pub(crate) fn tally(&self, known: &AtomicUsize, kind: &str, is_hosted: impl Fn() -> bool) -> Option<&Tally> {
-        let slot = match self.slots.get(known.load(Relaxed)) {
-            Some(slot) => slot.get()?,
-            None => self.find(known, kind, &is_hosted)?,
-        };
-        slot.parts.get(own_part())
+    pub(crate) fn tally(
+        &self,
+        known: &AtomicUsize,
+        grain: &ClusterIdentity,
+        is_hosted: impl Fn() -> bool,
+    ) -> Option<&Tally> {
+        match self.slots.get(known.load(Relaxed)) {
+            Some(slot) => slot.get().map(|tally| &**tally),
+            None => self.find(known, &grain.kind, &is_hosted),
+        }
     }
 
-    fn find(&self, known: &AtomicUsize, kind: &str, is_hosted: &dyn Fn() -> bool) -> Option<&Slot> {
+    fn find(&self, known: &AtomicUsize, kind: &str, is_hosted: &dyn Fn() -> bool) -> Option<&Tally> {
         let first = FnvBuildHasher::default().hash_one(kind) as usize % SLOTS;
         for place in (first..SLOTS).chain(0..first) {
             let slot = self.slots.get(place)?;
             if slot.get().is_none() && !is_hosted() {
                 return self.find(&AtomicUsize::default(), UNKNOWN, &|| true);
             }
-            let slot = slot.get_or_init(|| Box::new(Slot { kind: kind.into(), parts: Default::default() }));
+            let slot = slot.get_or_init(|| Box::new(Tally { kind: kind.into(), parts: Default::default() }));
             if *slot.kind == *kind {
                 known.store(place, Relaxed);
                 return Some(slot);
@@ -120,11 +126,11 @@ impl History {
     }
 }
 
-impl Slot {
+impl Tally {
     fn read(&self) -> CallCounts {
         let read = |counters: &[AtomicU64]| counters.iter().map(|counter| counter.load(Relaxed)).collect();
         let mut sum = CallCounts::default();
-        for Tally { outcomes, microseconds, buckets } in &self.parts {
+        for Part { outcomes, microseconds, buckets } in &self.parts {
             sum += &CallCounts {
                 outcomes: read(outcomes),
                 buckets: read(buckets),
@@ -133,21 +139,17 @@ impl Slot {
         }
         sum
     }
-}
 
-impl Tally {
+    /// A one-way message has no time.
     #[inline]
-    pub(crate) fn add(&self, outcome: Outcome) {
-        if let Some(calls) = self.outcomes.get(outcome as usize) {
+    pub(crate) fn add(&self, outcome: Outcome, time: Option<Duration>) {
+        let Some(part) = self.parts.get(own_part()) else { return };
+        if let Some(calls) = part.outcomes.get(outcome as usize) {
             calls.fetch_add(1, Relaxed);
         }
-    }
-
-    #[inline]
-    pub(crate) fn add_time(&self, time: Duration) {
-        let time = time.as_micros() as u64;
-        self.microseconds.fetch_add(time, Relaxed);
-        if let Some(calls) = self.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
+        let Some(time) = time.map(|time| time.as_micros() as u64) else { return };
+        part.microseconds.fetch_add(time, Relaxed);
+        if let Some(calls) = part.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
             calls.fetch_add(1, Relaxed);
         }
     }
@@ -158,9 +160,9 @@ mod tests {
     use super::*;
 
     fn call(calls: &Calls, kind: &str, milliseconds: u64) {
-        let tally = calls.tally(&AtomicUsize::new(usize::MAX), kind, || kind.starts_with("hosted")).unwrap();
-        tally.add(Outcome::Ok);
-        tally.add_time(Duration::from_millis(milliseconds));
+        let tally =
+            calls.tally(&AtomicUsize::new(usize::MAX), &(kind, "any").into(), || kind.starts_with("hosted")).unwrap();
+        tally.add(Outcome::Ok, Some(Duration::from_millis(milliseconds)));
     }
 
     #[test]

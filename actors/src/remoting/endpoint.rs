@@ -193,6 +193,7 @@ impl Endpoint {
     }
 
     /// Sends a call at once, if there is a live connection with room: see [`Connection::try_send`].
+    #[inline]
     pub(crate) fn try_call(
         &self,
         lane: Lane,

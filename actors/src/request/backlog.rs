@@ -10,7 +10,8 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout};
 
-use super::{GrainRef, RequestError, Stop, not_reached};
+use super::attempt::{Stop, not_reached};
+use super::{GrainRef, RequestError};
 use crate::call::Envelope;
 use crate::context::ClusterContext;
 use crate::node::{Late, Node, Pid};

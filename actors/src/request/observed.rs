@@ -1,6 +1,7 @@
 use tokio::time::Instant;
 
-use super::{Expect, GrainRef, RequestError};
+use super::attempt::Expect;
+use super::{GrainRef, RequestError};
 use crate::node::Node;
 use crate::record::{Outcome, Tally};
 use crate::trace::{CallSpan, Side};
@@ -32,7 +33,7 @@ impl GrainRef {
         if !node.metrics.is_on() || method.starts_with('+') {
             return None;
         }
-        node.records.calls.tally(&self.slot, &self.identity.kind, || node.owner(&self.identity).is_some())
+        node.records.calls.tally(&self.slot, &self.identity, || node.owner(&self.identity).is_some())
     }
 }
 
@@ -65,10 +66,8 @@ impl Observed<'_> {
 impl Drop for Observed<'_> {
     #[inline]
     fn drop(&mut self) {
-        let Some(tally) = self.tally else { return };
-        tally.add(self.outcome);
-        if let Some(begun) = self.begun {
-            tally.add_time(begun.elapsed());
+        if let Some(tally) = self.tally {
+            tally.add(self.outcome, self.begun.map(|begun| begun.elapsed()));
         }
     }
 }

@@ -6,30 +6,16 @@
 //!    are bounded, too.
 //! 4. A long call that is taken back before its last part gives its place back at once: the peer never learns of it.
 
-use rustc_hash::FxHashMap;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::Outcome;
-
-/// What ends a call.
-pub(super) enum Answer {
-    Received(Outcome),
-    /// The deadline passed before all of the call was sent.
-    Late,
-    /// The peer has not got it, or has not read it.
-    NotSent,
-    Lost,
-}
-
-/// Dropped when the call expires.
-pub(super) type Caller = oneshot::Sender<Answer>;
+use super::by_id::ById;
+use super::caller::Caller;
 
 #[derive(Default)]
 pub(super) struct Calls {
     last_id: u64,
     /// Those whose caller waits.
-    waiting: FxHashMap<u64, Call>,
+    waiting: ById<Call>,
     /// Places of the window that are taken.
     unanswered: usize,
 }
@@ -47,11 +33,12 @@ impl Calls {
         self.unanswered < window
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) const fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
     /// Returns its id.
+    #[inline]
     pub(super) fn begin(&mut self, call: Call) -> u64 {
         self.last_id += 1;
         self.unanswered += 1;
@@ -61,24 +48,26 @@ impl Calls {
 
     /// The last part of a long call is in this batch.
     pub(super) fn sent(&mut self, id: u64, batch: u64) {
-        if let Some(call) = self.waiting.get_mut(&id) {
+        if let Some(call) = self.waiting.get_mut(id) {
             call.batch = Some(batch);
         }
     }
 
     /// Gives the place of a call back. Returns its caller, if that still waits.
+    #[inline]
     pub(super) fn end(&mut self, id: u64) -> Option<Caller> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.give_up(id)
     }
 
     /// Takes the caller out. The call keeps its place.
+    #[inline]
     pub(super) fn give_up(&mut self, id: u64) -> Option<Caller> {
-        self.waiting.remove(&id).map(|call| call.caller)
+        self.waiting.remove(id).map(|call| call.caller)
     }
 
     /// As [`give_up`](Self::give_up), for all of which this holds.
     pub(super) fn give_up_if(&mut self, holds: impl Fn(u64, &Call) -> bool) -> Vec<(u64, Caller)> {
-        self.waiting.extract_if(|id, call| holds(*id, call)).map(|(id, call)| (id, call.caller)).collect()
+        self.waiting.remove_if(holds).into_iter().map(|(id, call)| (id, call.caller)).collect()
     }
 }

@@ -13,6 +13,7 @@ impl Gate {
     }
 
     /// Whether nothing waits.
+    #[inline]
     pub(super) fn is_free(&self) -> bool {
         self.turn.available_permits() > 0
     }

@@ -11,15 +11,19 @@ use tokio::time::Instant;
 
 use super::pace::Pace;
 use crate::Outcome;
-use crate::frame::{Frame, FrameError, Long, encode, long_reply, put_drop_parts, put_part};
+use crate::frame::{
+    Frame, FrameError, Long, PART_SIZE, PREFIX, encode, encode_reply, long_reply, put_drop_parts, put_part, reply_len,
+};
 
 /// A larger buffer is cut to this size after its write.
 const KEEP_UP_TO: usize = 1024 * 1024;
 
+// Each frame writes the batch, and only reads the rest.
 #[derive(Default)]
+#[repr(C)]
 pub(super) struct SendQueue {
-    frame_limit: usize,
     batch: Batch,
+    frame_limit: usize,
     /// The number of `batch`: how many the writer has taken.
     number: u64,
     /// Of the batch that is being written.
@@ -73,6 +77,7 @@ impl SendQueue {
     }
 
     /// Whether there is nothing to write now.
+    #[inline]
     pub(super) fn is_idle(&self) -> bool {
         self.batch.frames == 0 && self.parts_read == 0 && !self.may_send_part()
     }
@@ -107,7 +112,18 @@ impl SendQueue {
         drop(self.push(frame));
     }
 
-    pub(super) fn push_answer(&mut self, id: u64, frame: &Frame) {
+    #[inline]
+    pub(super) fn push_answer(&mut self, id: u64, outcome: &Outcome) {
+        match outcome {
+            Outcome::Response { message, data } if reply_len(message, data) <= self.frame_limit.min(PART_SIZE) => {
+                self.batch.load.answers += PREFIX + reply_len(message, data);
+                encode_reply(id, message, data, self.append(0));
+            }
+            other => self.push_other_answer(id, &other.clone().into_frame(id)),
+        }
+    }
+
+    fn push_other_answer(&mut self, id: u64, frame: &Frame) {
         if let Some(rest) = long_reply(frame, self.frame_limit) {
             return self.push_long(Of::Answer(id), rest);
         }

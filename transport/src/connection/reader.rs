@@ -1,19 +1,26 @@
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::future::poll_fn;
+use std::mem::replace;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::calls::Answer;
-use super::traffic::{Arrived, Incoming};
+use super::arrived::{Arrived, Incoming};
+use super::caller::Answer;
 use super::{CloseReason, Shared};
 use crate::frame::{Decoder, Frame};
-use crate::{Connection, Handler, IncomingRequest, Outcome, Request, Responder};
+use crate::{Connection, Handler, IncomingRequest, Request, Responder};
 
 /// Frames that are handled together, at most: the first does not wait for long.
 const TOGETHER: usize = 32;
+
+/// This long after a read, the reader stops giving way to other tasks, so that it keeps up on a busy runtime.
+const GIVE_WAY_FOR: Duration = Duration::from_millis(1);
 
 /// Room for one read.
 const READ: usize = 64 * 1024;
@@ -50,7 +57,7 @@ async fn serve(
 ) -> CloseReason {
     let mut arrived = Arrived::default();
     while !shared.is_closed() {
-        let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut arrived)));
+        let dispatched = AssertUnwindSafe(dispatch(shared, decoder, handler, &mut arrived)).catch_unwind().await;
         shared.traffic.dispatched(decoder.parts_read());
         if let Err(reason) = dispatched.unwrap_or(Err(CloseReason::HandlerPanicked)) {
             return reason;
@@ -66,67 +73,82 @@ async fn serve(
 }
 
 /// Handles all frames that have come, several at a time, so that the lock is seldom taken.
-fn dispatch(
+async fn dispatch(
     shared: &Arc<Shared>,
     decoder: &mut Decoder,
     handler: &dyn Handler,
     arrived: &mut Arrived,
 ) -> Result<(), CloseReason> {
-    let now = Instant::now();
+    let received = Instant::now();
     loop {
-        let begin = decoder.names().len();
-        match decoder.next_frame() {
-            Ok(Some(Frame::Request { id, milliseconds, request })) => {
-                let grain = begin..decoder.names().len();
-                arrived.requests.push(Incoming { id, milliseconds, request, grain });
-            }
-            Ok(Some(Frame::Reply { id, message, data })) => {
-                arrived.answers.push((id, Outcome::Response { message, data }));
-            }
-            Ok(Some(Frame::Other(MessageType::Response(response)))) => {
-                arrived.answers.push((response.request_id, response.outcome.into()));
-            }
-            other => {
-                deliver(shared, handler, arrived, decoder.names(), now);
-                match other? {
-                    None => return Ok(()),
-                    Some(Frame::Other(MessageType::CancelRequest(cancel))) => shared.traffic.cancel(cancel.request_id),
-                    Some(Frame::Other(MessageType::DisconnectRequest(disconnect))) => {
-                        return Err(CloseReason::ByPeer(disconnect.reason));
-                    }
-                    // The dialing side checks last.
-                    Some(Frame::Other(MessageType::ConnectResponse(refusal))) if refusal.refusal != 0 => {
-                        tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refuses this node");
-                        return Err(CloseReason::ByPeer(refusal.detail));
-                    }
-                    Some(Frame::PartsRead(parts)) => shared.traffic.parts_arrived(parts, now),
-                    Some(Frame::Unknown) => {}
-                    Some(_) => return Err(CloseReason::OutOfTurn),
-                }
-            }
+        let is_decoded = decoder.next_into(arrived);
+        let is_full = arrived.answers.len() + arrived.requests.len() >= TOGETHER;
+        if matches!(is_decoded, Ok(true)) && !is_full && arrived.other.is_none() {
+            continue;
         }
-        if arrived.answers.len() + arrived.requests.len() >= TOGETHER {
-            deliver(shared, handler, arrived, decoder.names(), now);
+        deliver(shared, handler, arrived, received);
+        if !is_decoded? {
+            return Ok(());
+        }
+        if let Some(frame) = arrived.other.take() {
+            handle_own(shared, frame, received)?;
+        } else if is_full && received.elapsed() < GIVE_WAY_FOR {
+            give_way().await;
         }
     }
 }
 
-fn deliver(shared: &Arc<Shared>, handler: &dyn Handler, arrived: &mut Arrived, names: &mut Vec<u8>, received: Instant) {
+/// Lets the tasks run that the last frames have woken, while their messages are in the cache of this core.
+///
+/// Tokio's `yield_now` would wait until the worker has nothing else to do, and ask the system for events first.
+async fn give_way() {
+    let mut has_waited = false;
+    poll_fn(|context| {
+        if replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Handles a frame of the connection itself.
+fn handle_own(shared: &Shared, frame: Frame, received: Instant) -> Result<(), CloseReason> {
+    match frame {
+        Frame::Other(MessageType::CancelRequest(cancel)) => shared.traffic.cancel(cancel.request_id),
+        Frame::Other(MessageType::DisconnectRequest(disconnect)) => return Err(CloseReason::ByPeer(disconnect.reason)),
+        // The dialing side checks last.
+        Frame::Other(MessageType::ConnectResponse(refusal)) if refusal.refusal != 0 => {
+            tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refuses this node");
+            return Err(CloseReason::ByPeer(refusal.detail));
+        }
+        Frame::PartsRead(parts) => shared.traffic.parts_arrived(parts, received),
+        Frame::Unknown => {}
+        _ => return Err(CloseReason::OutOfTurn),
+    }
+    Ok(())
+}
+
+fn deliver(shared: &Arc<Shared>, handler: &dyn Handler, arrived: &mut Arrived, received: Instant) {
     if arrived.answers.is_empty() && arrived.requests.is_empty() {
         return;
     }
-    for (caller, outcome) in shared.traffic.receive(arrived) {
-        drop(caller.send(Answer::Received(outcome)));
+    shared.traffic.receive(arrived);
+    for (_, outcome, caller) in arrived.answers.drain(..) {
+        if let Some(caller) = caller {
+            caller.answer(Answer::Received(outcome));
+        }
     }
     for Incoming { id, milliseconds, request, grain } in arrived.requests.drain(..) {
         let timeout = (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()));
         let responder = if id == 0 { Responder::one_way() } else { Responder::new(Arc::clone(shared), id) };
         let Request { target, message, data, context } = request;
         let request = IncomingRequest { target, message, data, context, received, timeout, responder };
-        match names.get(grain) {
+        match arrived.grains.get(grain) {
             Some(grain) if id == 0 && !grain.is_empty() => handler.tell(&shared.peer, request, grain),
             _ => handler.request(&shared.peer, request),
         }
     }
-    names.clear();
+    arrived.grains.clear();
 }

@@ -2,17 +2,18 @@
 //! [`Requests`] of the peer. One lock holds them, since nearly each step changes the queue and one of the others.
 
 use std::mem::replace;
-use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::remote::{CancelRequest, DisconnectRequest};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::calls::{Answer, Call, Caller, Calls};
+use super::arrived::{Arrived, Incoming};
+use super::caller::{Answer, Caller};
+use super::calls::{Call, Calls};
 use super::gate::Gate;
 use super::queue::{Of, SendQueue};
 use super::requests::Requests;
@@ -26,6 +27,9 @@ const WORTH_A_WRITE: usize = 64;
 
 /// Long answers that may wait, as a multiple of the bytes that may be queued. With more, requests are refused.
 const LONG_ANSWERS: usize = 4;
+
+/// Unread calls of a peer of protocol 4 that are refused at a close, in about 16 KB. More have an unknown outcome.
+const UNREAD: u64 = 1_024;
 
 // In this order, and first in `Shared`: each call writes the state and the reference count, and only reads the rest,
 // which so stays in the caches of all cores.
@@ -44,9 +48,11 @@ pub(super) struct Traffic {
     one_way: Gate,
 }
 
+// The queue first: its batch then shares a cache line with the lock.
+#[repr(C)]
 struct State {
-    phase: Phase,
     queue: SendQueue,
+    phase: Phase,
     calls: Calls,
     requests: Requests,
 }
@@ -72,24 +78,7 @@ pub(super) enum Refused {
     Closed,
 }
 
-type Sent = (u64, oneshot::Receiver<Answer>);
-
-/// What one read has brought.
-#[derive(Default)]
-pub(super) struct Arrived {
-    pub(super) answers: Vec<(u64, Outcome)>,
-    pub(super) requests: Vec<Incoming>,
-}
-
-/// A request of the peer.
-pub(super) struct Incoming {
-    pub(super) id: u64,
-    /// Until the caller's deadline.
-    pub(super) milliseconds: u32,
-    pub(super) request: Request,
-    /// The grain that it is for, in [`Decoder::names`](crate::frame::Decoder::names); empty if it does not say so.
-    pub(super) grain: Range<usize>,
-}
+type Sent = (u64, Caller);
 
 /// Whether a call is sent in parts.
 fn is_long(request: &Request) -> bool {
@@ -116,9 +105,22 @@ impl State {
         if let Phase::Closing(Farewell { reason, names_last_request }) = replace(&mut self.phase, Phase::Closed) {
             if names_last_request {
                 put_last_read(self.requests.last_read(), self.queue.append(0));
+            } else {
+                self.refuse_unread();
             }
             self.queue.push_own(&MessageType::DisconnectRequest(DisconnectRequest { reason }).into());
             self.requests.end_all();
+        }
+    }
+
+    /// Protocol 4 has no frame for the last call that was read. But its ids count up, and it ignores answers to calls
+    /// that it has not made, so the next ids are refused unseen. The peer's next calls take the low ones: these are
+    /// refused last, so that few calls can begin between their refusal and the end of the connection.
+    fn refuse_unread(&mut self) {
+        let LastRead { short, long } = self.requests.last_read();
+        let refusal = Outcome::not_delivered(Reason::ShuttingDown, "");
+        for id in (1..=UNREAD).rev().filter_map(|ahead| short.max(long).checked_add(ahead)) {
+            self.queue.push_answer(id, &refusal);
         }
     }
 }
@@ -143,6 +145,7 @@ impl Traffic {
     }
 
     /// Where a request waits for room.
+    #[inline]
     pub(super) fn gate(&self, request: &Request, call: bool) -> &Gate {
         match call {
             true if is_long(request) => &self.long_calls,
@@ -152,6 +155,7 @@ impl Traffic {
     }
 
     /// Changes the state, and wakes the writer for the first frame of a batch.
+    #[inline]
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.state);
         let was_idle = state.queue.is_idle();
@@ -165,8 +169,8 @@ impl Traffic {
     }
 
     /// Queues a request of `length` bytes if there is room. A one-way request may name its `grain`. `call` has the
-    /// deadline of a call, and the milliseconds until then. A call gets an id, and a receiver that is closed when it
-    /// expires.
+    /// deadline of a call, and the milliseconds until then.
+    #[inline]
     pub(super) fn send(
         &self,
         request: &Request,
@@ -179,7 +183,8 @@ impl Traffic {
         let bytes = length.max(queue_bytes / queue_frames);
         // One-way requests keep their order, and are sent whole.
         let is_long = call.is_some() && is_long(request);
-        let (sender, receiver) = call.map(|_| oneshot::channel()).unzip();
+        let caller = call.map(|_| Caller::default());
+        let call = call.zip(caller.clone());
         let (id, is_first) = self.change(|state| {
             if !state.is_open() {
                 return Err(Refused::Closed);
@@ -190,7 +195,7 @@ impl Traffic {
                 return Err(Refused::Full);
             }
             let (is_first, batch) = (calls.waiting() == 0, (!is_long).then_some(queue.batch()));
-            let (id, milliseconds) = match call.zip(sender) {
+            let (id, milliseconds) = match call {
                 Some(((deadline, left), caller)) => (calls.begin(Call { deadline, caller, is_long, batch }), left),
                 None => (0, 0),
             };
@@ -201,18 +206,16 @@ impl Traffic {
             }
             Ok((id, is_first))
         })?;
-        let sent = receiver.map(|answer| (id, answer));
+        let sent = caller.map(|caller| (id, caller));
         if is_first && sent.is_some() {
             self.called.notify_one();
         }
         Ok(sent)
     }
 
-    /// Notes what has come: returns the answers with those callers that still wait, and refuses requests beyond the
-    /// limits.
-    pub(super) fn receive(&self, arrived: &mut Arrived) -> Vec<(Caller, Outcome)> {
+    /// Notes what has come: ends the calls that are answered, and refuses requests beyond the limits.
+    pub(super) fn receive(&self, arrived: &mut Arrived) {
         let TransportConfig { queue_bytes, window, .. } = self.config;
-        let mut answered = Vec::with_capacity(arrived.answers.len());
         self.change(|state| {
             if !state.is_open() {
                 arrived.requests.retain(|request| request.id == 0);
@@ -226,14 +229,13 @@ impl Traffic {
                 // A peer that ignores its window and does not read gets no answer either.
                 if queue.short().answers <= 2 * queue_bytes {
                     let refusal = Outcome::not_delivered(Reason::Overloaded, "too many requests or answers wait");
-                    queue.push_answer(id, &refusal.into_frame(id));
+                    queue.push_answer(id, &refusal);
                 }
                 false
             });
-            answered.extend(arrived.answers.drain(..).filter_map(|(id, outcome)| Some((calls.end(id)?, outcome))));
+            arrived.answers.iter_mut().for_each(|(id, _, caller)| *caller = calls.end(*id));
         });
         self.open();
-        answered
     }
 
     /// The handler has all requests that were read, among them so many parts of long frames.
@@ -249,11 +251,10 @@ impl Traffic {
     }
 
     /// Answers a request of the peer, unless it was answered or cancelled before.
-    pub(super) fn respond(&self, id: u64, outcome: Outcome) {
-        let frame = outcome.into_frame(id);
+    pub(super) fn respond(&self, id: u64, outcome: &Outcome) {
         self.change(|state| {
             if state.requests.end(id) {
-                state.queue.push_answer(id, &frame);
+                state.queue.push_answer(id, outcome);
             } else if state.is_open() {
                 self.cancelled.fetch_sub(1, Ordering::Relaxed);
             }
@@ -268,7 +269,7 @@ impl Traffic {
                 self.cancelled.fetch_add(1, Ordering::Relaxed);
             }
             if was_open || queue.take_back(Of::Answer(id)) {
-                queue.push_answer(id, &Outcome::unknown("cancelled").into_frame(id));
+                queue.push_answer(id, &Outcome::unknown("cancelled"));
             }
         });
     }
@@ -279,6 +280,7 @@ impl Traffic {
     }
 
     /// Whether the peer has cancelled a request that is not answered yet.
+    #[inline]
     pub(super) fn is_cancelled(&self, id: u64) -> bool {
         self.cancelled.load(Ordering::Relaxed) > 0 && !lock(&self.state).requests.is_open(id)
     }
@@ -303,12 +305,11 @@ impl Traffic {
             let expired = state.calls.give_up_if(|_, call| call.deadline <= now);
             expired.into_iter().partition::<Vec<_>, _>(|(id, _)| state.cancel(*id))
         });
-        // Wakes the callers.
-        drop(sent);
+        sent.into_iter().for_each(|(_, caller)| caller.answer(Answer::Expired { sent: true }));
         if !taken_back.is_empty() {
             self.open();
         }
-        taken_back.into_iter().for_each(|(_, caller)| drop(caller.send(Answer::Late)));
+        taken_back.into_iter().for_each(|(_, caller)| caller.answer(Answer::Expired { sent: false }));
     }
 
     /// Ends expired calls, once per sweep interval while there are calls. Never returns.
@@ -386,7 +387,7 @@ impl Traffic {
         });
         self.ready.notify_one();
         self.open();
-        unsent.into_iter().for_each(|(_, caller)| drop(caller.send(Answer::NotSent)));
-        lost.into_iter().for_each(|(_, caller)| drop(caller.send(Answer::Lost)));
+        unsent.into_iter().for_each(|(_, caller)| caller.answer(Answer::NotSent));
+        lost.into_iter().for_each(|(_, caller)| caller.answer(Answer::Lost));
     }
 }

@@ -1,10 +1,12 @@
 use std::collections::BTreeMap;
 
-use gristmill_messages::ClusterIdentity;
+use bytes::BytesMut;
 use gristmill_messages::cluster::GrainErrorResponse;
-use gristmill_messages::remote::{CancelRequest, Response, response::Outcome};
+use gristmill_messages::remote::{CancelRequest, RequestContext, Response, SystemActor, response::Outcome};
+use gristmill_messages::{ActivationId, ClusterIdentity};
 use proptest::prelude::*;
 
+use super::decoder::Decoded;
 use super::*;
 
 const LIMIT: usize = 1024 * 1024;
@@ -117,10 +119,10 @@ fn golden_bytes_of_a_named_grain() {
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert!(hex.ends_with(&format!("0000001b73686f702e427579{context}cafe")), "{hex}");
 
-    let mut decoder = decoder(&bytes);
-    let decoded = decoder.next_frame().unwrap();
-    assert_eq!(decoded, Some(Frame::Request { id: 0, milliseconds: 0, request: request.clone() }));
-    assert_eq!(ClusterIdentity::decode(&**decoder.names()), Ok(grain));
+    let mut decoded = Decoded::default();
+    assert_eq!(decoder(&bytes).next_into(&mut decoded), Ok(true));
+    assert_eq!(decoded.frame, Some(Frame::Request { id: 0, milliseconds: 0, request: request.clone() }));
+    assert_eq!(ClusterIdentity::decode(&*decoded.grains), Ok(grain));
     let context = &bytes[bytes.len() - 2 - 0x1b..bytes.len() - 2];
     assert_eq!(RequestContext::decode(context).ok().as_ref(), request.context.as_deref());
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use gristmill_core::Outbox;
 use gristmill_core::session::{Effect, Event, Handshake, Input, LocalPeer, Nonce, Secret};
-use gristmill_messages::remote::{Lane, SystemActor};
+use gristmill_messages::remote::{Lane, Response, SystemActor, frame::MessageType, response};
 use gristmill_messages::{ClusterIdentity, MemberId};
 use gristmill_transport::frame::{Decoder, Frame, encode};
 use gristmill_transport::*;
@@ -285,6 +285,21 @@ impl Raw {
             match in_time(self.0.reader.read_buf(self.1.buffer())).await {
                 Ok(0) | Err(_) => return None,
                 Ok(_) => {}
+            }
+        }
+    }
+
+    /// The last frames: the ids of the calls that are refused unread, and the reason.
+    pub(crate) async fn farewell(&mut self) -> (Vec<u64>, String) {
+        let mut refused = Vec::new();
+        loop {
+            match self.frame().await {
+                Some(Frame::Other(MessageType::Response(Response {
+                    request_id,
+                    outcome: Some(response::Outcome::NotDelivered(_)),
+                }))) => refused.push(request_id),
+                Some(Frame::Other(MessageType::DisconnectRequest(farewell))) => return (refused, farewell.reason),
+                other => panic!("{other:?}"),
             }
         }
     }

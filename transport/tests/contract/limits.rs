@@ -57,10 +57,7 @@ pub(crate) async fn a_broken_frame_ends_the_connection(net: Net) {
             other => *other == CloseReason::OutOfTurn,
         };
         assert!(expected, "{reason:?} after {bytes:?}");
-        let Some(Frame::Other(MessageType::DisconnectRequest(disconnect))) = raw.frame().await else {
-            panic!("no reason")
-        };
-        assert_eq!(disconnect.reason, reason.to_string());
+        assert_eq!(raw.farewell().await.1, reason.to_string());
         assert_eq!(raw.frame().await, None);
     }
     bob.assert_serves().await;

@@ -121,5 +121,5 @@ pub(crate) async fn long_answers_are_sent_before_a_close(net: Net) {
     assert!(matches!(called.await.unwrap(), Err(CallError::NotSent { .. })), "it can be called again");
     let Some(Frame::Reply { data, .. }) = raw.frame().await else { panic!("no answer") };
     assert_eq!(*data, *long());
-    assert!(matches!(raw.frame().await, Some(Frame::Other(MessageType::DisconnectRequest(_)))));
+    assert!(raw.farewell().await.1.ends_with("done"));
 }

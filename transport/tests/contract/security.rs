@@ -300,3 +300,19 @@ async fn calls_unread_at_a_close_are_unsent() {
     assert!(matches!(read.await.unwrap(), Err(CallError::ConnectionLost { .. })));
     assert!(matches!(unread.await.unwrap(), Err(CallError::NotSent { .. })));
 }
+
+#[tokio::test]
+async fn unread_calls_of_protocol_4_are_refused() {
+    let bob = start(local(BOB, &CONFIG)).await;
+    // A short call may pass a long one.
+    for read in [[(1, 1), (2, 100_000)], [(2, 1), (1, 100_000)]] {
+        let ((mut raw, accepted), mut held) = (bob.raw().await, Vec::new());
+        for (id, bytes) in read {
+            raw.send(Frame::Request { id, milliseconds: 60_000, request: request("hold", vec![0; bytes]) }).await;
+            held.push(bob.watch.held().await);
+        }
+        accepted.close("it leaves");
+        raw.send(Frame::Request { id: 3, milliseconds: 60_000, request: request("echo", "") }).await;
+        assert!(raw.farewell().await.0.into_iter().eq((3..1_027).rev()), "none that may have run");
+    }
+}

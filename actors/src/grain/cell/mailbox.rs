@@ -16,17 +16,19 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// The next message that is in time, and whose caller has not gone.
-    pub(super) fn next(&mut self, now: Instant, overload: &mut Overload) -> Option<Envelope> {
-        while let Some(mut envelope) = self.queue.pop_front() {
-            if !envelope.reply.is_cancelled() && overload.is_in_time(&envelope, now) {
-                self.deadline = envelope.origin.deadline;
-                self.caller = envelope.reply.take();
-                return Some(envelope);
+    /// Refuses messages that are late, or whose caller has gone, and takes the caller of the first other one. That
+    /// message stays at the front, so that the task moves it only once. False if none is left.
+    #[inline]
+    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut Overload) -> bool {
+        while let Some(envelope) = self.queue.front_mut() {
+            if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
+                (self.caller, self.deadline) = (envelope.reply.take(), envelope.origin.deadline);
+                return true;
             }
-            envelope.refuse(NotDeliveredReason::Expired);
+            envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
+            self.queue.pop_front();
         }
-        None
+        false
     }
 
     /// When a caller of this node gives up whose turn runs.
@@ -39,6 +41,7 @@ impl Work {
         (self.caller, self.deadline) = (call.reply.take(), call.origin.deadline);
     }
 
+    #[inline]
     pub(super) fn take_caller(&mut self) -> (ReplyTo, Option<Deadline>) {
         (self.caller.take(), self.deadline)
     }
@@ -83,6 +86,7 @@ pub(super) struct Overload {
 }
 
 impl Overload {
+    #[inline]
     fn is_in_time(&mut self, envelope: &Envelope, now: Instant) -> bool {
         let Some(Deadline { begin, end }) = envelope.origin.deadline else { return true };
         if !self.crowded {

@@ -2,6 +2,7 @@ use std::num::NonZeroU64;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use gristmill_core::RequestId;
 use gristmill_core::placement::{Location, Unresolved};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
@@ -10,7 +11,8 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::ClusterContext;
-use crate::call::{Answered, Deadline, Origin, ReplyTo, Unanswered};
+use crate::call::{Answered, Call, Deadline, Ended, ErrorCode, GrainError, Origin, Reply, ReplyTo, Unanswered};
+use crate::grain::kind::OnPanic;
 use crate::node::{Activator, Node, Parts, PlacementMessage};
 use crate::test_node;
 

@@ -1,0 +1,145 @@
+//! The future of a call.
+//!
+//! Nearly each call goes to a known grain at once, and is answered. It then keeps only what it waits for, since a task
+//! that moves to another core takes its future along. All else is done by a boxed future.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt as _;
+use gristmill_core::request::Failure;
+use gristmill_transport::{Outcome, PendingCall};
+use tokio::sync::{oneshot, watch};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, timeout_at};
+
+use super::attempt::{Attempts, Begun, Expect, Stop, local_reply, remote_reply, told};
+use super::message::Outgoing;
+use super::observed::Observed;
+use super::{GrainRef, RequestError, stored};
+use crate::call::{Answered, Earlier, Reply, Running};
+use crate::node::Entered;
+use crate::timer::deadline_after;
+
+/// A message on its way to a grain, however many attempts it takes.
+pub(crate) struct Delivery<'a> {
+    waits: Waits<'a>,
+    attempts: Attempts<'a>,
+    observed: Observed<'a>,
+    _under_way: Option<Entered<'a>>,
+}
+
+enum Waits<'a> {
+    /// A one-way message was sent.
+    ForNothing,
+    Local(oneshot::Receiver<Answered>),
+    Remote(PendingCall),
+    /// A lookup, a full connection, or a retry.
+    Boxed(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync + 'a>>),
+}
+
+impl GrainRef {
+    /// Begins a call, before the future is polled.
+    pub(crate) fn call<'a>(&'a self, message: &'a dyn Outgoing, idempotent: bool) -> Delivery<'a> {
+        self.deliver(message, Expect::Reply, idempotent)
+    }
+
+    pub(super) fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
+        let (node, now) = (self.cluster.node(), Instant::now());
+        node.metrics.requests.add_one();
+        let (observed, under_way) = (self.observe(node, message.name(), expect, now), node.under_way.enter());
+        let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
+        let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
+        let (deadline, idempotent) =
+            (deadline_after(now, timeout), idempotent || self.idempotent || self.key.is_some());
+        let mut attempts =
+            Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
+        let traceparent = observed.span.as_ref().map_or(&*self.traceparent, |span| &span.traceparent);
+        let waits = if under_way.is_none() {
+            Waits::failed(RequestError::NotRunning)
+        } else if let Some(earlier) = Running::earlier() {
+            Waits::boxed(attempts.clone().after(earlier, traceparent.into()))
+        } else if let Err(cycle) = attempts.inherit(traceparent) {
+            Waits::failed(cycle)
+        } else {
+            match attempts.begin(now) {
+                Some(Ok(Begun::Sent(answer))) => Waits::Remote(answer),
+                Some(Ok(Begun::Called(answer, false))) => Waits::Local(answer),
+                Some(Ok(Begun::Told)) => Waits::ForNothing,
+                begun => Waits::boxed(attempts.clone().go_on(begun)),
+            }
+        };
+        Delivery { waits, attempts, observed, _under_way: under_way }
+    }
+}
+
+impl Future for Delivery<'_> {
+    type Output = Result<Reply, RequestError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { waits, attempts, observed, .. } = self.get_mut();
+        // A task may make many calls at once. When it has used up its budget, tokio wakes its futures in the reverse
+        // order, and calls that wait for the same lookup or connection would be sent in that order: so unconstrained.
+        let reply = loop {
+            let attempted = match waits {
+                Waits::ForNothing => break told(),
+                Waits::Local(answer) => local_reply(ready!(unconstrained(answer).poll_unpin(context)).ok()),
+                Waits::Remote(answer) => match ready!(answer.poll_unpin(context)) {
+                    Ok(Outcome::Response { message, data }) => break Reply { message, data },
+                    other => remote_reply(other),
+                },
+                Waits::Boxed(rest) => {
+                    let ended = ready!(unconstrained(rest).poll_unpin(context));
+                    break ended.map_err(|error| observed.failed(attempts.grain, attempts.message.name(), error))?;
+                }
+            };
+            match attempted {
+                Ok(reply) => break reply,
+                Err(stop) => *waits = Waits::boxed(attempts.clone().go_on(Some(Err(stop)))),
+            }
+        };
+        observed.succeeded();
+        Poll::Ready(Ok(reply))
+    }
+}
+
+impl<'a> Waits<'a> {
+    #[cold]
+    fn boxed(rest: impl Future<Output = Result<Reply, RequestError>> + Send + Sync + 'a) -> Self {
+        Self::Boxed(Box::pin(rest))
+    }
+
+    fn failed(error: RequestError) -> Self {
+        Self::boxed(std::future::ready(Err(error)))
+    }
+}
+
+impl Attempts<'_> {
+    /// Takes the context of the grain that makes this call, if one does.
+    #[inline]
+    fn inherit(&mut self, traceparent: &str) -> Result<(), RequestError> {
+        if Running::is_grain() || !traceparent.is_empty() {
+            let (grain, waits) = (self.grain, matches!(self.expect, Expect::Reply));
+            let context = Running::context_for(grain.cluster.id(), &grain.identity, waits, traceparent);
+            self.context = context.map_err(|path| RequestError::CallCycle { path })?;
+        }
+        Ok(())
+    }
+
+    /// Makes the call when the earlier turns of the calling grain are stored.
+    async fn after(mut self, earlier: watch::Receiver<Earlier>, traceparent: String) -> Result<Reply, RequestError> {
+        let stored = timeout_at(self.deadline, stored(earlier)).await;
+        stored.map_err(|_| self.error(Failure::DeadlinePassed { sent: false }, 0))??;
+        self.inherit(&traceparent)?;
+        let begun = self.begin(Instant::now());
+        self.go_on(begun).await
+    }
+
+    async fn go_on(mut self, begun: Option<Result<Begun, Stop>>) -> Result<Reply, RequestError> {
+        match self.finish(begun).await {
+            Ok(reply) => Ok(reply),
+            // Boxed, since this is rare, and would make the future of every first call larger.
+            Err(stop) => Box::pin(self.retry(stop)).await,
+        }
+    }
+}

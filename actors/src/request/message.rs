@@ -1,0 +1,44 @@
+use gristmill_messages::Payload;
+use prost::Message;
+use smol_str::SmolStr;
+
+/// A message with its name. Each attempt encodes it anew, because most calls need only one.
+pub(crate) trait Outgoing: Sync {
+    fn name(&self) -> &str;
+    fn owned_name(&self) -> SmolStr;
+    fn encode(&self) -> Payload;
+}
+
+/// A name, and a message that is not encoded yet.
+pub(crate) struct Typed<'a, M>(pub(crate) &'static str, pub(crate) &'a M);
+
+/// A name, and the bytes of a message.
+pub(super) struct Encoded(pub(super) SmolStr, pub(super) Payload);
+
+impl<M: Message> Outgoing for Typed<'_, M> {
+    fn name(&self) -> &str {
+        self.0
+    }
+
+    fn owned_name(&self) -> SmolStr {
+        SmolStr::new_static(self.0)
+    }
+
+    fn encode(&self) -> Payload {
+        Payload::encode(self.1)
+    }
+}
+
+impl Outgoing for Encoded {
+    fn name(&self) -> &str {
+        &self.0
+    }
+
+    fn owned_name(&self) -> SmolStr {
+        self.0.clone()
+    }
+
+    fn encode(&self) -> Payload {
+        self.1.clone()
+    }
+}

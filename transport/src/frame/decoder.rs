@@ -1,0 +1,255 @@
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use gristmill_messages::remote::{self, RequestContext, SystemActor};
+use gristmill_messages::{ActivationId, Payload};
+use prost::{Message, decode_length_delimiter};
+use smol_str::SmolStr;
+
+use super::{
+    DROP_PARTS, Frame, FrameError, GRAIN, LAST_PART, LAST_READ, LastRead, PART, PARTS_READ, PREFIX, REPLY, REQUEST,
+};
+use crate::request::{Request, Target};
+
+/// Frames up to this size are copied out of the read buffer, into blocks of this size, so that a small payload does not
+/// keep all of the buffer.
+const COPY_UP_TO: usize = 4 * 1024;
+
+/// Takes frames out of the bytes that were read.
+///
+/// ```
+/// use gristmill_messages::remote::{CancelRequest, frame::MessageType};
+/// use gristmill_transport::frame::{self, Decoder, Frame};
+///
+/// let cancel = Frame::Other(MessageType::CancelRequest(CancelRequest { request_id: 7 }));
+/// let mut decoder = Decoder::new(1024);
+/// frame::encode(&cancel, 1024, decoder.buffer())?;
+/// assert_eq!(decoder.next_frame()?, Some(cancel));
+/// assert_eq!(decoder.next_frame()?, None);
+/// # Ok::<_, frame::FrameError>(())
+/// ```
+#[derive(Debug)]
+pub struct Decoder {
+    buffer: BytesMut,
+    copies: BytesMut,
+    /// Of a long frame.
+    parts: BytesMut,
+    /// Parts since they were last asked for.
+    parts_read: u32,
+    last_message: SmolStr,
+    /// The last request that a peer has read which closes the connection.
+    last_read: Option<LastRead>,
+    limit: usize,
+}
+
+impl Decoder {
+    /// Refuses frames of more than `limit` bytes, the prefix not counted.
+    #[must_use]
+    pub fn new(limit: usize) -> Self {
+        let (buffer, copies, parts) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
+        Self { buffer, copies, parts, parts_read: 0, last_message: SmolStr::default(), last_read: None, limit }
+    }
+
+    /// Changes the limit for the frames to come.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
+    /// The buffer to append to.
+    pub fn buffer(&mut self) -> &mut BytesMut {
+        &mut self.buffer
+    }
+
+    /// How many parts of long frames were read since this was last called. The sender waits for that number, see
+    /// [`Frame::PartsRead`].
+    pub fn parts_read(&mut self) -> u32 {
+        std::mem::take(&mut self.parts_read)
+    }
+
+    pub(crate) const fn last_read(&self) -> Option<LastRead> {
+        self.last_read
+    }
+
+    /// Forgets all that it has read. Returns whether no bytes were left.
+    pub(crate) fn restart(&mut self) -> bool {
+        std::mem::replace(self, Self::new(self.limit)).buffer.is_empty()
+    }
+
+    /// The next complete frame, or `None` when more bytes are needed.
+    ///
+    /// # Errors
+    /// Frames after an error cannot be told apart: close the connection.
+    pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
+        let mut decoded = Decoded::default();
+        self.next_into(&mut decoded)?;
+        Ok(decoded.frame)
+    }
+
+    /// As [`next_frame`](Self::next_frame). False when more bytes are needed.
+    #[inline]
+    pub(crate) fn next_into(&mut self, sink: &mut impl Sink) -> Result<bool, FrameError> {
+        loop {
+            let Some(prefix) = self.buffer.first_chunk::<PREFIX>() else { return Ok(false) };
+            let length = usize::try_from(u32::from_be_bytes(*prefix)).unwrap_or(usize::MAX);
+            if length > self.limit {
+                return Err(FrameError::TooLarge { claimed: length, limit: self.limit });
+            }
+            let Some(body) = self.buffer.get(PREFIX..PREFIX + length) else { return Ok(false) };
+            let body = match body.first() {
+                Some(&(PART | LAST_PART | DROP_PARTS)) => match self.take_part(length)? {
+                    Some(whole) => whole,
+                    None => continue,
+                },
+                Some(&LAST_READ) => {
+                    let mut ids = body.get(1..).unwrap_or_default();
+                    let mut id = || ids.try_get_u64().map_err(malformed);
+                    self.last_read = Some(LastRead { short: id()?, long: id()? });
+                    self.buffer.advance(PREFIX + length);
+                    continue;
+                }
+                _ if length <= COPY_UP_TO => {
+                    if self.copies.capacity() < length {
+                        self.copies = BytesMut::with_capacity(COPY_UP_TO);
+                    }
+                    let decoded =
+                        decode(body, &mut self.last_message, |data| Payload::copy_to(&mut self.copies, data), sink);
+                    self.buffer.advance(PREFIX + length);
+                    return decoded.map(|()| true);
+                }
+                _ => {
+                    self.buffer.advance(PREFIX);
+                    self.buffer.split_to(length).freeze()
+                }
+            };
+            return decode(&body, &mut self.last_message, |data| body.slice_ref(data).into(), sink).map(|()| true);
+        }
+    }
+
+    /// Takes the part of a long frame that comes next, and returns the whole with the last one.
+    fn take_part(&mut self, length: usize) -> Result<Option<Bytes>, FrameError> {
+        self.buffer.advance(PREFIX);
+        let part = self.buffer.split_to(length);
+        let claimed = self.parts.len() + length - 1;
+        if claimed > self.limit {
+            return Err(FrameError::TooLarge { claimed, limit: self.limit });
+        }
+        self.parts.extend_from_slice(part.get(1..).unwrap_or_default());
+        self.parts_read += u32::from(part.first() != Some(&DROP_PARTS));
+        Ok(match part.first() {
+            Some(&PART) => None,
+            Some(&LAST_PART) => Some(std::mem::take(&mut self.parts).freeze()),
+            _ => {
+                self.parts.clear();
+                None
+            }
+        })
+    }
+}
+
+/// Takes a decoded frame. A reader keeps requests and replies as they come: returned as a [`Frame`], each would be
+/// copied several times.
+pub(crate) trait Sink {
+    /// `grain` is the encoded name that a one-way request may have, or empty.
+    fn request(&mut self, id: u64, milliseconds: u32, request: Request, grain: &[u8]);
+    fn reply(&mut self, id: u64, message: SmolStr, data: Payload);
+    fn other(&mut self, frame: Frame);
+}
+
+/// The last frame, and the names of all grains.
+#[derive(Default)]
+pub(crate) struct Decoded {
+    pub(crate) frame: Option<Frame>,
+    pub(crate) grains: Vec<u8>,
+}
+
+impl Sink for Decoded {
+    fn request(&mut self, id: u64, milliseconds: u32, request: Request, grain: &[u8]) {
+        self.frame = Some(Frame::Request { id, milliseconds, request });
+        self.grains.extend_from_slice(grain);
+    }
+
+    fn reply(&mut self, id: u64, message: SmolStr, data: Payload) {
+        self.frame = Some(Frame::Reply { id, message, data });
+    }
+
+    fn other(&mut self, frame: Frame) {
+        self.frame = Some(frame);
+    }
+}
+
+/// `payload` makes the rest of the body into the message.
+#[inline(always)]
+fn decode(
+    mut body: &[u8],
+    name: &mut SmolStr,
+    payload: impl FnOnce(&[u8]) -> Payload,
+    sink: &mut impl Sink,
+) -> Result<(), FrameError> {
+    match body.first() {
+        Some(&REQUEST) => {
+            body.advance(1);
+            let actor = body.try_get_u8().map_err(malformed)?;
+            let milliseconds = body.try_get_u32().map_err(malformed)?;
+            let id = body.try_get_u64().map_err(malformed)?;
+            let target = match ActivationId::try_from(body.try_get_u64().map_err(malformed)?) {
+                Ok(activation) => Target::Activation(activation),
+                Err(_) => Target::System(SystemActor::try_from(i32::from(actor)).unwrap_or_default()),
+            };
+            let (message, context) = (body.try_get_u32().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
+            let (message, mut context) = (part(&mut body, message)?, part(&mut body, context)?);
+            let grain = grain(&mut context)?;
+            let context = match context.is_empty() {
+                true => None,
+                false => Some(Arc::new(RequestContext::decode(context).map_err(malformed)?)),
+            };
+            let data = payload(body);
+            read_name(message, name)?;
+            sink.request(id, milliseconds, Request { target, message: name.clone(), context, data }, grain);
+        }
+        Some(&REPLY) => {
+            body.advance(1);
+            let (id, message) = (body.try_get_u64().map_err(malformed)?, body.try_get_u32().map_err(malformed)?);
+            let (message, data) = (part(&mut body, message)?, payload(body));
+            read_name(message, name)?;
+            sink.reply(id, name.clone(), data);
+        }
+        Some(&PARTS_READ) => {
+            body.advance(1);
+            sink.other(Frame::PartsRead(body.try_get_u32().map_err(malformed)?));
+        }
+        _ => sink
+            .other(remote::Frame::decode(body).map_err(malformed)?.message_type.map_or(Frame::Unknown, Frame::Other)),
+    }
+    Ok(())
+}
+
+#[cold]
+fn malformed(error: impl ToString) -> FrameError {
+    FrameError::Malformed(error.to_string())
+}
+
+#[inline]
+fn part<'a>(body: &mut &'a [u8], length: u32) -> Result<&'a [u8], FrameError> {
+    let part = usize::try_from(length).ok().and_then(|length| body.split_off(..length));
+    part.ok_or_else(|| malformed("a part is longer than the frame"))
+}
+
+/// Most messages have the name of the `last` one, which needs no check and no memory.
+#[inline]
+fn read_name(bytes: &[u8], last: &mut SmolStr) -> Result<(), FrameError> {
+    if bytes != last.as_bytes() {
+        *last = SmolStr::new(str::from_utf8(bytes).map_err(malformed)?);
+    }
+    Ok(())
+}
+
+/// Takes the name of the grain out of a context that begins with it.
+#[inline]
+fn grain<'a>(context: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
+    if context.first() != Some(&GRAIN) {
+        return Ok(&[]);
+    }
+    context.advance(1);
+    let length = decode_length_delimiter(&mut *context).map_err(malformed)?;
+    context.split_off(..length).ok_or_else(|| malformed("a name is longer than its context"))
+}
