@@ -12,8 +12,9 @@
 //!
 //! `PROGRAMS` names builds of this program, separated by commas. Each has a client, and replaces all members of the one
 //! before, until the first one is back. So `.ci/update` updates members of the first released version, and goes back.
-//! Its protocol cannot tell which calls a member has left unread at its end: one in 2,000 may get no answer, and more
-//! where all wait for the processor. That version compiles this program, too: what is newer belongs in [`version`].
+//! Two faults of old members are counted apart: one that closes leaves the calls unanswered that it has not read, and
+//! its topics move without the last receipts. That version compiles this program, too: what is newer belongs in
+//! [`version`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -101,10 +102,10 @@ impl Members {
         self.ended.push(now());
     }
 
-    /// Whether a member ended within 2 s of this failure, and the nearest such member or the client is old.
+    /// Whether a member ended within 2 s of this failure, and the nearest such member is old.
     fn excuses(&self, call: &Unanswered) -> bool {
         let nearest = self.ended.iter().map(|at| at.abs_diff(call.at)).zip(&self.started).min();
-        nearest.is_some_and(|(distance, member)| distance < 2_000_000 && call.protocol.min(*member) == OLD)
+        nearest.is_some_and(|(distance, member)| distance < 2_000_000 && *member == OLD)
     }
 
     /// Replaces all members by one of this build, which takes up the stored calls that wait. Counts what went wrong.
@@ -170,7 +171,10 @@ fn calls_during<T>(
     row(case, "calls", report.answered, "");
     row(case, "activations that overlapped", overlaps, "0");
     row(case, "failed calls", report.failed.len(), "0");
-    row(case, "calls in protocol 4 without an answer at the end of a member", report.unanswered.len(), "");
+    for protocol in [OLD, PROTOCOL] {
+        let calls = report.unanswered.iter().filter(|call| call.protocol == protocol).count();
+        row(case, &format!("calls of protocol {protocol} that a closing old member left unanswered"), calls, "");
+    }
     row(case, "lost increments", report.miscounted, "0");
     row(case, "messages published", report.published, "");
     row(case, "messages heard", report.heard, report.published * programs.len() as u64);
@@ -182,7 +186,7 @@ fn calls_during<T>(
     row(case, "reminders", report.reminders, "");
     row(case, "missed reminders", missed, "0");
     report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
-    report.unanswered.iter().take(10).for_each(|call| println!("in protocol 4: {}", call.what));
+    report.unanswered.iter().take(10).for_each(|call| println!("at the end of an old member: {}", call.what));
     assert_eq!((missed, wrong_payments), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
@@ -199,7 +203,7 @@ fn quantile(times: &mut [f64], part: f64) -> f64 {
 }
 
 /// Replaces the members one after the other, without a pause.
-fn rolling_restart(case: &str, stop_first: bool) -> Report {
+fn rolling_restart(case: &str, stop_first: bool) {
     let database = run(database());
     let url = database.as_ref().map(|(_, url)| url.as_str());
     let until = now() + setting("LOOP_MS", 300_000) * 1_000;
@@ -232,11 +236,10 @@ fn rolling_restart(case: &str, stop_first: bool) -> Report {
         "",
     );
     row(case, "the longest", format_args!("{:.0} ms", report.longest), "1000 ms");
-    report
 }
 
 /// Compares the calls in the second before a sixth member joins with those in the second after.
-fn join(case: &str) -> Report {
+fn join(case: &str) {
     const SECOND: Duration = Duration::from_secs(1);
     // Each grain has a caller of its own, so that those that drain hold up no calls to others.
     let (mut report, joined) = calls_during(
@@ -283,7 +286,6 @@ fn join(case: &str) -> Report {
     row(case, "grains that moved", waits.len(), "");
     row(case, "their median wait, without the drain", format_args!("{:.1} ms", quantile(&mut waits, 0.5)), "");
     row(case, "the longest", format_args!("{:.0} ms", quantile(&mut waits, 1.0)), "100 ms");
-    report
 }
 
 fn main() {
@@ -307,27 +309,12 @@ fn main() {
         });
     }
     println!("| case | what | found | target |\n| --- | --- | --- | --- |");
-    let mut all = Report::default();
     for (case, stop_first) in [("rolling restart, start first", false), ("rolling restart, stop first", true)] {
         if wanted(case) {
-            all.add(rolling_restart(case, stop_first));
+            rolling_restart(case, stop_first);
         }
     }
     if wanted("join") {
-        all.add(join("join"));
+        join("join");
     }
-    let (calls, unanswered) = (all.answered as usize + all.unanswered.len(), all.unanswered.len());
-    let mut took: Vec<_> = all.answers.iter().map(|answer| answer.took).collect();
-    let median = quantile(&mut took, 0.5);
-    let may_be = match programs().len() {
-        1 => 0,
-        // All wait for the processor, and learn too late that a member ends.
-        _ if median > 3.0 => (calls / 1_000).max(CALLERS),
-        // A member may lose a few at once, which in a short run are more than one in 2,000.
-        _ => (calls / 2_000).max(5),
-    };
-    println!(
-        "{unanswered} of {calls} calls got no answer in protocol 4; the limit is {may_be}. The median is {median:.1} ms"
-    );
-    assert!(unanswered <= may_be, "too many calls got no answer");
 }
