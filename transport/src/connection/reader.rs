@@ -1,11 +1,7 @@
-use std::future::poll_fn;
-use std::mem::replace;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
@@ -18,9 +14,6 @@ use crate::{Connection, Handler, IncomingRequest, Request, Responder};
 
 /// Frames that are handled together, at most: the first does not wait for long.
 const TOGETHER: usize = 32;
-
-/// This long after a read, the reader stops giving way to other tasks, so that it keeps up on a busy runtime.
-const GIVE_WAY_FOR: Duration = Duration::from_millis(1);
 
 /// Room for one read.
 const READ: usize = 64 * 1024;
@@ -57,7 +50,7 @@ async fn serve(
 ) -> CloseReason {
     let mut arrived = Arrived::default();
     while !shared.is_closed() {
-        let dispatched = AssertUnwindSafe(dispatch(shared, decoder, handler, &mut arrived)).catch_unwind().await;
+        let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut arrived)));
         shared.traffic.dispatched(decoder.parts_read());
         if let Err(reason) = dispatched.unwrap_or(Err(CloseReason::HandlerPanicked)) {
             return reason;
@@ -73,7 +66,7 @@ async fn serve(
 }
 
 /// Handles all frames that have come, several at a time, so that the lock is seldom taken.
-async fn dispatch(
+fn dispatch(
     shared: &Arc<Shared>,
     decoder: &mut Decoder,
     handler: &dyn Handler,
@@ -92,25 +85,8 @@ async fn dispatch(
         }
         if let Some(frame) = arrived.other.take() {
             handle_own(shared, frame, received)?;
-        } else if is_full && received.elapsed() < GIVE_WAY_FOR {
-            give_way().await;
         }
     }
-}
-
-/// Lets the tasks run that the last frames have woken, while their messages are in the cache of this core.
-///
-/// Tokio's `yield_now` would wait until the worker has nothing else to do, and ask the system for events first.
-async fn give_way() {
-    let mut has_waited = false;
-    poll_fn(|context| {
-        if replace(&mut has_waited, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// Handles a frame of the connection itself.

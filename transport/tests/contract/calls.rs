@@ -2,7 +2,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::not_delivered::Reason;
 use gristmill_messages::remote::{CancelRequest, Lane, RequestContext, SystemActor};
@@ -285,23 +284,4 @@ pub(crate) async fn calls_back_pass_a_full_window(net: Net) {
         assert!(matches!(&outcome, Outcome::Response { data, .. } if **data == [n as u8; 2000]), "{outcome:?}");
     }
     assert_eq!([&alice, &bob].map(|side| side.served.load(Ordering::Relaxed)), [CALLS; 2]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_reader_gives_way_for_a_while() {
-    let bob = Bob::start(&Net::Memory(MemoryNetwork::new()), TransportConfig::lan()).await;
-    let ((mut raw, accepted), mut burst) = (bob.raw().await, Vec::new());
-    for id in 1..=200 {
-        let call = Frame::Request { id, milliseconds: 60_000, request: request("hold", "") };
-        frame::encode(&call, 1_024, &mut burst).unwrap();
-    }
-    let woken = tokio::spawn(async move {
-        let _first = bob.watch.held().await;
-        assert!(accepted.open_requests() < 100, "it runs before the rest of the burst is read");
-        // Moves the clock, and lets no other task run.
-        tokio::time::advance(Duration::from_millis(5)).now_or_never();
-        tokio::spawn(async move { accepted.open_requests() }).await.unwrap()
-    });
-    raw.write(&burst).await;
-    assert_eq!(woken.await.unwrap(), 200, "then the reader goes on without a pause");
 }
