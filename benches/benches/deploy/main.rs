@@ -12,9 +12,9 @@
 //!
 //! `PROGRAMS` names builds of this program, separated by commas. Each has a client, and replaces all members of the one
 //! before, until the first one is back. So `.ci/update` updates members of the first released version, and goes back.
-//! Two faults of old members are counted apart: one that closes leaves the calls unanswered that it has not read, and
-//! its topics move without the last receipts. That version compiles this program, too: what is newer belongs in
-//! [`version`].
+//! Two faults of that version are counted apart: a call may get no answer as a member closes, if the member or the
+//! client is old, and its topics move without the last receipts. That version compiles this program, too: what is newer
+//! belongs in [`version`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -102,10 +102,10 @@ impl Members {
         self.ended.push(now());
     }
 
-    /// Whether a member ended within 2 s of this failure, and the nearest such member is old.
-    fn excuses(&self, call: &Unanswered) -> bool {
+    /// The protocols of the client and of the member that ended nearest to this failure, if one did within 2 s.
+    fn between(&self, call: &Unanswered) -> Option<(u32, u32)> {
         let nearest = self.ended.iter().map(|at| at.abs_diff(call.at)).zip(&self.started).min();
-        nearest.is_some_and(|(distance, member)| distance < 2_000_000 && *member == OLD)
+        nearest.filter(|(distance, _)| *distance < 2_000_000).map(|(_, member)| (call.protocol, *member))
     }
 
     /// Replaces all members by one of this build, which takes up the stored calls that wait. Counts what went wrong.
@@ -160,8 +160,13 @@ fn calls_during<T>(
     }
     let missed = alarm::missed(&directory);
     let wrong_payments = url.map_or(0, |url| members.audit(case, url));
-    let unexcused = report.unanswered.extract_if(.., |call| !members.excuses(call));
-    report.failed.extend(unexcused.map(|call| call.what));
+    let excused = [(OLD, OLD), (OLD, PROTOCOL), (PROTOCOL, OLD)];
+    let is_excused = |call: &Unanswered| members.between(call).is_some_and(|pair| excused.contains(&pair));
+    report.failed.extend(report.unanswered.extract_if(.., |call| !is_excused(call)).map(|call| call.what));
+    for (client, member) in excused {
+        let calls = report.unanswered.iter().filter(|call| members.between(call) == Some((client, member))).count();
+        row(case, &format!("unanswered calls from protocol {client} to a closing member of {member}"), calls, "");
+    }
     let old = members.started.iter().filter(|protocol| **protocol == OLD).count();
     row(case, "members that offered protocol 4, plain", old, "");
     row(case, &format!("members that offered protocol {PROTOCOL}, with TLS"), members.started.len() - old, "");
@@ -171,10 +176,6 @@ fn calls_during<T>(
     row(case, "calls", report.answered, "");
     row(case, "activations that overlapped", overlaps, "0");
     row(case, "failed calls", report.failed.len(), "0");
-    for protocol in [OLD, PROTOCOL] {
-        let calls = report.unanswered.iter().filter(|call| call.protocol == protocol).count();
-        row(case, &format!("calls of protocol {protocol} that a closing old member left unanswered"), calls, "");
-    }
     row(case, "lost increments", report.miscounted, "0");
     row(case, "messages published", report.published, "");
     row(case, "messages heard", report.heard, report.published * programs.len() as u64);
@@ -186,9 +187,11 @@ fn calls_during<T>(
     row(case, "reminders", report.reminders, "");
     row(case, "missed reminders", missed, "0");
     report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
-    report.unanswered.iter().take(10).for_each(|call| println!("at the end of an old member: {}", call.what));
+    report.unanswered.iter().take(10).for_each(|call| println!("with protocol 4: {}", call.what));
     assert_eq!((missed, wrong_payments), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
+    // One closing member can leave a call of each caller.
+    assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
 }
