@@ -68,7 +68,7 @@ impl Health {
     }
 
     /// What is wrong although the node serves, a sentence for each: other settings on a member, or a certificate that
-    /// has expired.
+    /// has expired, is in the last tenth of its time, or was replaced by files that cannot be used.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context().map(|context| warnings(context.node())).unwrap_or_default()

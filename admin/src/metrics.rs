@@ -49,7 +49,7 @@ impl Collector for Scrape {
             out,
             "warnings",
             Gauge,
-            "Members with other settings, and expired certificates.",
+            "Members with other settings, and certificates that need renewal.",
             report.warnings.len() as f64,
         )?;
         single(

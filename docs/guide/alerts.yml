@@ -61,4 +61,4 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has other settings than a member, or an expired certificate"
+          summary: "{{ $labels.instance }} has other settings than a member, or a certificate that needs renewal"

@@ -156,11 +156,12 @@ impl Local {
         Ok(Self(Arc::new(Shared { peer, config, policy, tls })))
     }
 
-    /// Why peers would refuse this node's certificate now, if they would: it was not renewed in time.
+    /// What is wrong with this node's certificate: it has expired or is in the last tenth of its time, or its files were
+    /// replaced by some that cannot be used.
     #[must_use]
     pub fn certificate_problem(&self) -> Option<String> {
         let Tls::Certified(files) = self.tls() else { return None };
-        files.current().check_own().err()
+        files.problem()
     }
 
     pub(crate) fn policy(&self) -> &Policy {

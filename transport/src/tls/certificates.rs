@@ -98,8 +98,16 @@ fn about(path: &Path, problem: impl Display) -> String {
 /// What the files of the authority, the certificate and the key contain.
 type Texts = [Vec<u8>; 3];
 
-/// What was last read from the files that could be used, and when they were looked at.
-pub(crate) struct Renewed(Mutex<(Instant, Arc<Trust>)>);
+/// What was last read from the files that could be used.
+pub(crate) struct Renewed(Mutex<Look>);
+
+/// The last look at the files.
+struct Look {
+    at: Instant,
+    trust: Arc<Trust>,
+    /// Why they could not be used.
+    problem: Option<String>,
+}
 
 pub(crate) struct Trust {
     pub(super) keys: Keys,
@@ -112,31 +120,43 @@ pub(crate) struct Trust {
 
 impl Renewed {
     pub(crate) fn new(files: &Certificates, listens: bool) -> Result<Self, String> {
-        Ok(Self(Mutex::new((Instant::now(), Arc::new(files.parse(&files.read()?, listens)?)))))
+        let trust = Arc::new(files.parse(&files.read()?, listens)?);
+        Ok(Self(Mutex::new(Look { at: Instant::now(), trust, problem: None })))
     }
 
     pub(crate) fn current(&self) -> Arc<Trust> {
         let mut last = lock(&self.0);
-        let old = Arc::clone(&last.1);
-        if Instant::now() < last.0 + FRESH {
+        let old = Arc::clone(&last.trust);
+        if Instant::now() < last.at + FRESH {
             return old;
         }
         // Other handshakes neither read the files nor wait for them, even if a mount hangs.
-        last.0 = Instant::now() + HANGING;
+        last.at = Instant::now() + HANGING;
         drop(last);
-        let new = old.renewed().unwrap_or_else(|problem| {
+        let (trust, problem) = match old.renewed() {
+            Ok(new) => (new, None),
             // They may be half written.
-            tracing::warn!(problem, "the former certificates stay in use");
-            old
-        });
-        *lock(&self.0) = (Instant::now(), Arc::clone(&new));
-        new
+            Err(problem) => {
+                tracing::warn!(problem, "no new certificates can be used");
+                (old, Some(problem))
+            }
+        };
+        *lock(&self.0) = Look { at: Instant::now(), trust: Arc::clone(&trust), problem };
+        trust
+    }
+
+    /// What an operator has to mend, the most urgent first.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let trust = self.current();
+        let ends_soon = || about(&trust.files.certificate, "the certificate expires soon: renew it");
+        let unusable = lock(&self.0).problem.as_ref().map(|problem| format!("{problem}; the former files stay in use"));
+        trust.check_own().err().or(unusable).or_else(|| trust.ends_soon(UnixTime::now()).then(ends_soon))
     }
 }
 
 impl fmt::Debug for Renewed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        lock(&self.0).1.files.fmt(f)
+        lock(&self.0).trust.files.fmt(f)
     }
 }
 
@@ -151,9 +171,23 @@ impl Trust {
         Ok(Arc::new(new))
     }
 
-    pub(crate) fn check_own(&self) -> Result<(), String> {
+    fn check_own(&self) -> Result<(), String> {
         let checked = self.check(&self.chain, false).and_then(|()| self.check(&self.chain, self.listens));
         checked.map_err(|problem| about(&self.files.certificate, format!("the certificate {problem}")))
+    }
+
+    /// Whether the own certificate is in the last tenth of its time. Tools renew it long before that.
+    fn ends_soon(&self, now: UnixTime) -> bool {
+        let Some(Ok(own)) = self.chain.first().map(EndEntityCert::try_from) else { return false };
+        // Webpki tells the dates only in its errors.
+        let error_at = |seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            own.verify_for_usage(&[], &[], &[], time, KeyUsage::client_auth(), None, None).err()
+        };
+        let begin =
+            if let Some(Error::CertNotValidYet { not_before, .. }) = error_at(0) { not_before.as_secs() } else { 0 };
+        let Some(Error::CertExpired { not_after, .. }) = error_at(u64::MAX) else { return false };
+        not_after.as_secs().saturating_sub(now.as_secs()) < not_after.as_secs().saturating_sub(begin) / 10
     }
 
     /// What is wrong with a certificate, in words that follow "the certificate".
@@ -184,5 +218,20 @@ impl Trust {
         }
         let own: Vec<_> = first.valid_dns_names().chain(first.valid_uri_names()).collect();
         Err(format!("is for {own:?}, not for {}", self.files.names.join(" or ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_ends_soon_in_its_last_tenth() {
+        // It holds from 2020 to 2119.
+        let files = Certificates::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates"), "shop.internal");
+        let trust = Renewed::new(&files, true).unwrap().current();
+        let ends_soon =
+            |year: u64| trust.ends_soon(UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_556_952)));
+        assert_eq!([2021, 2109, 2111, 2119].map(ends_soon), [false, false, true, true]);
     }
 }

@@ -259,7 +259,8 @@ async fn certificates_are_renewed_while_connections_stay() {
     let own = std::env::temp_dir().join(format!("gristmill-renewed-{}.crt", std::process::id()));
     std::fs::copy(file("foreign.crt"), &own).unwrap();
     let both = shop().authority(file("both.crt"));
-    let bob = start(certified(BOB, both.clone().certificate(&own)).unwrap()).await;
+    let renewed = certified(BOB, both.clone().certificate(&own)).unwrap();
+    let bob = start(renewed.clone()).await;
     let [lenient, strict] = [both, shop()].map(|certificates| certified(ALICE, certificates).unwrap());
     let connection = bob.dial_as(&lenient).await.0.unwrap();
     assert!(bob.dial_as(&strict).await.0.is_err());
@@ -272,8 +273,9 @@ async fn certificates_are_renewed_while_connections_stay() {
     };
     tokio::select! {
         () = goes_on => panic!("a file that is half written was used"),
-        () = is_logged("the former certificates stay in use") => {}
+        () = is_logged("no new certificates can be used") => {}
     }
+    assert!(renewed.certificate_problem().unwrap().ends_with("no certificate in PEM; the former files stay in use"));
     std::fs::copy(file("tls.crt"), &own).unwrap();
     in_time(async {
         while bob.dial_as(&strict).await.0.is_err() {
@@ -281,6 +283,7 @@ async fn certificates_are_renewed_while_connections_stay() {
         }
     })
     .await;
+    assert_eq!(renewed.certificate_problem(), None);
     assert_echoes(&connection).await;
     std::fs::remove_file(own).unwrap();
 }
