@@ -156,8 +156,8 @@ impl Local {
         Ok(Self(Arc::new(Shared { peer, config, policy, tls })))
     }
 
-    /// What is wrong with this node's certificate: it has expired or is in the last tenth of its time, or its files were
-    /// replaced by some that cannot be used.
+    /// What is wrong with this node's certificate: it has expired or is in the last tenth of its time, or its files
+    /// were replaced by some that cannot be used.
     #[must_use]
     pub fn certificate_problem(&self) -> Option<String> {
         let Tls::Certified(files) = self.tls() else { return None };
