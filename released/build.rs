@@ -1,5 +1,9 @@
 //! Compiles the messages of the examples and of the tests.
 
+#[path = "0.1.1/build.rs"]
+mod v0_1_1;
+
 fn main() -> Result<(), gristmill_build::Error> {
-    gristmill_build::compile(&["examples/tally.proto", "tests/released/warehouse.proto"])
+    gristmill_build::compile(&["examples/tally.proto", "tests/released/warehouse.proto"])?;
+    v0_1_1::compile()
 }

@@ -1,4 +1,4 @@
-//! The code of the README and the guide of the first released version: see `README.md` beside this crate.
+//! The code of the README and the guide of each released version: see `README.md` beside this crate.
 
 #[cfg(doctest)]
 mod pages {
@@ -20,4 +20,38 @@ mod pages {
     struct FromProtoactorGo;
     #[doc = include_str!("../docs/guide/from-ractor.md")]
     struct FromRactor;
+}
+
+#[cfg(doctest)]
+mod pages_0_1_1 {
+    #[doc = include_str!("../0.1.1/docs/README.md")]
+    struct Readme;
+    #[doc = include_str!("../0.1.1/docs/macro.md")]
+    struct Macro;
+    #[doc = include_str!("../0.1.1/docs/guide/deploying.md")]
+    struct Deploying;
+    #[doc = include_str!("../0.1.1/docs/guide/errors.md")]
+    struct Errors;
+    #[doc = include_str!("../0.1.1/docs/guide/grpc.md")]
+    struct Grpc;
+    #[doc = include_str!("../0.1.1/docs/guide/nodes.md")]
+    struct Nodes;
+    #[doc = include_str!("../0.1.1/docs/guide/queries.md")]
+    struct Queries;
+    #[doc = include_str!("../0.1.1/docs/guide/rows.md")]
+    struct Rows;
+    #[doc = include_str!("../0.1.1/docs/guide/running.md")]
+    struct Running;
+    #[doc = include_str!("../0.1.1/docs/guide/security.md")]
+    struct Security;
+    #[doc = include_str!("../0.1.1/docs/guide/state.md")]
+    struct State;
+    #[doc = include_str!("../0.1.1/docs/guide/tables.md")]
+    struct Tables;
+    #[doc = include_str!("../0.1.1/docs/guide/testing.md")]
+    struct Testing;
+    #[doc = include_str!("../0.1.1/docs/guide/time.md")]
+    struct Time;
+    #[doc = include_str!("../0.1.1/docs/guide/topics.md")]
+    struct Topics;
 }
