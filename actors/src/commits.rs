@@ -17,6 +17,8 @@
 //!
 //! If the wake is lost, or bob's member ends, the [watchers](crate::watcher) find the row within about a second.
 
+#[cfg(test)]
+mod golden;
 mod keyed;
 mod pipeline;
 mod queue;

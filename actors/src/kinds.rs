@@ -15,3 +15,14 @@ pub(crate) const DRAINED: &str = "gristmill/drained";
 pub(crate) fn is_own(kind: &str) -> bool {
     [TOPIC_KIND, WATCHERS, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reserved_kinds_never_change() {
+        let golden = ["topic", "gristmill/watcher", "gristmill/index/", "gristmill/drained"];
+        assert_eq!([TOPIC_KIND, WATCHERS, INDEXES, DRAINED], golden);
+    }
+}

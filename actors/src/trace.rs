@@ -53,6 +53,8 @@ impl CallSpan {
         macro_rules! span {
             ($name:literal) => {
                 info_span!(
+                    // Users filter by the target, so it must not follow the module path.
+                    target: "gristmill::trace",
                     $name,
                     grain.kind = grain.kind,
                     grain.name = grain.identity,

@@ -363,6 +363,20 @@ mod tests {
     }
 
     #[test]
+    fn claim_encoding_never_changes() {
+        let claim = Claim { process: Some(Process { space: "boot".into(), number: 300 }), ..claim(&[3, 4], "5") };
+        let fields: [&[u8]; 5] = [
+            b"\x0a\x04shop",
+            b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
+            b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
+            b"\x1a\x015",
+            b"\x22\x09\x0a\x04boot\x10\xac\x02",
+        ];
+        assert_eq!(claim.encode_to_vec(), fields.concat());
+        assert_eq!(Claim::decode(&*fields.concat()), Ok(claim));
+    }
+
+    #[test]
     fn live_members_answer_and_dead_ones_are_replaced() {
         let (own, now) = (claim(&[5], ""), Instant::now());
         let judge = |stored, standing| judge(&stored, &own, false, standing, now);

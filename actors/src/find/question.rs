@@ -149,3 +149,36 @@ fn cut<T>(found: &mut Vec<T>, limit: usize) -> Option<&T> {
     found.truncate(limit);
     found.last().filter(|_| has_more)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn question_encoding_never_changes() {
+        let question = Question {
+            kind: "lot".into(),
+            index: Some("ends".into()),
+            start: "from".into(),
+            end: "to".into(),
+            descending: true,
+            after: "vase".into(),
+            limit: Some(300),
+        };
+        let golden = b"\x0a\x03lot\x12\x04ends\x1a\x04from\x22\x02to\x28\x01\x32\x04vase\x38\xac\x02";
+        assert_eq!(question.encode_to_vec(), golden);
+        assert_eq!(Question::decode(&golden[..]), Ok(question));
+        // A limit of zero is sent, because no limit asks for a count.
+        assert_eq!(Question { limit: Some(0), ..Question::default() }.encode_to_vec(), b"\x38\0");
+        assert_eq!(METHOD, "find");
+    }
+
+    #[test]
+    fn found_encoding_never_changes() {
+        let names = vec!["lamp".into(), "vase".into()];
+        let found = Found { names, next: Some("next".into()), count: 300, incomplete: Some("why".into()) };
+        let golden = b"\x0a\x04lamp\x0a\x04vase\x12\x04next\x18\xac\x02\x22\x03why";
+        assert_eq!(found.encode_to_vec(), golden);
+        assert_eq!(Found::decode(&golden[..]), Ok(found));
+    }
+}

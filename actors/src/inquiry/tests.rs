@@ -50,3 +50,8 @@ fn fields_keep_their_numbers() {
     }
     assert_eq!(all.concat(), std::fs::read_to_string(file).unwrap());
 }
+
+#[test]
+fn message_names_never_change() {
+    assert_eq!([Inquiry::full_name(), Findings::full_name()], ["gristmill.Inquiry", "gristmill.Findings"]);
+}

@@ -44,3 +44,25 @@ pub(super) fn is_unknown(method: &str, error: &RequestError) -> bool {
     let untyped = || GrainError::from(DecodeError::OtherMessage { name: method.into() });
     matches!(error, RequestError::Rejected(error) if error.is_unknown_call() || *error == untyped())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::call::ErrorCode;
+
+    /// Nodes recognise these errors of their peers by the text.
+    #[test]
+    fn unknown_method_errors_never_change() {
+        let error = |text| GrainError::new(ErrorCode::Unimplemented, text);
+        let typed = error("the grains `clock` on host:1 do not know the call `ring`: they may be an older version");
+        let untyped = error("unexpected message ring");
+
+        let sent = GrainError::unknown_call(&("clock", "a").into(), "host:1", "ring");
+        assert_eq!(sent, typed.clone().with("gristmill:lacked-by", "clock/a"));
+        assert_eq!(GrainError::from(DecodeError::OtherMessage { name: "ring".into() }), untyped);
+
+        assert!(is_unknown("ring", &RequestError::Rejected(typed)));
+        assert!(is_unknown("ring", &RequestError::Rejected(untyped)));
+        assert!(!is_unknown("ring", &RequestError::Rejected(error("not written yet"))));
+    }
+}
