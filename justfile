@@ -19,6 +19,11 @@ test *arguments='--workspace':
 explore minutes='60':
     .ci/explore {{ minutes }}
 
+# Rolling upgrades from each released version and rollbacks, for so many seconds each.
+upgrade seconds='3600':
+    .ci/update {{ seconds }}
+    .ci/update --from 0.1.0 {{ seconds }}
+
 # The proof that core and messages need no std.
 no-std:
     .ci/no-std

@@ -11,7 +11,7 @@ use gristmill_benches::{say, setting};
 use prost::Message;
 
 use crate::member::Counted;
-use crate::{GRAINS, PATIENCE, alarm, config, end_of_input, now, version};
+use crate::{GRAINS, KEYED, PATIENCE, alarm, config, end_of_input, now, version};
 
 /// Answers that a caller keeps, at most.
 const KEPT: usize = 8_192;
@@ -76,6 +76,9 @@ pub(crate) struct Report {
     /// Publications that were under way when the activation of their topic ended.
     #[prost(uint64, tag = "11")]
     pub(crate) unsure: u64,
+    /// Calls that were repeated with their idempotency key and got the same answer.
+    #[prost(uint64, tag = "12")]
+    pub(crate) repeated: u64,
 }
 
 impl Report {
@@ -102,6 +105,7 @@ impl Report {
         self.longest = self.longest.max(other.longest);
         self.reminders += other.reminders;
         self.unsure += other.unsure;
+        self.repeated += other.repeated;
     }
 
     fn note(&mut self, answer: Answer) {
@@ -219,6 +223,10 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
         tokio::spawn(publish(context.clone(), number, own, Arc::clone(&stopped))),
         tokio::spawn(alarm::set(context.clone(), directory.to_owned(), number, Arc::clone(&stopped))),
     ];
+    if directory.join(KEYED).exists() {
+        let payments = version::pay_with_keys(context.clone(), directory.to_owned(), client, Arc::clone(&stopped));
+        tasks.push(tokio::spawn(payments));
+    }
     tasks.extend((client..callers).step_by(clients).map(|caller| {
         let grains = (caller..GRAINS).step_by(callers);
         let grains = grains.map(|grain| (grain, context.grain(("counter", grain.to_string())))).collect();

@@ -11,10 +11,11 @@
 //! long the slowest grains take to end.
 //!
 //! `PROGRAMS` names builds of this program, separated by commas. Each has a client, and replaces all members of the one
-//! before, until the first one is back. So `.ci/update` updates members of the first released version, and goes back.
-//! Two faults of that version are counted apart: a call may get no answer as a member closes, if the member or the
-//! client is old, and its topics move without the last receipts. That version compiles this program, too: what is newer
-//! belongs in [`version`].
+//! before, until the first one is back. `.ci/update` uses this for a rolling upgrade from a released version, and the
+//! rollback. Unless one build is 0.1.0, the clients also use idempotency keys, collections and indexes, and no call may
+//! fail. Two faults of 0.1.0 are counted separately: a call may get no answer as a member closes, if the member or the
+//! client is old, and its topics move without the last receipts. Released versions compile this program, too, so code
+//! that needs more than 0.1.0 belongs in [`version`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -41,10 +42,12 @@ const MEMBERS: usize = 5;
 const GRAINS: usize = 1_000;
 const CALLERS: usize = 64;
 const CLUSTER: &str = "bench";
-/// The protocol of the first released version.
+/// The protocol of 0.1.0.
 const OLD: u32 = 4;
 /// The file with the address of PostgreSQL, if that is the storage.
 const DATABASE: &str = "database";
+/// The file whose presence makes clients pay with idempotency keys.
+const KEYED: &str = "keyed";
 /// On a busy machine a call may take long, which is no failure.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -75,6 +78,10 @@ fn programs() -> Vec<String> {
     std::env::var("PROGRAMS").unwrap_or_else(|_| own()).split(',').map(str::to_owned).collect()
 }
 
+fn protocol(program: &str) -> u32 {
+    OtherProcess::start_build(program, "protocol").said.parse().unwrap()
+}
+
 /// The processes of a cluster, oldest first.
 struct Members {
     directory: PathBuf,
@@ -90,7 +97,7 @@ impl Members {
     /// Each program replaces all members of the one before.
     fn start(&mut self, listen: &str) {
         let program = &self.programs[self.started.len() / MEMBERS % self.programs.len()];
-        let protocol = OtherProcess::start_build(program, "protocol").said.parse().unwrap();
+        let protocol = protocol(program);
         let member = OtherProcess::start_build(program, &self.argument(&["member", listen]));
         assert_eq!(offer::offer(&member.said), (protocol, protocol > OLD), "the protocol of {program}, and TLS");
         self.processes.push_back(member);
@@ -144,6 +151,10 @@ fn calls_during<T>(
         std::fs::write(directory.join(DATABASE), url).unwrap();
     }
     let (programs, processes, started, ended) = (programs(), VecDeque::new(), Vec::new(), Vec::new());
+    let is_keyed = url.is_some() && programs.len() > 1 && programs.iter().all(|program| protocol(program) > OLD);
+    if is_keyed {
+        std::fs::write(directory.join(KEYED), "").unwrap();
+    }
     let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started, ended };
     (0..MEMBERS).for_each(|index| members.start(&listen(index)));
     let [clients, callers] = [programs.len(), callers].map(|number| number.to_string());
@@ -184,12 +195,14 @@ fn calls_during<T>(
     // one publication under way when a member joins or leaves.
     let may_be_unsure = 2 * old * programs.len();
     row(case, "publications without a receipt when their topic moved", report.unsure, may_be_unsure);
+    row(case, "calls repeated with their idempotency key", report.repeated, "");
     row(case, "reminders", report.reminders, "");
     row(case, "missed reminders", missed, "0");
     report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
     report.unanswered.iter().take(10).for_each(|call| println!("with protocol 4: {}", call.what));
     assert_eq!((missed, wrong_payments), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
+    assert!(!is_keyed || report.repeated > 0, "{case}: no call was repeated with its idempotency key");
     // One closing member can leave a call of each caller.
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");

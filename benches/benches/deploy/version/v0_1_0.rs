@@ -1,9 +1,13 @@
-//! Takes the place of `version.rs` in the first released version, which has no turns. That build runs members and
-//! clients; today's starts them.
+//! Replaces `version.rs` in the build of 0.1.0, which has no transactional turns. That build only runs members and
+//! clients; the current one starts them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use gristmill::{ClusterContext, GrainError, Kind};
+
+use crate::client::Report;
 
 pub(crate) const PROTOCOL: u32 = 4;
 
@@ -17,6 +21,10 @@ pub(crate) fn kinds() -> Vec<Kind> {
 
 pub(crate) async fn pay(_: &Path, _: &ClusterContext) {
     crate::end_of_input().await;
+}
+
+pub(crate) async fn pay_with_keys(_: ClusterContext, _: PathBuf, _: usize, _: Arc<AtomicBool>) -> Report {
+    unreachable!("this build has no idempotency keys")
 }
 
 pub(crate) async fn audit(_: &str, _: &Path, _: &str, _: &str) -> u64 {
