@@ -75,6 +75,33 @@ pub const fn grain_call<F>(call: F) -> GrainCall<F> {
     GrainCall::new(call)
 }
 
+/// The `Deref` target of a client `C`, which provides `client.once(key)`.
+///
+/// Programs for 0.1.0 may define their own `once` on a client. That conflicts with a generated inherent method, but
+/// only shadows one that is reached through `Deref`. The target is a trait object so that the client can dereference to
+/// itself, and callers need no import.
+pub trait Keyed<C>: Send + Sync {
+    /// Visible on every client, so its name must not collide with a method of the program.
+    fn __with_key(&self, key: &str) -> C;
+}
+
+impl<C> dyn Keyed<C> {
+    /// The same grain, whose calls run once for this idempotency key, however often they are sent within a day.
+    pub fn once(&self, key: impl AsRef<str>) -> C {
+        self.__with_key(key.as_ref())
+    }
+}
+
+/// Provides `Client::once(&client, key)`, because paths do not follow `Deref`. The macro imports it beside the client.
+pub trait OnceByPath: Keyed<Self> + Sized {
+    /// Takes no `self`, so that it does not make `client.once(…)` ambiguous with an extension trait of the program.
+    fn once(client: &Self, key: impl AsRef<str>) -> Self {
+        client.__with_key(key.as_ref())
+    }
+}
+
+impl<C: Keyed<C>> OnceByPath for C {}
+
 /// Calls a method of a grain.
 ///
 /// # Errors

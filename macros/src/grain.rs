@@ -35,15 +35,8 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
     let client_doc = format!("Calls a grain of the kind `{kind}`, see [`{name}`]. A cheap clone.");
     let kind_doc = format!("The kind `{kind}`, whose activations are made by `factory`.");
     let requests = calls.iter().map(|call| call.request(visibility));
-    // A method of this name came first.
-    let once = calls.iter().all(|call| call.signature.ident != "once").then(|| {
-        quote! {
-            /// The same grain, whose calls run once with this key, however often they are sent within a day.
-            #visibility fn once(&self, key: impl ::core::convert::AsRef<str>) -> Self {
-                Self(self.0.clone().once(key))
-            }
-        }
-    });
+    // A call named `once` takes precedence.
+    let once = calls.iter().all(|call| call.signature.ident != "once").then(|| once(&client, visibility));
     Ok(quote! {
         #(#attributes)*
         #visibility trait #name: #send #sync + ::core::marker::Sized + 'static #(+ #bounds)* {
@@ -142,8 +135,6 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 Self(self.0.clone().idempotent())
             }
 
-            #once
-
             /// For calls without types, and to deactivate the grain.
             #visibility fn grain(&self) -> &::gristmill::GrainRef {
                 &self.0
@@ -163,7 +154,33 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 &self.0.identity().identity
             }
         }
+
+        #once
     })
+}
+
+/// Gives the client `once` without defining an inherent method, which would conflict with one of the program.
+fn once(client: &Ident, visibility: &syn::Visibility) -> TokenStream {
+    quote! {
+        /// Provides `once(key)`: the same grain, whose calls run once for this idempotency key within a day.
+        impl ::core::ops::Deref for #client {
+            type Target = dyn ::gristmill::generated::Keyed<Self>;
+
+            fn deref(&self) -> &Self::Target {
+                self
+            }
+        }
+
+        impl ::gristmill::generated::Keyed<#client> for #client {
+            fn __with_key(&self, key: &str) -> Self {
+                Self(self.0.clone().once(key))
+            }
+        }
+
+        #[doc(hidden)]
+        #[allow(unused_imports)]
+        #visibility use ::gristmill::generated::OnceByPath as _;
+    }
 }
 
 /// One method of the trait.

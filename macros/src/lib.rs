@@ -33,6 +33,8 @@ use proc_macro::TokenStream;
 ///   `BALANCE`. Timers and reminders call the method by it: `context.timer(Self::BALANCE, period)`.
 /// - `AccountClient`, which calls the grains. `deadline` and `idempotent` return one with that option.
 ///   `#[gristmill::grain(client = Teller)]` gives it another name.
+/// - `client.once(key)`, which returns a client whose calls have this idempotency key. The client provides it through
+///   `Deref`, so a method of your own named `once` takes precedence; `(*client).once(key)` still reaches this one.
 ///
 /// To test code that calls a grain, start a member in the test that hosts another implementation of the trait.
 #[proc_macro_attribute]

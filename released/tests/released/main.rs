@@ -10,6 +10,7 @@ mod gossip;
 #[path = "../../stored/grains.rs"]
 mod grains;
 mod macros;
+mod names;
 mod networks;
 mod nodes;
 #[path = "../../../testkit/tests/storage/postgres.rs"]
