@@ -3,6 +3,7 @@
 mod door;
 mod error;
 mod own;
+mod priority;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use tokio::time::Instant;
 
 pub(crate) use self::door::{Answered, Door, Ended, Envelope, Glance, Refused, ReplyTo, Unanswered};
 pub use self::error::{ErrorCode, GrainError};
-pub(crate) use self::own::{KEYED, KeyedCall, TICKET, WAKE};
+pub(crate) use self::own::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
+pub(crate) use self::priority::Priority;
 use crate::trace::CallSpan;
 
 /// A message that travels with its name, as in a topic: each type with [`prost::Message`] and [`prost::Name`].
@@ -152,6 +154,8 @@ pub(crate) struct Running {
     pub(crate) activates: bool,
     /// The text of its last panic, which is told to operators but not to callers.
     pub(crate) panic: String,
+    /// Set while it handles a durable call, for which no caller waits.
+    pub(crate) background: Option<Arc<Priority>>,
 }
 
 /// What has become of the turns before one.
@@ -169,6 +173,12 @@ thread_local! {
 }
 
 impl Running {
+    /// A grain that is active, and handles no message yet.
+    pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
+        let (origin, panic) = (Origin::default(), String::new());
+        Self { origin, earlier: None, span: None, grain, member, activates: false, panic, background: None }
+    }
+
     pub(crate) fn has_callers(&self) -> bool {
         self.origin.context.as_ref().is_some_and(|context| !context.callers.is_empty())
     }
@@ -202,6 +212,12 @@ impl Running {
     #[inline]
     pub(crate) fn deadline() -> Option<Instant> {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
+    }
+
+    /// The priority of the running grain, unless a caller waits for what it does.
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    pub(crate) fn background() -> Option<Arc<Priority>> {
+        RUNNING.with_borrow(|running| running.as_ref()?.background.clone())
     }
 
     /// What has to be stored before others hear of the running grain.

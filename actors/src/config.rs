@@ -28,6 +28,9 @@ use crate::trace::Propagator;
 
 const DEFAULT_EVENT_BUFFER: usize = 1_024;
 
+/// Four times the largest message.
+const DEFAULT_MAX_STATE_SIZE: usize = 64 * 1024 * 1024;
+
 /// The configuration of a node, built with [`ClusterConfig::builder`].
 #[derive(Clone)]
 pub struct ClusterConfig {
@@ -63,6 +66,7 @@ impl ClusterConfig {
                     pid_cache: NonZeroUsize::new(1_000_000).unwrap_or(NonZeroUsize::MIN),
                     metrics: true,
                     storage: None,
+                    max_state_size: DEFAULT_MAX_STATE_SIZE,
                     indexes: Vec::new(),
                 },
                 listen: "127.0.0.1:0".into(),
@@ -265,6 +269,15 @@ impl ClusterConfigBuilder {
     /// need the same storage, and no other cluster may use it.
     pub fn storage(mut self, storage: impl GrainStorage) -> Self {
         self.config.settings.storage = Some(Arc::new(storage));
+        self
+    }
+
+    /// The largest encoded [`State`](crate::State) that a grain may save, in bytes. Default 64 MiB.
+    ///
+    /// Each save writes the whole state, takes several times its size in memory, and delays the saves of other grains.
+    /// A larger state that is already stored still loads, and can be saved as long as it does not grow.
+    pub const fn max_state_size(mut self, bytes: usize) -> Self {
+        self.config.settings.max_state_size = bytes;
         self
     }
 

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use gristmill_core::transaction::encode_canonical;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use prost::Message;
 use smol_str::SmolStr;
@@ -115,7 +116,8 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     if is_taken(grain.identity(), method, message) {
         return pending().await;
     }
-    let reply = grain.call(&Typed(method, message), idempotent).await?;
+    let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
+    let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
     reply.data.decode().map_err(|error| RequestError::UnexpectedReply {
         expected: format!("the answer to {method}"),
         problem: error.to_string(),
@@ -130,5 +132,8 @@ pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, mes
     if is_taken(grain.identity(), method, message) {
         return pending().await;
     }
-    grain.tell(Typed(method, message)).await
+    match grain.canonical(method, || encode_canonical(message)) {
+        Some(keyed) => Box::pin(grain.tell(keyed)).await,
+        None => grain.tell(Typed(method, message)).await,
+    }
 }

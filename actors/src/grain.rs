@@ -35,7 +35,7 @@ pub use self::hosted::{Answer, HostedCall};
 pub use self::kind::{Kind, OnPanic};
 use crate::ClusterContext;
 use crate::call::{Call, Envelope, GrainError, Reply};
-use crate::commits::Commits;
+use crate::persistence::Driver;
 use crate::record::Outcome;
 use crate::storage::{Sql, SqlRow, StorageError};
 use crate::sync::lock;
@@ -90,8 +90,8 @@ pub struct GrainContext {
     pub(crate) cluster: ClusterContext,
     since: Instant,
     background: Arc<Mutex<Background>>,
-    /// What it has not stored yet, once it has a [`State`](crate::State) or a [`Turn`](crate::Turn).
-    commits: OnceLock<Arc<Commits>>,
+    /// Runs its transactions, once it has a [`State`](crate::State) or a [`Turn`](crate::Turn).
+    driver: OnceLock<Arc<Driver>>,
     /// [`ACTIVATES`], [`STOPS`] or [`ACTIVE`].
     begin: AtomicU8,
 }
@@ -124,7 +124,7 @@ impl GrainContext {
             cluster,
             since: Instant::now(),
             background: Arc::default(),
-            commits: OnceLock::new(),
+            driver: OnceLock::new(),
             begin: AtomicU8::new(ACTIVATES),
         }
     }
@@ -231,7 +231,7 @@ impl GrainContext {
     /// # Errors
     /// [`StorageError::Statement`] if it is wrong or would change something; else see [`StorageError`].
     pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, StorageError> {
-        self.commits().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(StorageError::of_reading)
+        self.driver().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(StorageError::of_reading)
     }
 
     /// The context of one turn, which has begun.
@@ -243,7 +243,7 @@ impl GrainContext {
             cluster: self.cluster.clone(),
             since: self.since,
             background: Arc::clone(&self.background),
-            commits: self.commits.clone(),
+            driver: self.driver.clone(),
             begin: AtomicU8::new(ACTIVE),
         }
     }
@@ -264,19 +264,19 @@ impl GrainContext {
     }
 
     /// None if the member has no storage.
-    pub(crate) fn commits(&self) -> Option<&Arc<Commits>> {
-        if let Some(commits) = self.commits.get() {
-            return Some(commits);
+    pub(crate) fn driver(&self) -> Option<&Arc<Driver>> {
+        if let Some(driver) = self.driver.get() {
+            return Some(driver);
         }
         let storage = self.cluster.storage()?;
         let (cluster, grain) = (self.cluster.clone(), Arc::clone(&self.identity));
-        Some(self.commits.get_or_init(|| Arc::new(Commits::new(storage, cluster, grain, self.activation))))
+        Some(self.driver.get_or_init(|| Arc::new(Driver::new(storage, cluster, grain, (self.activation, self.epoch)))))
     }
 
-    /// What it has not stored yet, if it ever stores something.
+    /// None as long as it has not used the storage.
     #[inline]
-    pub(crate) fn known_commits(&self) -> Option<&Arc<Commits>> {
-        self.commits.get()
+    pub(crate) fn known_driver(&self) -> Option<&Arc<Driver>> {
+        self.driver.get()
     }
 
     /// Whether something that was spawned has not ended.

@@ -20,14 +20,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::topology::Topology;
+use gristmill_core::transaction::keys::behind;
 use gristmill_core::{KindName, Member};
 use gristmill_messages::StableHasher;
 use prost::Message;
 
 pub(crate) use self::status::{Status, stored_indexes};
-use crate::key::{Key, behind, bytes_of};
+use crate::key::{Key, bytes_of};
 use crate::kinds::INDEXES;
-use crate::storage::{Record, RowChange};
+use crate::storage::{Record, RowChange, has_state};
 
 /// Bytes of a value that sort. A hash stands for the rest, so that an entry fits into an index of PostgreSQL.
 const SORTED: usize = 500;
@@ -191,7 +192,7 @@ pub(crate) fn entries<'a>(
     record: Option<&Record>,
 ) -> BTreeSet<Bytes> {
     let (mut entries, mut state) = (BTreeSet::new(), None);
-    let Some(record) = record.filter(|record| record.has_state()) else { return entries };
+    let Some(record) = record.filter(|record| has_state(record)) else { return entries };
     for index in indexes {
         let state = state.get_or_insert_with(|| (index.decode)(record.data.clone()));
         match state.as_deref().map(|state| catch_unwind(AssertUnwindSafe(|| (index.values)(state)))) {

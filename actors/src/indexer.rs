@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::commits::scan;
 use crate::index::{self, AnyIndex, IndexId, Status, stored_indexes};
 use crate::node::Node;
-use crate::storage::{GrainStorage, Order, RowChange, StorageError};
+use crate::persistence::scan;
+use crate::storage::{GrainStorage, Order, RowChange, StorageError, has_state};
 
 /// Grains or entries in one commit.
 const TOGETHER: usize = 500;
@@ -163,7 +163,7 @@ impl Indexer {
     async fn add(&self, index: &AnyIndex, names: &[String], status: &mut Status<'_>) -> Result<(), StorageError> {
         let read = || async {
             let records = self.storage.load_many(&index.id.kind, names).await?;
-            let mut states = records.iter().flatten().filter(|record| record.has_state()).peekable();
+            let mut states = records.iter().flatten().filter(|record| has_state(record)).peekable();
             if states.peek().is_some() && !states.any(|record| index.can_read(record)) {
                 let AnyIndex { id, state, .. } = index;
                 return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the states are none")));

@@ -12,6 +12,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use gristmill_core::transaction::keys::behind;
 
 /// A key of [`Rows`](crate::Rows), or a value of an [`Index`](crate::Index): an integer, `bool`, `String`, `Vec<u8>`,
 /// `SystemTime`, or a tuple of up to four of these. Keys sort as in Rust, so text by its bytes.
@@ -52,16 +53,6 @@ pub(crate) fn span<K>(prefix: &[u8], keys: &impl RangeBounds<K>, bytes: impl Fn(
         Bound::Unbounded => behind(prefix),
     };
     start.clone()..end.max(start)
-}
-
-/// The first key behind all that begin with these bytes, of which the first is a letter.
-pub(crate) fn behind(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while end.pop_if(|last| *last == u8::MAX).is_some() {}
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end.into()
 }
 
 macro_rules! integers {

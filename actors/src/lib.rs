@@ -74,7 +74,6 @@
 mod address;
 mod call;
 mod cluster;
-mod commits;
 mod config;
 mod context;
 mod event;
@@ -93,6 +92,7 @@ mod member_list;
 mod metrics;
 mod node;
 mod operator;
+mod persistence;
 mod pid_cache;
 mod placement;
 mod provider;
@@ -113,13 +113,11 @@ mod timer;
 mod topic;
 mod trace;
 mod turn;
-mod watcher;
 
 pub use call::{Call, DecodeError, ErrorCode, GrainError, NamedMessage, Reply};
 pub use cluster::{
     Cluster, ClusterActor, ClusterArguments, ClusterMessage, ClusterState, Shutdown, ShutdownError, StartError,
 };
-pub use commits::RefusedCall;
 pub use config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
 pub use context::{ClusterContext, NotRunning, Unhealthy};
 pub use event::{ClusterEvent, EventStream, FenceReason, Operation, TopologyApplyError, TopologyPart};
@@ -140,6 +138,8 @@ pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
 #[doc(inline)]
 pub use gristmill_core::topology::{InvalidTopology, Topology, TopologyUpdated};
 #[doc(inline)]
+pub use gristmill_core::transaction::CallStatus;
+#[doc(inline)]
 pub use gristmill_core::{Address, KindName, Member, MemberStatus, Timestamp};
 pub use gristmill_macros::grain;
 #[doc(inline)]
@@ -154,6 +154,7 @@ pub use key::{Key, TupleKey};
 pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 pub use node::MemberInfo;
 pub use operator::{DrainPlan, Operator, OperatorError, Returned};
+pub use persistence::{DurableCall, RefusedCall};
 pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
 pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
 pub use rows::Rows;

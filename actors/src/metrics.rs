@@ -135,9 +135,19 @@ metrics! {
     failed_stored_calls: Counter as u64,
     /// Calls of turns that a grain of this member refused for good.
     refused_stored_calls: Counter as u64,
-    /// How long the calls of turns wait that have waited longest, as far as this member watches over them. One whose
-    /// grain cannot start waits until it can.
+    /// The age of the oldest durable call that is waiting or failing, in the slots of this member. It counts from the
+    /// first send, or from the time for which the call was scheduled.
     stored_calls_wait: LastTime as Duration in "seconds",
+    /// Durable calls that can run as soon as their grain gets to them, in the slots of this member.
+    durable_calls_waiting: Gauge as u64,
+    /// Durable calls that have failed and will be retried, in the slots of this member.
+    durable_calls_failing: Gauge as u64,
+    /// Durable calls whose time has not come, in the slots of this member.
+    durable_calls_scheduled: Gauge as u64,
+    /// Dead letters in the slots of this member.
+    durable_calls_refused: Gauge as u64,
+    /// Cancellations by grains of this member that found no scheduled call.
+    missed_cancellations: Counter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
     /// Malformed or unexpected messages of peers.

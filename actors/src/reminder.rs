@@ -28,13 +28,13 @@ use crate::event::ClusterEvent;
 use crate::grain::GrainContext;
 use crate::indexer::keep_indexes;
 use crate::node::Node;
+use crate::persistence::sweep;
 use crate::request::GrainRef;
 use crate::state::compare_storages;
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
 use crate::sync::lock;
 use crate::timer::since_1970;
 use crate::trace::Side;
-use crate::watcher::watch;
 
 /// How often a member looks for reminders that are due.
 const EVERY: Duration = Duration::from_secs(1);
@@ -189,7 +189,7 @@ impl Actor for ReminderActor {
         let mut _others = JoinSet::new();
         _others.spawn(compare_storages(cluster.clone(), Arc::clone(&storage)));
         _others.spawn(keep_indexes(Arc::clone(cluster.life()), Arc::clone(&storage)));
-        _others.spawn(watch(cluster.clone(), Arc::clone(&storage)));
+        _others.spawn(sweep(cluster.clone(), Arc::clone(&storage)));
         Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), fails: false, finishes: false, _others })
     }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use gristmill_core::transaction::into_canonical;
 use gristmill_messages::cluster::DeactivationRequest;
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ClusterIdentity, Payload, full_name};
@@ -163,7 +164,8 @@ impl GrainRef {
 
     /// Calls with this key run once: sent again, within a day, they get the same answer. So each is retried until the
     /// deadline, and a client can repeat it after that, or after a restart. A key belongs to one grain, one method and
-    /// one message.
+    /// one message. Messages are equal whatever the order of the entries of their maps, except with
+    /// [`request_encoded`](Self::request_encoded), which compares bytes.
     ///
     /// The member of the grain needs a storage that has [turns](crate::Turn).
     #[must_use]
@@ -189,12 +191,13 @@ impl GrainRef {
     ///
     /// # Errors
     /// See [`RequestError`]; each variant says whether the grain may have run.
-    pub async fn request<M, R>(&self, message: M) -> Result<R, RequestError>
+    pub async fn request<M, R>(&self, mut message: M) -> Result<R, RequestError>
     where
         M: NamedMessage,
         R: NamedMessage + Default,
     {
-        let reply = self.call(&Typed(full_name::<M>(), &message), false).await?;
+        let keyed = self.canonical(full_name::<M>(), || into_canonical(&mut message));
+        let reply = self.call(keyed.as_deref().unwrap_or(&Typed(full_name::<M>(), &message)), false).await?;
         let unexpected = |problem| RequestError::UnexpectedReply { expected: full_name::<R>().into(), problem };
         if reply.message != full_name::<R>() {
             return Err(unexpected(format!("it is {}", reply.message)));
@@ -215,8 +218,11 @@ impl GrainRef {
     ///
     /// # Errors
     /// The message was not sent, see [`RequestError`].
-    pub async fn notify<M: NamedMessage>(&self, message: M) -> Result<(), RequestError> {
-        self.tell(Typed(full_name::<M>(), &message)).await
+    pub async fn notify<M: NamedMessage>(&self, mut message: M) -> Result<(), RequestError> {
+        match self.canonical(full_name::<M>(), || into_canonical(&mut message)) {
+            Some(keyed) => Box::pin(self.tell(keyed)).await,
+            None => self.tell(Typed(full_name::<M>(), &message)).await,
+        }
     }
 
     /// As [`notify`](Self::notify), with an encoded message, given by its full name.
@@ -248,6 +254,25 @@ impl GrainRef {
         let deadline = deadline_in(self.timeout.unwrap_or(node.config.request_timeout));
         let asked = node.remoting.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
         asked.map_err(|error| RequestError::UnknownOutcome { detail: error.to_string() })
+    }
+
+    pub(crate) const fn cluster(&self) -> &ClusterContext {
+        &self.cluster
+    }
+
+    pub(crate) fn without_key(&self) -> Self {
+        Self { key: None, ..self.clone() }
+    }
+
+    /// The message of a call with a key. The grain compares it by its bytes, so equal messages need equal bytes.
+    #[inline]
+    pub(crate) fn canonical(
+        &self,
+        name: &'static str,
+        encode: impl FnOnce() -> Vec<u8>,
+    ) -> Option<Box<dyn Outgoing + Send>> {
+        self.key.as_ref()?;
+        Some(Box::new(Encoded(SmolStr::new_static(name), encode().into())))
     }
 
     fn name(&self) -> &[u8] {

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::call::{ErrorCode, GrainError};
-use crate::commits::Commits;
 use crate::grain::GrainContext;
 use crate::key::{Key, bytes_of, span};
+use crate::persistence::Driver;
 use crate::storage::{Order, RowChange, StorageError};
 use crate::turn::Turn;
 
@@ -52,7 +52,7 @@ pub(crate) const KEY: usize = 1_000;
 /// Changes are part of the commit of their [`Turn`]. Reading shows them at once, and waits for no commit.
 pub struct Rows<K, M> {
     /// With the beginning of all its keys. None before it is opened.
-    place: Option<(Arc<Commits>, Bytes)>,
+    place: Option<(Arc<Driver>, Bytes)>,
     types: PhantomData<fn(K, M)>,
 }
 
@@ -66,9 +66,9 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         if !(1..=100).contains(&name.len()) || name.contains('\0') {
             return Err(StorageError::Invalid(format!("the name of rows has 1 to 100 bytes and no NUL: {name:?}")));
         }
-        let commits = context.commits().ok_or(StorageError::NoStorage)?;
-        let prefix = commits.open_collection(name).await.map_err(StorageError::of_reading)?;
-        Ok(Self { place: Some((Arc::clone(commits), prefix)), types: PhantomData })
+        let driver = context.driver().ok_or(StorageError::NoStorage)?;
+        let prefix = driver.open_collection(name).await.map_err(StorageError::of_reading)?;
+        Ok(Self { place: Some((Arc::clone(driver), prefix)), types: PhantomData })
     }
 
     /// Adds a row, or replaces the one with this key. The turn fails if the key has more than about 1,000 bytes.
@@ -105,7 +105,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         self.read(self.span(&keys)?, Order::Descending, limit).await
     }
 
-    fn place(&self) -> Result<&(Arc<Commits>, Bytes), StorageError> {
+    fn place(&self) -> Result<&(Arc<Driver>, Bytes), StorageError> {
         let problem = "the rows were not opened: call Rows::open in on_activate";
         self.place.as_ref().ok_or_else(|| StorageError::Invalid(problem.into()))
     }
@@ -116,17 +116,17 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
 
     fn change(&self, turn: &Turn, key: &K, change: RowChange) {
         let key = bytes_of(key);
-        turn.change(|whole| {
+        turn.change(|transaction| {
             if key.len() > KEY {
                 let problem = format!("the key of a row has {} bytes, {KEY} at most", key.len());
                 return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
             }
-            whole.change_row([&*self.place()?.1, &key].concat().into(), change)
+            transaction.change_row([&*self.place()?.1, &key].concat().into(), change).map_err(GrainError::internal)
         });
     }
 
     async fn read(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Vec<(K, M)>, StorageError> {
-        let (commits, prefix) = self.place()?;
+        let (driver, prefix) = self.place()?;
         let decode = |(key, message): (Bytes, Bytes)| {
             let mut rest = key.get(prefix.len()..).unwrap_or_default();
             let Some(key) = K::read_key(&mut rest).filter(|_| rest.is_empty()) else {
@@ -135,7 +135,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
             };
             Ok((key, M::decode(message).map_err(StorageError::Malformed)?))
         };
-        commits.read_rows(keys, order, limit).await.map_err(StorageError::of_reading)?.into_iter().map(decode).collect()
+        driver.read_rows(keys, order, limit).await.map_err(StorageError::of_reading)?.into_iter().map(decode).collect()
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) struct Settings {
     pub(crate) pid_cache: NonZeroUsize,
     pub(crate) metrics: bool,
     pub(crate) storage: Option<Arc<dyn GrainStorage>>,
+    pub(crate) max_state_size: usize,
     pub(crate) indexes: Vec<AnyIndex>,
 }
 

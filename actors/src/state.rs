@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::gossip::{GossipValue, STORAGE};
-use gristmill_messages::{ActivationId, ClusterIdentity};
+use gristmill_core::transaction::NewData;
+use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
 use crate::ClusterContext;
-use crate::commits::{Commits, Whole};
 use crate::event::ClusterEvent;
 use crate::gossip::GossipUpdate;
 use crate::grain::GrainContext;
 use crate::index::{self, AnyIndex};
 use crate::indexer::outdate_unknown;
-use crate::storage::{Commit, GrainStorage, Record, StorageError, version};
+use crate::persistence::Driver;
+use crate::storage::{GrainStorage, Record, StorageError, has_state, version};
 
 /// The state of a grain: a prost message that is saved with each change, and found by the next activation, wherever
 /// that is.
@@ -82,13 +83,13 @@ pub struct State<T, const SCHEMA: u32 = 1, const READS: u32 = SCHEMA> {
 
 /// Where a state is stored.
 struct Place {
-    /// Knows its version.
-    commits: Arc<Commits>,
+    driver: Arc<Driver>,
     cluster: ClusterContext,
-    activation: ActivationId,
     is_saved: bool,
     /// With which it is saved.
     schema: u32,
+    /// The largest size that may be saved. A state that was stored with more keeps that size.
+    limit: usize,
     /// Of the state in memory, in the indexes of its kind.
     entries: BTreeSet<Bytes>,
 }
@@ -101,14 +102,13 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// overload.
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
         const { assert!(READS >= SCHEMA, "a state reads the schema that it writes: `State<T, 1, 2>`") }
-        let commits = Arc::clone(context.commits().ok_or(StorageError::NoStorage)?);
-        let (cluster, activation) = (context.cluster.clone(), context.activation);
-        if commits.has_state() {
+        let driver = Arc::clone(context.driver().ok_or(StorageError::NoStorage)?);
+        if driver.has_state() {
             return Err(StorageError::LoadedTwice);
         }
-        let mut place =
-            Place { commits, cluster, activation, is_saved: false, schema: SCHEMA, entries: BTreeSet::new() };
-        let value = place.load_first(READS).await.map_err(|error| match error {
+        let (cluster, limit) = (context.cluster.clone(), context.cluster.life().config.max_state_size);
+        let mut place = Place { driver, cluster, is_saved: false, schema: SCHEMA, limit, entries: BTreeSet::new() };
+        let value = place.load(READS).await.map_err(|error| match error {
             StorageError::Failed(failure) => StorageError::Unavailable(failure),
             other => other,
         })?;
@@ -125,109 +125,66 @@ impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T,
     /// Changes the state and saves it. When this returns, a crash does not undo the change. After an error the state is
     /// what the storage has, or the activation ends.
     ///
-    /// In a [`Turn`](crate::Turn) this only changes the state, and never fails: it is saved at the end of the turn,
-    /// with all that the turn does.
+    /// In a [`Turn`](crate::Turn) this only changes the state: it is saved at the end of the turn, with all that the
+    /// turn does. It fails there only with [`StateTooLarge`](StorageError::StateTooLarge), and then the turn fails too.
     ///
     /// If the future is dropped before that, the activation ends, since it is not known what was saved.
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
-        let schema = self.place.as_ref().map_or(SCHEMA, |place| place.schema);
-        if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
+        let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
+        if place.driver.turn(|turn| turn.transaction.touch()).is_some() {
             change(&mut self.value);
-            // The commit gives it a version.
-            place.save_with_turn(Some(Record { version: 0, schema, data: self.value.encode_to_vec().into() }));
+            let record = place.encode(&self.value);
+            let record = record.inspect_err(|error| _ = place.driver.turn(|turn| turn.fail(error.clone().into())))?;
+            place.save_with_turn(Some(record));
             return Ok(());
         }
         let mut value = self.value.clone();
         change(&mut value);
-        let record = Record { version: version(), schema, data: value.encode_to_vec().into() };
-        self.replace(value, Some(record)).await
+        place.save(Some(place.encode(&value)?)).await?;
+        self.value = value;
+        Ok(())
     }
 
     /// Removes the stored state. The state is the default value then. Otherwise as [`save`](Self::save).
-    /// The grain stays among those that are [found](crate::ClusterContext::find_all) only if it has rows.
+    /// The grain stays among those that are [found](crate::ClusterContext::find_all) only if it has rows. To remove all
+    /// that a grain has, use [`Turn::delete_grain`](crate::Turn::delete_grain).
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn clear(&mut self) -> Result<(), StorageError> {
-        let has_rows = self.place.as_ref().ok_or(StorageError::NotLoaded)?.commits.has_rows().await;
-        let record = has_rows.map_err(StorageError::of_reading)?.then(|| Record::without_state(version()));
-        if let Some(place) = self.place.as_mut().filter(|place| place.commits.turn(Whole::begin_change).is_some()) {
-            self.value = T::default();
-            place.save_with_turn(record);
-            return Ok(());
-        }
-        self.replace(T::default(), record).await
-    }
-
-    async fn replace(&mut self, value: T, record: Option<Record>) -> Result<(), StorageError> {
         let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
-        let commits = Arc::clone(&place.commits);
-        let _alone = commits.write().await;
-        if commits.is_over() {
-            return Err(StorageError::StaleWriter);
+        let has_rows = place.driver.has_rows().await.map_err(StorageError::of_reading)?;
+        // Rows need a record, whose version fences stale activations.
+        let record = has_rows.then(|| Record { version: 0, schema: 0, data: Bytes::new() });
+        if place.driver.turn(|_| ()).is_some() {
+            place.save_with_turn(record);
+        } else {
+            place.save(record).await?;
         }
-        let version = record.as_ref().map(|record| record.version);
-        let mut unsure = Unsure(Some((place.cluster.clone(), place.activation)));
-        let mut replaced = place.replace(record).await.map_err(StorageError::after_activation);
-        match &replaced {
-            Ok(()) => {
-                self.value = value;
-                commits.saved(version);
-            }
-            Err(StorageError::NotSaved(_)) => {}
-            Err(error) => match place.load(READS).await {
-                Ok(stored) => {
-                    self.value = stored;
-                    if matches!(error, StorageError::Failed(_)) && commits.version() == version {
-                        commits.saved(version);
-                        replaced = Ok(());
-                    }
-                }
-                // Without the current state the activation ends.
-                Err(_) => return replaced,
-            },
-        }
-        // What else a stale activation has in memory may be old, too: it ends.
-        if replaced != Err(StorageError::StaleWriter) {
-            unsure.0 = None;
-        }
-        replaced
+        self.value = T::default();
+        Ok(())
     }
 }
 
 impl Place {
     fn indexes(&self) -> impl Iterator<Item = &AnyIndex> {
-        self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.commits.grain().kind)
+        self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.driver.grain().kind)
     }
 
     fn entries_of(&self, record: Option<&Record>) -> BTreeSet<Bytes> {
-        index::entries(self.indexes(), &self.commits.grain().identity, record)
+        index::entries(self.indexes(), &self.driver.grain().identity, record)
     }
 
-    async fn load_first<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
+    async fn load<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
         let own = type_name::<T>();
         if let Some(AnyIndex { id, state, .. }) = self.indexes().find(|index| index.state != own) {
             return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the state is a {own}")));
         }
-        let commits = Arc::clone(&self.commits);
-        outdate_unknown(self.cluster.life(), commits.storage()).await?;
-        // The version that is loaded has to be the last one.
-        let _alone = commits.write().await;
-        let before = self.commits.known_version();
-        let value = self.load(known).await?;
-        if let Some(before) = before.filter(|before| *before != self.commits.version()) {
-            // The rows or tables that the grain has read are older than this state.
-            self.commits.loaded(before);
-            return Err(StorageError::StaleWriter);
-        }
-        Ok(value)
-    }
-
-    async fn load<T: Message + Default>(&mut self, known: u32) -> Result<T, StorageError> {
-        let record = self.commits.storage().load(self.commits.grain()).await?;
+        outdate_unknown(self.cluster.life(), self.driver.storage()).await?;
+        let record = self.driver.load().await?;
         let value = match &record {
             None => T::default(),
             &Some(Record { schema: stored, .. }) if stored > known => {
@@ -235,32 +192,41 @@ impl Place {
             }
             Some(Record { data, .. }) => T::decode(data.clone()).map_err(StorageError::Malformed)?,
         };
-        (self.entries, self.is_saved) = (self.entries_of(record.as_ref()), record.iter().any(Record::has_state));
-        self.schema = self.schema.max(record.as_ref().map_or(0, |record| record.schema));
-        self.commits.loaded(record.map(|record| record.version));
+        (self.entries, self.is_saved) = (self.entries_of(record.as_ref()), record.iter().any(has_state));
+        if let Some(Record { schema, data, .. }) = record {
+            (self.schema, self.limit) = (self.schema.max(schema), self.limit.max(data.len()));
+        }
+        self.driver.set_has_state();
         Ok(value)
+    }
+
+    /// The commit gives the record its version.
+    fn encode(&self, value: &impl Message) -> Result<Record, StorageError> {
+        let bytes = value.encoded_len();
+        if bytes > self.limit {
+            return Err(StorageError::StateTooLarge { bytes, limit: self.limit });
+        }
+        Ok(Record { version: 0, schema: self.schema, data: value.encode_to_vec().into() })
     }
 
     fn save_with_turn(&mut self, record: Option<Record>) {
         let entries = self.entries_of(record.as_ref());
-        let rows = index::changes(&self.commits.grain().identity, &self.entries, &entries);
-        (self.entries, self.is_saved) = (entries, record.iter().any(Record::has_state));
-        self.commits.turn(|turn| turn.save(record.into(), rows));
+        let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
+        (self.entries, self.is_saved) = (entries, record.iter().any(has_state));
+        self.driver.turn(|turn| turn.transaction.save(new_data(record), rows));
     }
 
-    async fn replace(&mut self, record: Option<Record>) -> Result<(), StorageError> {
-        let (storage, grain, old) = (self.commits.storage(), self.commits.grain(), self.commits.version());
-        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.iter().any(Record::has_state));
-        let rows = index::changes(&grain.identity, &self.entries, &entries);
-        if rows.is_empty() {
-            // The storage may have no commits.
-            storage.replace(grain, old, record).await?;
-        } else {
-            storage.commit(&Commit { rows, ..Commit::replace(grain, old, record) }).await?;
-        }
+    async fn save(&mut self, record: Option<Record>) -> Result<(), StorageError> {
+        let (entries, is_saved) = (self.entries_of(record.as_ref()), record.iter().any(has_state));
+        let rows = index::changes(&self.driver.grain().identity, &self.entries, &entries);
+        self.driver.save(new_data(record), rows).await?;
         (self.entries, self.is_saved) = (entries, is_saved);
         Ok(())
     }
+}
+
+fn new_data(record: Option<Record>) -> NewData {
+    record.map_or(NewData::Cleared, |Record { schema, data, .. }| NewData::Saved { schema, data })
 }
 
 /// Tells of members that have another storage, as long as the node runs.
@@ -293,17 +259,6 @@ pub(crate) async fn storage_id(storage: &dyn GrainStorage) -> Option<u64> {
         drop(storage.replace(&place, None, Some(Record { version: version(), schema: 0, data: Bytes::new() })).await);
     }
     Some(storage.load(&place).await.ok()??.version)
-}
-
-/// Ends an activation whose state is not known, unless it is emptied before it is dropped.
-struct Unsure(Option<(ClusterContext, ActivationId)>);
-
-impl Drop for Unsure {
-    fn drop(&mut self) {
-        if let Some((cluster, activation)) = &self.0 {
-            cluster.deactivate(*activation);
-        }
-    }
 }
 
 impl<T, const SCHEMA: u32, const READS: u32> Deref for State<T, SCHEMA, READS> {

@@ -1,4 +1,4 @@
-//! Where the state and the reminders of grains are kept.
+//! Storage backends: where the state, rows, durable calls and reminders of grains are kept.
 
 mod commit;
 mod copy;
@@ -23,10 +23,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+#[doc(inline)]
+pub use gristmill_core::transaction::{NewState, Order, Record, RowChange, StateChange};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
-pub use self::commit::{Commit, NewState, Order, RowChange, StateChange};
+pub use self::commit::Commit;
 pub use self::copy::copy_storage;
 pub use self::memory::MemoryStorage;
 #[cfg(feature = "postgres")]
@@ -198,26 +200,9 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     }
 }
 
-/// What is stored of a grain.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
-    /// Another one after each write. Below 2^63, as databases have it.
-    pub version: u64,
-    /// See [`State`](crate::State).
-    pub schema: u32,
-    /// The encoded state.
-    pub data: Bytes,
-}
-
-impl Record {
-    /// That of a grain that has rows or statements, and has saved no state. Its version keeps stale activations out.
-    pub(crate) const fn without_state(version: u64) -> Self {
-        Self { version, schema: 0, data: Bytes::new() }
-    }
-
-    pub(crate) const fn has_state(&self) -> bool {
-        self.schema != 0 || !self.data.is_empty()
-    }
+/// Whether a record has a state. That of a grain with only rows or statements has just a version.
+pub(crate) const fn has_state(record: &Record) -> bool {
+    record.schema != 0 || !record.data.is_empty()
 }
 
 /// A call that a grain has asked for: see [`GrainContext::remind`](crate::GrainContext::remind). The called method may
@@ -262,6 +247,11 @@ pub(crate) fn version() -> u64 {
     rand::random::<u64>() >> 1
 }
 
+/// The wall clock, in milliseconds since 1970.
+pub(crate) fn wall_clock() -> u64 {
+    milliseconds(since_1970())
+}
+
 /// At most a thousand years, so that sums fit the columns of a database.
 pub(crate) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1_000 * 365 * 24 * 60 * 60 * 1_000)
@@ -282,6 +272,16 @@ pub enum StorageError {
         stored: u32,
         /// What the grain asked for.
         known: u32,
+    },
+    /// The encoded state would exceed [`max_state_size`](crate::ClusterConfigBuilder::max_state_size). Nothing was
+    /// saved.
+    #[error("the state has {bytes} bytes, {limit} at most: keep long lists in Rows, or raise max_state_size")]
+    #[non_exhaustive]
+    StateTooLarge {
+        /// Its size.
+        bytes: usize,
+        /// The largest size that this grain may save.
+        limit: usize,
     },
     /// The stored bytes are another message.
     #[error("the stored state does not decode: {0}")]

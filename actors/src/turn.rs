@@ -9,14 +9,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use gristmill_core::transaction::{Outgoing, StoredCall, Transaction, encode_canonical};
 use gristmill_messages::ClusterIdentity;
 use pin_project_lite::pin_project;
 use prost::Message;
 
 use crate::call::{ErrorCode, GrainError};
-use crate::commits::{Commits, Outgoing, StoredCall, Whole};
 use crate::grain::GrainContext;
-use crate::storage::{Sql, StorageError, milliseconds};
+use crate::persistence::{Driver, OpenTurn};
+use crate::storage::{Sql, StorageError, milliseconds, wall_clock};
 use crate::timer::since_1970;
 use crate::trace::Side;
 
@@ -101,7 +102,7 @@ pub(crate) const BYTES: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct Turn {
     context: GrainContext,
-    commits: Arc<Commits>,
+    driver: Arc<Driver>,
 }
 
 pin_project! {
@@ -116,9 +117,9 @@ pin_project! {
 /// A call that a turn sends.
 #[derive(Debug)]
 pub struct Sent<'a> {
-    commits: &'a Commits,
+    driver: &'a Driver,
     /// None if it cannot be sent: then the turn fails.
-    place: Option<usize>,
+    position: Option<usize>,
 }
 
 /// When a call is to be handled: see [`Turn::at`].
@@ -126,6 +127,8 @@ pub struct Sent<'a> {
 pub struct Later<'a> {
     turn: &'a Turn,
     due: SystemTime,
+    /// The hash of its name.
+    id: Option<[u8; 16]>,
 }
 
 thread_local! {
@@ -135,9 +138,9 @@ thread_local! {
 
 impl Turn {
     pub(crate) fn begin(context: &GrainContext) -> Result<Self, StorageError> {
-        let commits = context.commits().ok_or(StorageError::NoStorage)?;
-        commits.begin_turn();
-        Ok(Self { context: context.for_turn(), commits: Arc::clone(commits) })
+        let driver = context.driver().ok_or(StorageError::NoStorage)?;
+        driver.begin_turn();
+        Ok(Self { context: context.for_turn(), driver: Arc::clone(driver) })
     }
 
     /// The name of this grain within its kind.
@@ -146,27 +149,24 @@ impl Turn {
         &self.context.identity.identity
     }
 
-    /// Sends a call when this turn is stored. It is handled once, however often a process ends: its grain removes it
-    /// from the storage in the commit that has its changes.
+    /// Sends a durable call when this turn is stored. It is handled once, however often a process ends: its grain
+    /// removes it from the storage in the commit that has its changes.
     ///
     /// Calls from one grain to another are handled in the order in which they were sent. If the grain refuses the call,
-    /// with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a [code](ErrorCode) of your own, the call is set
-    /// aside: see [`or`](Sent::or) and [`refused_calls`](crate::ClusterContext::refused_calls). After other errors it
-    /// is tried again, at first after a second, later after ten minutes, and the calls behind it pass it.
+    /// with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a [code](ErrorCode) of your own, it becomes a dead
+    /// letter: see [`or`](Sent::or) and [`durable_calls`](crate::ClusterContext::durable_calls). After other errors it
+    /// is retried with a backoff from a second up to ten minutes, and the calls behind it pass it.
     ///
     /// The turn fails if it sends more than 1,000 calls, or one of more than 64 KiB.
     pub fn send<F: Future>(&self, call: GrainCall<F>) -> Sent<'_> {
-        self.add(call, |mut call| {
-            call.sent = milliseconds(since_1970());
-            Outgoing::Now(self.traced(call))
-        })
+        self.add(take(call).map(|call| Outgoing::Send(self.sent(call))))
     }
 
-    /// Sends a call at this time, or about a second later. As long as it waits, the same call, with the same message,
-    /// waits once: sent again it gets the new time.
+    /// Schedules a call for this time; it comes about a second later at most. A call is scheduled once: if an equal
+    /// call (the same grain, method and message) is still waiting, this one replaces it. See also [`Later::named`].
     #[must_use = "it has to be told which call to send"]
     pub const fn at(&self, due: SystemTime) -> Later<'_> {
-        Later { turn: self, due }
+        Later { turn: self, due, id: None }
     }
 
     /// As [`at`](Self::at), this long after the turn.
@@ -175,86 +175,116 @@ impl Turn {
         self.at(SystemTime::UNIX_EPOCH + since_1970().saturating_add(pause).min(LATEST))
     }
 
-    /// Does not send a call that this grain has sent for [later](Self::at), if it still waits.
+    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name, if it is still waiting.
+    /// Otherwise the miss is logged, and counted in the metric `missed_cancellations`.
     pub fn cancel<F: Future>(&self, call: GrainCall<F>) {
-        self.add(call, |call| Outgoing::Cancel(call.hash()));
+        self.add(take(call).map(|call| Outgoing::Cancel(call.hash(), call.method)));
+    }
+
+    /// As [`cancel`](Self::cancel), for the call that this grain has scheduled with this [name](Later::named).
+    pub fn cancel_named(&self, name: &str) {
+        self.add(Ok(Outgoing::Cancel(StoredCall::hash_of_name(name), name.into())));
+    }
+
+    /// Deletes this grain in the commit of this turn: its state, rows and index entries, the answers to its idempotency
+    /// keys, the calls that it has scheduled, and the calls to it that are waiting, failing or refused. Its reminders
+    /// are removed just before the commit. The activation then ends without `on_deactivate`.
+    ///
+    /// - Calls that it has sent to other grains are still delivered, including those of this turn. The statements of
+    ///   this turn run too, so that it can delete from your tables. Its other changes are dropped.
+    /// - A call to it that has a [fallback](Sent::or) counts as refused, so that the fallback is sent.
+    /// - A later call finds a new grain, which knows none of the old keys. That includes the key of this call.
+    pub fn delete_grain(&self) {
+        self.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
     }
 
     /// Runs a statement on your own tables, in the commit of this turn: all of it is stored or nothing, and a stale
     /// activation writes nothing. Statements run in their order after the method has returned, so they return no rows.
     ///
     /// If one violates a constraint, the method's answer is replaced by a refusal with its name: see
-    /// [`StorageError::Constraint`]. The grain then starts anew from what is stored. Its next turn waits for this
+    /// [`StorageError::Constraint`]. The grain is then reloaded from what is stored. Its next turn waits for this
     /// commit, so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
-        let checked = if self.commits.storage().runs_sql() { sql.check() } else { Err(StorageError::NoSql) };
-        self.change(|turn| {
+        let checked = if self.driver.storage().runs_sql() { sql.check() } else { Err(StorageError::NoSql) };
+        self.change(|transaction| {
             checked?;
-            turn.execute(sql)
+            let bytes = sql.size();
+            transaction.execute(sql, bytes).map_err(GrainError::internal)
         });
     }
 
     /// Changes what is stored beside the state. After an error the turn fails.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Whole) -> Result<(), GrainError>) {
-        self.commits.turn(|turn| {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
+        self.driver.turn(|turn| {
             // Fields of the grain may mirror it.
-            turn.begin_change();
-            change(turn).unwrap_or_else(|problem| turn.refuse(problem));
+            turn.transaction.touch();
+            change(&mut turn.transaction).unwrap_or_else(|problem| turn.fail(problem));
         });
     }
 
-    /// The same each time a stored call, or one with a key, is tried. Give it to others that recognise what they have
-    /// done already, such as a payment service.
+    /// The same each time a durable call, or one with a key, is attempted. Use it as the idempotency key for other
+    /// services, such as a payment provider.
     #[must_use]
     pub fn id(&self) -> String {
-        let id = self.commits.turn(Whole::id).unwrap_or_default();
-        id.iter().map(|byte| format!("{byte:02x}")).collect()
+        self.driver.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
     }
 
-    /// When this call was to be handled, if it was sent for a time; otherwise now.
+    /// The time for which this call was scheduled, rounded up to a millisecond. For other calls it is now.
     #[must_use]
     pub fn due(&self) -> SystemTime {
-        let due = self.commits.turn(|turn| turn.stored_call().map(|call| Duration::from_millis(call.due)));
-        let due = due.flatten().filter(|due| !due.is_zero());
+        let due = self.driver.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
         SystemTime::UNIX_EPOCH + due.unwrap_or_else(since_1970)
     }
 
-    fn traced(&self, call: StoredCall) -> StoredCall {
+    /// Adds who sends a call, and when.
+    fn sent(&self, call: StoredCall) -> StoredCall {
         let span = self.cluster().span(Side::Producer, &call.target(), &call.method, "");
-        StoredCall { traceparent: span.map(|span| span.traceparent).unwrap_or_default(), ..call }
+        let traceparent = span.map(|span| span.traceparent).unwrap_or_default();
+        StoredCall { sent: wall_clock(), sender: Some(self.identity().clone()), traceparent, ..call }
     }
 
-    fn add<F: Future>(&self, call: GrainCall<F>, add: impl FnOnce(StoredCall) -> Outgoing) -> Sent<'_> {
-        let call = take(call).map(add);
-        let push =
-            |turn: &mut Whole| call.and_then(|call| turn.push(call)).map_err(|problem| turn.refuse(problem)).ok();
-        let place = self.commits.turn(push).flatten();
-        Sent { commits: &self.commits, place }
+    fn add(&self, call: Result<Outgoing, GrainError>) -> Sent<'_> {
+        let position = self.driver.turn(|turn| {
+            let position = call.and_then(|call| turn.transaction.push(call).map_err(GrainError::internal));
+            position.map_err(|problem| turn.fail(problem)).ok()
+        });
+        Sent { driver: &self.driver, position: position.flatten() }
     }
 }
 
 impl Sent<'_> {
-    /// Sends another call instead if the grain refuses this one, or has failed to handle it for a day. Exactly one of
-    /// them changes something.
+    /// Sends a fallback instead if the grain refuses this call, or has not handled it within a day for any reason.
+    /// Exactly one of the two changes something.
     pub fn or<F: Future>(self, call: GrainCall<F>) {
         let call = take(call);
-        self.commits.turn(|turn| match (call, self.place) {
-            (Ok(call), Some(place)) => turn.instead(place, call),
-            (Err(problem), _) => turn.refuse(problem),
+        self.driver.turn(|turn| match (call, self.position) {
+            (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
+            (Err(problem), _) => turn.fail(problem),
             (Ok(_), None) => {}
         });
     }
 }
 
 impl<'a> Later<'a> {
+    /// Identifies the call by a name instead of by its contents. It replaces the call that this grain has scheduled with
+    /// that name, and [`Turn::cancel_named`] cancels it.
+    ///
+    /// Use a name if the message differs each time, if its type will change, or if equal values of it can have
+    /// different bytes, as JSON of a `HashSet` in a field has.
+    #[must_use = "it has to be told which call to send"]
+    pub fn named(self, name: &str) -> Self {
+        Self { id: Some(StoredCall::hash_of_name(name)), ..self }
+    }
+
     /// Sends a call at that time, see [`Turn::send`].
     pub fn send<F: Future>(self, call: GrainCall<F>) -> Sent<'a> {
-        self.turn.add(call, |mut call| {
-            let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-            (call.sent, call.due) = (milliseconds(since_1970()), milliseconds(due).max(1));
-            call.next = call.due;
-            Outgoing::Later(self.turn.traced(call))
-        })
+        let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        // Rounded up, so that the call is never early. Zero stands for no time.
+        let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
+        let schedule = |call: StoredCall| {
+            Outgoing::Schedule(self.id.unwrap_or_else(|| call.hash()), StoredCall { due, ..self.turn.sent(call) })
+        };
+        self.turn.add(take(call).map(schedule))
     }
 }
 
@@ -304,10 +334,10 @@ fn take<F: Future>(call: GrainCall<F>) -> Result<StoredCall, GrainError> {
 
 /// Whether a call was taken, and must not be made.
 #[inline]
-pub(crate) fn is_taken<M: Message>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
+pub(crate) fn is_taken<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
     TAKES.with_borrow_mut(|takes| {
         let Some(place) = takes else { return false };
-        *place = Some(StoredCall::new(grain, method, Bytes::from(message.encode_to_vec())));
+        *place = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
         true
     })
 }

@@ -22,6 +22,8 @@ pub mod session;
 pub mod time;
 pub mod topic;
 pub mod topology;
+#[doc(hidden)]
+pub mod transaction;
 
 pub use member::{Address, KindName, Member, MemberStatus};
 pub use outbox::{Outbox, RequestId};

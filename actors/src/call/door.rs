@@ -85,6 +85,12 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
+    /// Holds the position of durable calls in a mailbox.
+    pub(crate) fn ticket() -> Self {
+        let (data, origin) = (Payload::default(), Origin::default());
+        Self { message: SmolStr::new_static(TICKET), data, origin, reply: ReplyTo::default() }
+    }
+
     /// Whether no caller waits for an answer. Until its turn begins, a call has its [`ReplyTo`].
     pub(crate) const fn is_one_way(&self) -> bool {
         self.reply.is_none()

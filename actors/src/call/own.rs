@@ -8,8 +8,10 @@ use prost::Message;
 pub(crate) const KEYED: &str = "+once";
 /// The grain has to look for stored calls.
 pub(crate) const WAKE: &str = "+wake";
-/// A call that has waited elsewhere gets its turn.
+/// Durable calls that were read get their turn.
 pub(crate) const TICKET: &str = "+next";
+/// Deletes the grain.
+pub(crate) const DELETE: &str = "+delete";
 
 pub(super) const BEGIN: u8 = b'+';
 

@@ -89,8 +89,11 @@ fn the_documented_bounds_are_those_of_the_code() {
     let transport = &config.transport;
     let topics = crate::topic::CONFIG;
     let (activations, lookups) = (activations::Config::lan(), pid_cache::Config::default());
-    let [changes, turns, bytes, calls, key, together] = crate::commits::BOUNDS;
-    let expected: [(&str, &[usize]); 22] = [
+    let [changes, turns, bytes, calls, key, together] = {
+        use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
+        [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
+    };
+    let expected: [(&str, &[usize]); 23] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
         ("calls without answer on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
@@ -101,11 +104,12 @@ fn the_documented_bounds_are_those_of_the_code() {
         ("messages whose grain has ended", &[Backlog::MESSAGES, Backlog::BYTES]),
         ("activations of one node", &[activations.max_activations, activations.max_waiters]),
         ("lookups under way", &[lookups.max_lookups, lookups.max_waiters]),
+        ("the state of a grain", &[config.settings.max_state_size]),
         ("turns of a grain that wait", &[turns, bytes]),
         ("calls that a turn sends", &[calls, crate::turn::BYTES, key]),
         ("rows and statements of a turn", &[changes, bytes, crate::rows::KEY]),
         ("grains on a page", &[crate::find::PAGE]),
-        ("stored calls that wait", &[together]),
+        ("durable calls that wait", &[together]),
         ("PID cache", &[config.settings.pid_cache.get()]),
         ("subscribers, publications", &[topics.max_subscribers, topics.max_publications, crate::topic::MAX_BYTES]),
         ("messages in a subscriber's stream", &[crate::topic::SUBSCRIBER_BUFFER]),

@@ -1,12 +1,12 @@
 //! A query as the storage answers it. A node without a storage sends it to a [`Finder`] on a member that has one.
 
 use bytes::Bytes;
+use gristmill_core::transaction::keys;
 use prost::Message;
 
 use super::PAGE;
 use crate::ClusterContext;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
-use crate::commits::rows;
 use crate::grain::{Grain, GrainContext};
 use crate::index::{IndexId, Status, grain_of};
 use crate::kinds::WATCHERS;
@@ -119,7 +119,7 @@ impl Question {
         let last = [prefix, &self.after].concat();
         match self.order() {
             _ if self.after.is_empty() => {}
-            Order::Ascending => start = start.max(rows::after(&last)),
+            Order::Ascending => start = start.max(keys::after(&last)),
             Order::Descending => end = end.min(last.into()),
         }
         let mut entries = storage.scan(&start..&end, self.order(), limit + 1).await?;

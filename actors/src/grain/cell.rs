@@ -10,6 +10,7 @@ mod mailbox;
 mod task;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -161,6 +162,9 @@ impl<G: Grain> Cell<G> {
             // Most grains never have more than one message waiting.
             queue.reserve_exact(1);
         }
+        if let Some(driver) = self.context.known_driver().filter(|_| envelope.origin.deadline.is_some()) {
+            driver.raise_priority();
+        }
         let deadline = envelope.local_deadline();
         queue.push_back(envelope);
         if inner.is_busy() {
@@ -246,7 +250,7 @@ impl<G: Grain> Door for Cell<G> {
 
     fn expire(&self, now: Instant) -> Option<Instant> {
         let mut unsaved = Vec::new();
-        let next_unsaved = self.context.known_commits().and_then(|commits| commits.expire(now, &mut unsaved));
+        let next_unsaved = self.context.known_driver().and_then(|driver| driver.expire(now, &mut unsaved));
         unsaved.into_iter().for_each(|caller| caller.fail(Failure::DeadlinePassed { sent: true }));
         let (mut work, mut inner, mut expired) = (lock(&self.work), self.lock(), Vec::new());
         let mut next = expire(&mut inner.mailbox, now, &mut expired);

@@ -2,12 +2,14 @@ use std::sync::Arc;
 
 use gristmill_core::placement::Rendezvous;
 use gristmill_core::topology::Topology;
+use gristmill_core::transaction::Entry;
+use gristmill_core::transaction::keys::Table;
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 use tokio::time::timeout;
 
-use crate::commits::{self, rows, scan};
 use crate::node::{Node, PlacementMessage};
+use crate::persistence::scan;
 use crate::record::{Failure, VIEWS, shortened, time_of_day};
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
 use crate::sync::lock;
@@ -168,10 +170,8 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
 
 async fn stored(storage: &dyn GrainStorage, grain: &ClusterIdentity) -> Result<Stored, StorageError> {
     let mut stored = Stored { reminders: or_none(storage.reminders(grain).await)?, ..Stored::default() };
-    for keys in rows::calls_of(grain) {
-        // The empty ones are marks.
-        for (_, row) in or_none(scan(storage, keys, MOST).await)?.into_iter().filter(|(_, row)| !row.is_empty()) {
-            let call = commits::StoredCall::read(row)?;
+    for table in [Table::Inbox, Table::Schedule, Table::DeadLetters] {
+        for Entry { call, .. } in Entry::all(or_none(scan(storage, table.of_grain(grain), MOST).await)?) {
             let (grain, due, refusal) =
                 (call.target(), call.next.max(call.sent), (call.refused > 0).then(|| shortened(&call.refusal)));
             stored.calls.push(StoredCall { grain, method: call.method, due, failures: call.failures, refusal });

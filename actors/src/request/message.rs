@@ -42,3 +42,17 @@ impl Outgoing for Encoded {
         self.1.clone()
     }
 }
+
+impl Outgoing for Box<dyn Outgoing + Send> {
+    fn name(&self) -> &str {
+        (**self).name()
+    }
+
+    fn owned_name(&self) -> SmolStr {
+        (**self).owned_name()
+    }
+
+    fn encode(&self) -> Payload {
+        (**self).encode()
+    }
+}

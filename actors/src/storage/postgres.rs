@@ -29,6 +29,7 @@ use self::joint::{Request as _, Waiting};
 use self::own::{Select, Transaction};
 use self::scan::Scan;
 use self::statement::{Database, Statement, Values};
+use crate::call::Running;
 use crate::storage::patience::Patience;
 use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
@@ -368,7 +369,9 @@ impl GrainStorage for PostgresStorage {
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         Box::pin(async move {
             sql.check()?;
-            let until = Patience::of_caller().until;
+            let (until, background) = (Patience::of_caller().until, Running::background());
+            // First, so that callers do not queue behind a backlog for their place.
+            let _permit = self.database.admit(background.as_deref(), until).await.map_err(StorageError::Unavailable)?;
             let place = timeout_at(until, Arc::clone(&self.queries).acquire_owned()).await.ok().and_then(Result::ok);
             let _place = place.ok_or_else(|| StorageError::Unavailable("other queries take too long".into()))?;
             self.database.run(Select { sql: sql.clone(), until, _place }).await

@@ -20,6 +20,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::writer::{Taken, Waiting, Writer};
+use crate::call::Running;
 use crate::storage::patience::Patience;
 use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
@@ -117,7 +118,9 @@ impl SqliteStorage {
         change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
     ) -> Result<Taken, StorageError> {
         let (caller, outcome) = oneshot::channel();
-        let waiting = Waiting { change: Box::new(change), sql, until: Patience::of_caller().outage, caller };
+        let background = Running::background().filter(|_| !sql.is_empty());
+        let waiting =
+            Waiting { change: Box::new(change), sql, background, until: Patience::of_caller().outage, caller };
         self.changes.send(waiting).map_err(failed)?;
         outcome.await.map_err(failed)?
     }

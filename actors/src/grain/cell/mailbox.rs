@@ -36,11 +36,6 @@ impl Work {
         self.deadline.filter(|_| self.caller.is_local()).map(|deadline| deadline.end)
     }
 
-    /// Lets the turn of this call begin.
-    pub(super) fn put_caller(&mut self, call: &mut Envelope) {
-        (self.caller, self.deadline) = (call.reply.take(), call.origin.deadline);
-    }
-
     #[inline]
     pub(super) fn take_caller(&mut self) -> (ReplyTo, Option<Deadline>) {
         (self.caller.take(), self.deadline)

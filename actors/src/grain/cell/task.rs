@@ -17,14 +17,14 @@ use gristmill_core::request::Failure;
 use tokio::time::Instant;
 
 use super::mailbox::Overload;
+use super::transactions::Own;
 use super::{BURSTS, Cell, Inner, Start};
-use crate::call::{Call, Deadline, Door as _, Ended, Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
-use crate::commits::Commits;
+use crate::call::{Call, Deadline, Door as _, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running};
 use crate::grain::Grain;
 use crate::grain::kind::OnPanic;
+use crate::persistence::TurnEnd;
 use crate::record::Outcome;
 use crate::request::serve_backlog;
-use crate::storage::StorageError;
 use crate::sync::lock;
 
 /// Turns after which a busy grain lets other tasks of its worker run.
@@ -53,7 +53,7 @@ enum End {
 
 /// Why user code did not come to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum Broken {
+pub(super) enum Broken {
     #[error("panicked")]
     Panicked,
     #[error("took longer than {0:?}")]
@@ -105,14 +105,15 @@ impl<G: Grain> Cell<G> {
             }
             let Some(grain) = &mut turn.grain else { return End::Cold };
             let Some(mut message) = turn.message.as_ref() else { return Box::pin(self.deactivate(grain)).await };
-            let waiting;
+            let unwrapped;
+            let mut is_durable = false;
             if message.is_own() {
-                match self.take_own(message) {
-                    Some(call) => {
-                        waiting = Box::new(call);
-                        message = &waiting;
+                match Box::pin(self.take_own(message)).await {
+                    Own::Call(call, durable) => {
+                        (unwrapped, is_durable) = (call, durable);
+                        message = &unwrapped;
                     }
-                    None => continue,
+                    Own::Done => continue,
                 }
             }
             turns = turns.wrapping_add(1);
@@ -120,9 +121,12 @@ impl<G: Grain> Cell<G> {
                 tokio::task::yield_now().await;
                 self.await_lease().await;
             }
-            let commits = self.context.known_commits();
-            let earlier = if let Some(commits) = commits { commits.earlier().await } else { None };
+            let driver = self.context.known_driver();
+            let earlier = if let Some(driver) = driver { driver.earlier().await } else { None };
             if let Some(running) = &mut running {
+                if let Some(driver) = driver {
+                    running.background = is_durable.then(|| Arc::clone(driver.priority()));
+                }
                 running.origin.clone_from(&message.origin);
                 running.earlier = earlier;
                 if let Some(span) = self.context.span(message) {
@@ -140,13 +144,20 @@ impl<G: Grain> Cell<G> {
                 if turns == 1 {
                     self.context.has_begun();
                 }
-                match (handled, self.context.known_commits().filter(|commits| commits.has_sql())) {
-                    (Ok(answer), None) => {
-                        self.end_turn(answer);
-                        continue;
+                match (handled, self.context.known_driver().filter(|driver| driver.is_exclusive())) {
+                    (Ok(answer), None) => match self.end_turn(answer) {
+                        false => continue,
+                        true => self.reload(&mut turn.grain).boxed(),
+                    },
+                    (Ok(answer), Some(driver)) => {
+                        let grain = &mut turn.grain;
+                        async move {
+                            self.end_exclusive_turn(driver, answer).await;
+                            self.reload(grain).await
+                        }
+                        .boxed()
                     }
-                    (Ok(answer), Some(commits)) => self.end_turn_with_sql(commits, &mut turn.grain, answer).boxed(),
-                    (Err(broken), _) => self.end_broken_turn(message, broken).boxed(),
+                    (Err(broken), _) => self.end_broken_turn(message, broken, &mut turn.grain).boxed(),
                 }
             };
             if let Break(reason) = unusual.await {
@@ -156,13 +167,17 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Tells the caller. The activation ends, unless its kind keeps a grain that has panicked.
-    async fn end_broken_turn(&self, message: &Envelope, broken: Broken) -> ControlFlow<DeactivationReason> {
+    async fn end_broken_turn(
+        &self,
+        message: &Envelope,
+        broken: Broken,
+        grain: &mut Option<Box<G>>,
+    ) -> ControlFlow<DeactivationReason> {
         tracing::warn!(identity = %self.context.identity, message = %message.message, "a grain {broken}");
         let code = if broken == Broken::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
         let error = Err(GrainError::new(code, format!("the grain {broken}")));
         if broken == Broken::Panicked && self.settings.on_panic == OnPanic::Keep {
-            self.end_turn(error);
-            return Continue(());
+            return if self.end_turn(error) { self.reload(grain).await } else { Continue(()) };
         }
         let (caller, _) = self.take_caller();
         let reason = match broken {
@@ -175,10 +190,11 @@ impl<G: Grain> Cell<G> {
                 DeactivationReason::Unresponsive
             }
         };
-        if let Some(commits) = self.context.known_commits() {
+        if let Some(driver) = self.context.known_driver() {
             // What ended before is still stored.
-            commits.end_turn(ReplyTo::default(), None, error);
-            commits.end().await;
+            driver.end_turn(ReplyTo::default(), None, error);
+            driver.close();
+            driver.settled().await;
         }
         Break(reason)
     }
@@ -197,69 +213,31 @@ impl<G: Grain> Cell<G> {
         }
     }
 
-    /// Takes a message of the library itself. Returns the call that has its turn now, if there is one.
-    fn take_own(&self, message: &Envelope) -> Option<Envelope> {
-        let (caller, _) = self.take_caller();
-        let Some(commits) = self.context.commits() else {
-            caller.answer(Err(StorageError::NoStorage.into()));
-            return None;
-        };
-        let mut call = commits.take_in(message, caller)?;
-        lock(&self.work).get_or_insert_default().put_caller(&mut call);
-        Some(call)
-    }
-
     /// The caller of the running turn, and its deadline.
     #[inline]
-    fn take_caller(&self) -> (ReplyTo, Option<Deadline>) {
+    pub(super) fn take_caller(&self) -> (ReplyTo, Option<Deadline>) {
         let mut work = lock(&self.work);
         work.as_mut().map(|work| work.take_caller()).unwrap_or_default()
     }
 
-    /// Answers the caller, as soon as what the turn has changed is stored.
+    /// Answers the caller, as soon as what the turn has changed is stored. Returns whether the grain has to be reloaded.
     #[inline(always)]
-    fn end_turn(&self, answer: Result<Reply, GrainError>) {
+    pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
         let (caller, deadline) = self.take_caller();
-        let Some(commits) = self.context.known_commits() else { return caller.answer(answer) };
-        let local = deadline.filter(|_| caller.is_local()).map(|deadline| deadline.end);
-        if commits.end_turn(caller, deadline, answer) {
+        let Some(driver) = self.context.known_driver() else {
+            caller.answer(answer);
+            return false;
+        };
+        let deadline = deadline.map(|deadline| deadline.end);
+        let local = deadline.filter(|_| caller.is_local());
+        let TurnEnd { is_pending, must_reload } = driver.end_turn(caller, deadline, answer);
+        if is_pending {
             self.expire_at(&mut self.lock(), local);
         }
+        must_reload
     }
 
-    /// Returns when it is known whether the database takes the statements.
-    ///
-    /// After a refusal a new grain goes on, since the old one's fields have the changes of the turn. The activation
-    /// stays: refusals may be frequent, and the callers in the mailbox would have to try again after each.
-    async fn end_turn_with_sql(
-        &self,
-        commits: &Commits,
-        grain: &mut Option<Box<G>>,
-        answer: Result<Reply, GrainError>,
-    ) -> ControlFlow<DeactivationReason> {
-        let ended = || async {
-            let known = commits.learn_version().await.map_err(|error| error.of_reading().into());
-            self.end_turn(known.and(answer));
-            commits.settled().await;
-        };
-        // As the code of a turn, so that callers are told when their deadline passes meanwhile.
-        if let Err(broken) = self.run(None, &mut self.running(false), ended).await {
-            self.end_turn(Err(GrainError::internal(format!("the storage {broken}"))));
-        }
-        if !commits.take_refusal() || commits.is_over() {
-            return Continue(());
-        }
-        self.context.cancel_work().await;
-        *grain = None;
-        *grain = self.make_grain().await.ok().and_then(Result::ok);
-        if grain.is_none() {
-            commits.end().await;
-            return Break(DeactivationReason::Stopped);
-        }
-        Continue(())
-    }
-
-    async fn make_grain(&self) -> Result<Result<Box<G>, GrainError>, Broken> {
+    pub(super) async fn make_grain(&self) -> Result<Result<Box<G>, GrainError>, Broken> {
         self.await_lease().await;
         let activation = async {
             let mut grain = Box::new((self.make)());
@@ -285,9 +263,9 @@ impl<G: Grain> Cell<G> {
 
     async fn deactivate(&self, grain: &mut G) -> End {
         self.context.end_work().await;
-        if let Some(commits) = self.context.known_commits() {
-            commits.settled().await;
-            if commits.is_over() {
+        if let Some(driver) = self.context.known_driver() {
+            driver.settled().await;
+            if driver.is_closed() {
                 // What it has in memory is not what is stored.
                 return End::Deactivated(DeactivationReason::Stopped);
             }
@@ -299,14 +277,15 @@ impl<G: Grain> Cell<G> {
         if ended.await.is_err() {
             tracing::warn!(identity = %self.context.identity, "a grain panicked while it was deactivated");
         }
-        if let Some(commits) = self.context.known_commits() {
-            commits.end().await;
+        if let Some(driver) = self.context.known_driver() {
+            driver.close();
+            driver.settled().await;
         }
         End::Deactivated(reason)
     }
 
     /// Waits until this node surely lives. Callers whose deadline passes meanwhile are told.
-    async fn await_lease(&self) {
+    pub(super) async fn await_lease(&self) {
         let (cluster, now) = (&self.context.cluster, Instant::now());
         if !cluster.lease().holds(now, &mut None) {
             if let Some(next) = self.expire(now) {
@@ -317,21 +296,13 @@ impl<G: Grain> Cell<G> {
         }
     }
 
-    fn running(&self, activates: bool) -> Option<Box<Running>> {
+    pub(super) fn running(&self, activates: bool) -> Option<Box<Running>> {
         let (grain, member) = (Arc::clone(&self.context.identity), self.context.cluster.id());
-        Some(Box::new(Running {
-            grain,
-            member,
-            origin: Origin::default(),
-            earlier: None,
-            activates,
-            span: None,
-            panic: String::new(),
-        }))
+        Some(Box::new(Running { activates, ..Running::new(grain, member) }))
     }
 
     /// Runs user code, which may wait for as long as the limit.
-    async fn run<F: Future>(
+    pub(super) async fn run<F: Future>(
         &self,
         limit: Option<Duration>,
         running: &mut Option<Box<Running>>,
@@ -376,7 +347,7 @@ impl<G: Grain> Cell<G> {
         turn.message = None;
         let mut place = lock(&self.work);
         let work = place.get_or_insert_default();
-        if self.context.known_commits().is_some_and(|commits| commits.is_over()) {
+        if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
             return Poll::Ready(true);
         }
         loop {
@@ -444,9 +415,9 @@ impl<G: Grain> Drop for Task<G> {
     fn drop(&mut self) {
         let (cell, activation) = (&self.cell, self.cell.context.activation);
         if !matches!(self.end, End::Cold)
-            && let Some(commits) = cell.context.known_commits()
+            && let Some(driver) = cell.context.known_driver()
         {
-            commits.close();
+            driver.abort();
         }
         let ended = match std::mem::replace(&mut self.end, End::Cold) {
             End::Cold => return,

@@ -8,6 +8,7 @@ use tokio_postgres::Row;
 
 use super::connections::Lease;
 use super::statement::{Database, Fault, Statement};
+use crate::call::Running;
 use crate::storage::StorageError;
 use crate::storage::patience::Patience;
 use crate::sync::lock;
@@ -79,11 +80,15 @@ impl Database {
         let (request, (caller, answer)) = (Arc::new(request), oneshot::channel());
         lock(&waiting.0).push((Arc::clone(&request), caller));
         let (this, waiting, own) = (Arc::clone(self), Arc::clone(waiting), Arc::clone(&request));
-        let patience = Patience::of_caller();
+        let (patience, background) = (Patience::of_caller(), Running::background());
         // A task of its own: a caller that ends leaves no connection in the middle of a statement.
         tokio::spawn(async move {
-            match this.connections.get(patience).await {
-                Ok(lease) => match waiting.take(&own) {
+            let lease = async {
+                let permit = this.admit(background.as_deref(), patience.until).await?;
+                Ok((this.connections.get(patience).await?, permit))
+            };
+            match lease.await {
+                Ok((lease, _permit)) => match waiting.take(&own) {
                     Some(all) => this.answer_all(lease, all).await,
                     // Another task has sent it.
                     None => lease.keep(),

@@ -75,6 +75,10 @@ impl Job for Select {
         true
     }
 
+    fn is_admitted(&self) -> bool {
+        true
+    }
+
     async fn run(&self, client: &Client, mark: &str) -> Result<Vec<SqlRow>, Failure> {
         // Only a simple query returns text, and only an extended one takes values: a cursor joins both.
         let (declare, mut found) = (format!("{mark}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());

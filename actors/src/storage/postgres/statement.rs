@@ -8,13 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 use super::connections::{Connections, Lease};
 use super::{causes, tables};
+use crate::call::{Priority, Running};
 use crate::storage::StorageError;
 use crate::storage::patience::Patience;
 
@@ -70,12 +72,19 @@ pub(super) trait Job: Send + Sync + 'static {
     /// Whether it changes nothing, so that it can be repeated after any failure.
     fn only_reads(&self) -> bool;
 
+    /// Whether it has passed [`Database::admit`] already.
+    fn is_admitted(&self) -> bool {
+        false
+    }
+
     /// Runs it, with `mark` before each statement that may wait.
     fn run(&self, client: &Client, mark: &str) -> impl Future<Output = Result<Self::Answer, Failure>> + Send;
 }
 
 pub(super) struct Database {
     pub(super) connections: Connections,
+    /// Background work leaves a quarter of the connections to callers.
+    background: Arc<Semaphore>,
     /// A comment before each statement, by which this process finds its own.
     mark: String,
     /// Whether a statement was given up, and may still wait for a lock.
@@ -85,7 +94,23 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn new(connections: Connections) -> Self {
         let mark = format!("/* gristmill {:08x} */ ", rand::random::<u32>());
-        Self { connections, mark, given_up: AtomicBool::new(false) }
+        let background = Arc::new(Semaphore::new((connections.most() * 3 / 4).max(1)));
+        Self { connections, background, mark, given_up: AtomicBool::new(false) }
+    }
+
+    /// Waits until background work may take a connection, which it does while it has the permit. Other work needs none.
+    pub(super) async fn admit(
+        &self,
+        background: Option<&Priority>,
+        until: Instant,
+    ) -> Result<Option<OwnedSemaphorePermit>, String> {
+        let Some(priority) = background else { return Ok(None) };
+        tokio::select! {
+            biased;
+            () = priority.raised() => Ok(None),
+            permit = Arc::clone(&self.background).acquire_owned() => Ok(permit.ok()),
+            () = sleep_until(until) => Err("other durable calls use all connections that callers leave free".into()),
+        }
     }
 
     /// Waits for a connection as long as the caller of the running grain waits, and runs the job.
@@ -93,13 +118,16 @@ impl Database {
     /// # Errors
     /// `Unavailable` if nothing was changed, and `Failed` if that is not known.
     pub(super) async fn run<J: Job>(self: &Arc<Self>, job: J) -> Result<J::Answer, StorageError> {
+        let background = Running::background().filter(|_| !job.is_admitted());
         let (patience, job) = (Patience::of_caller(), Arc::new(job));
         let mut pause = Duration::from_millis(5);
         loop {
+            let permit = self.admit(background.as_deref(), patience.until).await.map_err(StorageError::Unavailable)?;
             let lease = self.connections.get(patience).await.map_err(StorageError::Unavailable)?;
             let (this, sent) = (Arc::clone(self), Arc::clone(&job));
             // In a task of its own: a caller that ends leaves no connection in the middle of a statement.
             let answer = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
+            drop(permit);
             let error = match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(Fault::Refused(error))) => return Err(error),

@@ -101,10 +101,7 @@ impl Request for Commit {
     type Answer = ();
 
     fn size(&self) -> usize {
-        let values = self.rows.iter().map(|(_, change)| match change {
-            RowChange::Add(value) | RowChange::Append(value) | RowChange::Set(value) => value.len(),
-            RowChange::Remove | RowChange::Clear => 0,
-        });
+        let values = self.rows.iter().map(|(key, change)| key.len() + change.value_len());
         let record = match self.state.as_ref().map(|state| &state.new) {
             Some(NewState::Record(record)) => record.data.len(),
             _ => 0,

@@ -1,6 +1,7 @@
 //! The thread that writes. Changes that wait share one transaction, in which each is made whole or not at all.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{failed, file, own};
+use crate::call::Priority;
 use crate::storage::{Reminder, Sql, StorageError};
 
 /// Changes of one transaction, at most.
@@ -21,6 +23,9 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// How long a statement of the user may take, as in PostgreSQL.
 const STATEMENT: Duration = Duration::from_secs(2);
+
+/// How long a transaction takes further statements for which no caller waits.
+const BACKGROUND_SLICE: Duration = Duration::from_millis(50);
 
 /// A part of a transaction. Returns None if a condition does not hold.
 type Change = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send>;
@@ -34,6 +39,8 @@ pub(super) struct Waiting {
     pub(super) change: Change,
     /// Statements of the user, which follow the change.
     pub(super) sql: Vec<Sql>,
+    /// Set if it has statements, which may be slow, and no caller waits for them.
+    pub(super) background: Option<Arc<Priority>>,
     /// How long it waits while another program has locked the file.
     pub(super) until: Instant,
     pub(super) caller: oneshot::Sender<Outcome>,
@@ -42,6 +49,12 @@ pub(super) struct Waiting {
 pub(super) struct Writer<'a> {
     pub(super) path: &'a Path,
     pub(super) connection: &'a Connection,
+}
+
+impl Waiting {
+    fn is_background(&self) -> bool {
+        self.background.as_ref().is_some_and(|priority| !priority.is_raised())
+    }
 }
 
 impl Writer<'_> {
@@ -67,7 +80,12 @@ impl Writer<'_> {
         while !changes.is_empty() {
             let begun = self.connection.execute_batch("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(TOGETHER));
-            let Err(error) = begun else { return self.finish(changes) };
+            let Err(error) = begun else {
+                // Callers come first. The sort is stable.
+                changes.sort_by_cached_key(Waiting::is_background);
+                changes = self.finish(changes);
+                continue;
+            };
             let (locked, now) = (file::is_locked(&error), Instant::now());
             let gives_up = |change: &mut Waiting| !locked || change.until <= now || change.caller.is_closed();
             for Waiting { caller, .. } in changes.extract_if(.., gives_up) {
@@ -76,22 +94,23 @@ impl Writer<'_> {
         }
     }
 
-    /// Ends a transaction that has begun, and tells the callers.
-    fn finish(&self, mut changes: Vec<Waiting>) {
-        let mut outcomes = Vec::with_capacity(changes.len());
-        let outcomes = match self.commit(&changes, &mut outcomes) {
+    /// Ends a transaction that has begun, and tells the callers. Returns the changes that are left for the next one.
+    fn finish(&self, mut changes: Vec<Waiting>) -> Vec<Waiting> {
+        let (mut outcomes, mut left) = (Vec::with_capacity(changes.len()), Vec::new());
+        let outcomes = match self.commit(&mut changes, &mut left, &mut outcomes) {
             Ok(()) => outcomes,
             // A statement has undone the changes of others, too: it was interrupted, or has `ON CONFLICT ROLLBACK`.
             Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
                 if outcomes.len() < changes.len() =>
             {
                 drop(changes.remove(outcomes.len()).caller.send(Err(error)));
-                return self.write(changes, None);
+                return changes;
             }
             // A deferred constraint: halves find the change that violates it.
             Err(StorageError::Constraint { .. }) if changes.len() > 1 => {
                 let second = changes.split_off(changes.len() / 2);
-                return [changes, second].into_iter().for_each(|half| self.write(half, None));
+                [changes, second].into_iter().for_each(|half| self.write(half, None));
+                return left;
             }
             Err(error) => vec![Err(error); changes.len()],
         };
@@ -99,10 +118,21 @@ impl Writer<'_> {
             // Fails if the grain no longer waits.
             drop(caller.send(outcome));
         }
+        left
     }
 
-    fn commit(&self, changes: &[Waiting], outcomes: &mut Vec<Outcome>) -> Result<(), StorageError> {
-        for change in changes {
+    fn commit(
+        &self,
+        changes: &mut Vec<Waiting>,
+        left: &mut Vec<Waiting>,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), StorageError> {
+        let mut slice = None;
+        while let Some(change) = changes.get(outcomes.len()) {
+            if change.is_background() && slice.get_or_insert_with(Instant::now).elapsed() > BACKGROUND_SLICE {
+                *left = changes.split_off(outcomes.len());
+                break;
+            }
             match self.whole(change) {
                 // Some errors, such as a full disk, undo the whole transaction.
                 Err(error) if self.connection.is_autocommit() => return Err(error),

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{Due, DueCall, StoredAnswer, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
-use super::{Due, DueCall, StoredAnswer, StoredCall, rows};
 use crate::call::{KEYED, KeyedCall, WAKE};
 use crate::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, Commit, ErrorCode, Grain, GrainContext, GrainError,
@@ -31,7 +32,7 @@ const ID: &[u8; 16] = b"0123456789abcdef";
 const ANSWER_KEY: &[u8] = b"A\x0daccount\0bob\0pay\0order-17";
 
 fn call() -> StoredCall {
-    StoredCall { id: Bytes::from_static(ID), ..StoredCall::new(&("account", "älice").into(), "pay", MESSAGE.into()) }
+    StoredCall::new(&("account", "älice").into(), "pay", MESSAGE.into(), u128::from_be_bytes(*ID))
 }
 
 #[track_caller]
@@ -45,20 +46,20 @@ fn assert_encoding<M: Message + Default + PartialEq + std::fmt::Debug>(message: 
 fn row_keys_never_change() {
     let (alice, vase) = (ClusterIdentity::new("account", "älice"), ClusterIdentity::new("lot", "vase"));
     let due = b"D\x0e\x01\x02\x03\x04\x05\x06\x07\x08lot\0vase\x000123456789abcdef";
-    let keys: [(Bytes, &[u8]); 8] = [
-        (rows::queue(&alice), b"Q\x0daccount\0\xc3\xa4lice\0"),
-        (rows::queue(&vase), b"Q\x0elot\0vase\0"),
-        (rows::mark(b"Q\x0elot\0vase\0\0\0\0\0\0\0\0\x07"), b"Q\x0elot\0vase\0\0\0\0\0\0\0\0\x07\x01"),
-        (rows::scheduled(&vase, ID), b"S\x0elot\0vase\x000123456789abcdef"),
-        (rows::mark(&rows::scheduled(&vase, ID)), b"S\x0elot\0vase\x000123456789abcdef\x01"),
-        (rows::due(&vase, 0x0102_0304_0506_0708, ID), due),
-        (rows::answer(&("account", "bob").into(), "pay", "order-17"), ANSWER_KEY),
-        (rows::refused(&call()), b"R\x0daccount\0\xc3\xa4lice\x000123456789abcdef"),
+    let scheduled = Table::Schedule.key(&vase, &[ID]);
+    let rows: [(Bytes, &[u8]); 7] = [
+        (Table::Inbox.key(&alice, &[]), b"Q\x0daccount\0\xc3\xa4lice\0"),
+        (Table::Inbox.key(&vase, &[]), b"Q\x0elot\0vase\0"),
+        (keys::marker(b"Q\x0elot\0vase\0\0\0\0\0\0\0\0\x07"), b"Q\x0elot\0vase\0\0\0\0\0\0\0\0\x07\x01"),
+        (scheduled.clone(), b"S\x0elot\0vase\x000123456789abcdef"),
+        (keys::marker(&scheduled), b"S\x0elot\0vase\x000123456789abcdef\x01"),
+        (keys::due(&scheduled, 0x0102_0304_0506_0708), due),
+        (Table::DeadLetters.key(&alice, &[ID]), b"R\x0daccount\0\xc3\xa4lice\x000123456789abcdef"),
     ];
-    for (key, golden) in keys {
+    for (key, golden) in rows {
         assert_eq!(key, Bytes::from_static(golden));
     }
-    assert_eq!(rows::parse_due(due), Some((vase, 0x0102_0304_0506_0708, *ID)));
+    assert_eq!(keys::parse_due(due), Some((0x0102_0304_0506_0708, scheduled)));
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn keyed_call_encoding_never_changes() {
 
 #[test]
 fn wake_encoding_never_changes() {
-    let due = Due { calls: vec![DueCall { time: 300, hash: Bytes::from_static(ID) }] };
+    let due = Due { calls: vec![DueCall { time: 300, id: Bytes::from_static(ID) }] };
     assert_encoding(&due, &[b"\x0a\x15", b"\x08\xac\x02", b"\x12\x100123456789abcdef"]);
     assert_encoding(&Due::default(), &[]);
     assert_eq!(WAKE, "+wake");

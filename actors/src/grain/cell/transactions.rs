@@ -1,0 +1,154 @@
+//! The steps of a cell that only transactional turns need.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+
+use gristmill_core::placement::DeactivationReason;
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::transaction::IdempotencyKey;
+use gristmill_messages::Payload;
+use smol_str::SmolStr;
+use tokio::time::{Instant, timeout_at};
+
+use super::Cell;
+use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
+use crate::grain::Grain;
+use crate::persistence::Driver;
+use crate::storage::StorageError;
+use crate::sync::lock;
+
+/// The number of idempotency keys that are looked up together.
+const LOOKUP_BATCH: usize = 256;
+
+/// What follows from a message of the library.
+pub(super) enum Own {
+    /// The turn of this call begins. The flag is set for a durable call.
+    Call(Box<Envelope>, bool),
+    Done,
+}
+
+impl<G: Grain> Cell<G> {
+    pub(super) async fn take_own(&self, message: &Envelope) -> Own {
+        let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
+        match &*message.message {
+            TICKET => self.take_ticket(driver).await,
+            KEYED => self.take_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
+            WAKE => {
+                driver.wake(message.data.decode().unwrap_or_default());
+                Own::Done
+            }
+            DELETE => {
+                driver.begin_deletion();
+                self.end_exclusive_turn(driver, Reply::empty()).await;
+                Own::Done
+            }
+            other => {
+                let problem = format!("this member does not know the call `{other}`: it may be an older version");
+                self.refuse(GrainError::new(ErrorCode::Unimplemented, problem))
+            }
+        }
+    }
+
+    /// Ends a turn with SQL or a deletion, and returns when its commit has ended.
+    pub(super) async fn end_exclusive_turn(&self, driver: &Arc<Driver>, answer: Result<Reply, GrainError>) {
+        let ended = || async {
+            let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(()) };
+            self.end_turn(prepared.map_err(|error| error.of_reading().into()).and(answer));
+            driver.settled().await;
+        };
+        // As the code of a turn, so that callers are told when their deadline passes meanwhile.
+        if let Err(broken) = self.run(None, &mut self.running(false), ended).await {
+            self.end_turn(Err(GrainError::internal(format!("the storage {broken}"))));
+        }
+    }
+
+    /// Creates the grain again if its memory has changes that were rolled back.
+    ///
+    /// The activation stays. Rejections may be frequent, and after each the calls in the mailbox would be retried, out
+    /// of order, and durable calls would be read again.
+    pub(super) async fn reload(&self, grain: &mut Option<Box<G>>) -> ControlFlow<DeactivationReason> {
+        let Some(driver) = self.context.known_driver() else { return Continue(()) };
+        let _ = self.run(None, &mut self.running(false), || driver.settled()).await;
+        if !driver.take_reload() {
+            return Continue(());
+        }
+        self.context.cancel_work().await;
+        *grain = None;
+        *grain = self.make_grain().await.ok().and_then(Result::ok);
+        if grain.is_none() {
+            driver.close();
+            driver.settled().await;
+            return Break(DeactivationReason::Stopped);
+        }
+        Continue(())
+    }
+
+    async fn take_ticket(&self, driver: &Arc<Driver>) -> Own {
+        let callers_wait = || {
+            let (work, inner) = (lock(&self.work), self.lock());
+            let taken = work.iter().flat_map(|work| &work.queue);
+            taken.chain(&inner.mailbox).any(|message| message.origin.deadline.is_some())
+        };
+        let Some(call) = driver.begin_durable(callers_wait).await else { return Own::Done };
+        self.await_lease().await;
+        lock(&self.work).get_or_insert_default().queue.push_front(Envelope::ticket());
+        Own::Call(Box::new(call), true)
+    }
+
+    /// Waits for the lookup of a call's idempotency key, so that no later message passes the call.
+    async fn take_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<Own, GrainError> {
+        let malformed = |error: prost::DecodeError| GrainError::new(ErrorCode::InvalidArgument, error.to_string());
+        let call: KeyedCall = message.data.decode().map_err(malformed)?;
+        let (key, deadline) = (driver.key_of(&call)?, message.origin.deadline.map(|deadline| deadline.end));
+        loop {
+            let (mut caller, _) = self.take_caller();
+            let local = deadline.filter(|_| caller.is_local());
+            let runs = driver.begin_keyed(&key, &mut caller, deadline);
+            lock(&self.work).get_or_insert_default().caller = caller;
+            match runs {
+                Some(true) => {
+                    let (name, data) = (SmolStr::new(call.method), Payload::from(call.message));
+                    let call =
+                        Envelope { message: name, data, origin: message.origin.clone(), reply: ReplyTo::default() };
+                    return Ok(Own::Call(Box::new(call), false));
+                }
+                Some(false) => {
+                    self.expire_at(&mut self.lock(), local);
+                    return Ok(Own::Done);
+                }
+                None => self.look_up(driver, message, key.clone()).await?,
+            }
+            self.await_lease().await;
+            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
+                self.take_caller().0.not_delivered(NotDeliveredReason::Expired);
+                return Ok(Own::Done);
+            }
+        }
+    }
+
+    /// Looks up a key, together with those of the calls behind it.
+    async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
+        let behind: Vec<_> = {
+            let (work, inner) = (lock(&self.work), self.lock());
+            let waiting = work.iter().flat_map(|work| &work.queue).chain(&inner.mailbox).take(LOOKUP_BATCH - 1);
+            waiting.filter(|other| other.message == KEYED).map(|other| other.data.clone()).collect()
+        };
+        let behind = behind.iter().filter_map(|data| driver.key_of(&data.decode().ok()?).ok());
+        let looked_up = driver.look_up([key].into_iter().chain(behind).collect());
+        let in_time = || async {
+            match message.origin.deadline {
+                Some(deadline) => timeout_at(deadline.end, looked_up).await.unwrap_or(Ok(())),
+                None => looked_up.await,
+            }
+        };
+        let mut running = self.running(false);
+        running.iter_mut().for_each(|running| running.origin.clone_from(&message.origin));
+        Ok(self.run(None, &mut running, in_time).await.map_err(GrainError::internal)??)
+    }
+
+    fn refuse(&self, error: GrainError) -> Own {
+        self.take_caller().0.answer(Err(error));
+        Own::Done
+    }
+}

@@ -1,0 +1,14 @@
+//! Carries out what the machines of [`gristmill_core::transaction`] decide.
+
+mod calls;
+mod delete;
+mod driver;
+#[cfg(test)]
+mod golden;
+mod store;
+mod sweeper;
+
+pub use self::calls::{DurableCall, RefusedCall};
+pub(crate) use self::driver::{Driver, OpenTurn, TurnEnd};
+pub(crate) use self::store::scan;
+pub(crate) use self::sweeper::sweep;

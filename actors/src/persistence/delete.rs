@@ -1,0 +1,59 @@
+//! Deletes a grain from outside.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::request::Unresolved;
+use gristmill_messages::{ActivationEpoch, ActivationId};
+use tokio::sync::oneshot;
+
+use super::Driver;
+use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
+use crate::request::{GrainRef, RequestError, Undelivered};
+
+impl GrainRef {
+    /// Deletes everything that is stored of this grain, as [`Turn::delete_grain`](crate::Turn::delete_grain) does. It
+    /// takes its turn after the calls that the grain has received.
+    ///
+    /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts. A client cannot. A
+    /// [ractor actor](crate::Kind::actor) refuses.
+    ///
+    /// # Errors
+    /// See [`RequestError`]. Calling again does no harm.
+    pub async fn delete(&self) -> Result<(), RequestError> {
+        let error = match self.without_key().idempotent().request_encoded(DELETE, Bytes::new()).await {
+            Ok(_) => return Ok(()),
+            Err(error) => error,
+        };
+        let cannot_activate = matches!(
+            error,
+            RequestError::UnknownKind { .. }
+                | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. }
+        );
+        let Some(storage) = self.cluster().storage().filter(|_| cannot_activate) else { return Err(error) };
+        // No activation has this id. If one starts meanwhile, the version of the record decides between the two.
+        let activation = (ActivationId::new(NonZeroU64::MAX), ActivationEpoch::default());
+        let driver =
+            Arc::new(Driver::new(storage, self.cluster().clone(), Arc::new(self.identity().clone()), activation));
+        driver.begin_deletion();
+        let prepared = driver.prepare_exclusive().await.map_err(|error| error.of_reading().into());
+        let (caller, answer) = oneshot::channel();
+        driver.end_turn(ReplyTo::local(caller), None, prepared.and(Reply::empty()));
+        match answer.await.map(|answer| answer.map_err(|unanswered| *unanswered)) {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(Unanswered::Rejected(error))) => Err(RequestError::Rejected(error)),
+            Ok(Err(Unanswered::Failed(_))) | Err(_) => {
+                Err(RequestError::UnknownOutcome { detail: "the node has ended".into() })
+            }
+        }
+    }
+}
+
+impl Driver {
+    /// Makes the running turn delete the grain, and begins one if there is none.
+    pub(crate) fn begin_deletion(&self) {
+        self.begin_turn();
+        self.turn(|turn| turn.transaction.delete_grain(Vec::new()));
+    }
+}

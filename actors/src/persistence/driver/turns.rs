@@ -1,0 +1,233 @@
+//! What the cell of a grain calls before, in and after a turn.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Transaction};
+use gristmill_messages::Payload;
+use smol_str::SmolStr;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::io::Io;
+use super::{Caller, Driver, Input, Next, Waits};
+use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
+use crate::index;
+use crate::persistence::store::scan_all;
+use crate::storage::{RowChange, Sql, StorageError, wall_clock};
+
+/// A transactional turn while it runs.
+#[derive(Default)]
+pub(crate) struct OpenTurn {
+    pub(crate) transaction: Box<Transaction<Sql>>,
+    /// The time for which its call was scheduled; 0 if it was not.
+    pub(crate) due: u64,
+    id: Option<u128>,
+    key: Option<IdempotencyKey>,
+    /// Why nothing of it can be stored.
+    problem: Option<GrainError>,
+    /// A read has failed.
+    pub(super) is_interrupted: bool,
+}
+
+/// What the cell has to know after a turn.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TurnEnd {
+    /// The caller may not have its answer yet.
+    pub(crate) is_pending: bool,
+    /// See [`Driver::take_reload`].
+    pub(crate) must_reload: bool,
+}
+
+impl OpenTurn {
+    /// Makes the turn fail, whatever its method returns.
+    pub(crate) fn fail(&mut self, problem: GrainError) {
+        self.problem.get_or_insert(problem);
+    }
+
+    /// The same in each attempt of a durable or keyed call.
+    pub(crate) fn id(&mut self) -> u128 {
+        let of_key = || self.key.as_ref().map(|key| u128::from_be_bytes(key.turn_id()));
+        *self.id.insert(self.id.or_else(of_key).unwrap_or_else(rand::random))
+    }
+}
+
+impl Driver {
+    /// Begins a transactional turn, unless one runs.
+    pub(crate) fn begin_turn(&self) {
+        self.lock().turn.get_or_insert_default();
+    }
+
+    /// Changes the transactional turn that runs. None if there is none.
+    pub(crate) fn turn<T>(&self, change: impl FnOnce(&mut OpenTurn) -> T) -> Option<T> {
+        self.lock().turn.as_deref_mut().map(change)
+    }
+
+    /// Begins the turn of the next durable call, if the ticket in the mailbox has one. `callers_wait` is asked whether
+    /// the mailbox has a call.
+    pub(crate) async fn begin_durable(self: &Arc<Self>, callers_wait: impl FnOnce() -> bool) -> Option<Envelope> {
+        if self.lock().machine.is_settled() {
+            self.priority().lower();
+        }
+        if callers_wait() {
+            self.priority().raise();
+        }
+        let call = loop {
+            let Next { durable, pauses, .. } = self.submit(self.lock(), Input::Ticket);
+            if !pauses {
+                break durable?;
+            }
+            self.settled().await;
+        };
+        let id = call.id.first_chunk().copied().map(u128::from_be_bytes);
+        self.lock().turn = Some(Box::new(OpenTurn { id, due: call.due, ..OpenTurn::default() }));
+        let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message));
+        Some(Envelope { message, data, origin: Origin::traced(&call.traceparent), reply: ReplyTo::default() })
+    }
+
+    /// The key of a call.
+    pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
+        IdempotencyKey::new(&self.grain, &call.method, &call.key, &call.message).ok_or_else(|| {
+            let problem = format!("a key has {} bytes, about {MAX_KEY_BYTES} at most", call.key.len());
+            GrainError::new(ErrorCode::InvalidArgument, problem)
+        })
+    }
+
+    /// Looks up the answers for these keys.
+    pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
+        let mut next = self.handle(self.lock(), Input::LookUp(keys));
+        match next.io.take() {
+            Some(Io::Scan(purpose, ranges, limit)) => {
+                let rows = scan_all(&*self.storage, ranges, limit).await.map_err(StorageError::of_reading)?;
+                self.submit(self.lock(), Input::Scanned(purpose, Ok(rows)));
+            }
+            other => other.into_iter().for_each(|io| self.spawn(io)),
+        }
+        Ok(())
+    }
+
+    /// Begins the turn of a call with a key, and leaves its caller in place. A duplicate's caller is taken instead.
+    /// None if the key has to be [looked up](Self::look_up) first.
+    pub(crate) fn begin_keyed(
+        self: &Arc<Self>,
+        key: &IdempotencyKey,
+        caller: &mut ReplyTo,
+        deadline: Option<Instant>,
+    ) -> Option<bool> {
+        let inner = self.lock();
+        if inner.machine.needs_lookup(key) {
+            return None;
+        }
+        let waits = Waits::Call(caller.take(), Reply::empty());
+        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), Caller { deadline, waits })).keyed else {
+            return Some(false);
+        };
+        *caller = runs.take_reply();
+        self.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
+        Some(true)
+    }
+
+    /// Stores a state outside of a transactional turn, after all turns that have ended.
+    pub(crate) async fn save(
+        self: &Arc<Self>,
+        state: NewData,
+        entries: Vec<(Bytes, RowChange)>,
+    ) -> Result<(), StorageError> {
+        let (done, saved) = oneshot::channel();
+        let caller = Caller { deadline: Running::deadline(), waits: Waits::Save(done, !Running::has_activated()) };
+        self.submit(self.lock(), Input::Save(caller, state, entries));
+        let mut unsure = Unsure(Some(self));
+        let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has ended".into())));
+        unsure.0 = None;
+        saved
+    }
+
+    /// Whether the running turn has to end with [`prepare_exclusive`](Self::prepare_exclusive), and be stored before the
+    /// next one begins.
+    pub(crate) fn is_exclusive(&self) -> bool {
+        self.turn(|turn| turn.transaction.is_exclusive()).unwrap_or(false)
+    }
+
+    /// Loads what the commit of such a turn needs. For a deletion, also removes the reminders: they cannot be part of a
+    /// commit, and one that was left would bring the grain back.
+    pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<(), StorageError> {
+        if !self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false) {
+            return self.learn_version().await;
+        }
+        let record = self.load().await?;
+        let indexes = self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
+        let entries = index::entries(indexes, &self.grain.identity, record.as_ref());
+        self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
+        loop {
+            let reminders = match self.storage.reminders(&self.grain).await {
+                Err(StorageError::NoReminders) => Vec::new(),
+                reminders => self.note(reminders)?,
+            };
+            let Some(reminder) = reminders.first() else { return Ok(()) };
+            match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
+                // A periodic one was called meanwhile.
+                Err(StorageError::StaleWriter) => {}
+                removed => self.note(removed)?,
+            }
+        }
+    }
+
+    /// Ends the running turn. The answer leaves when this turn and all before it are stored.
+    pub(crate) fn end_turn(
+        self: &Arc<Self>,
+        reply: ReplyTo,
+        deadline: Option<Instant>,
+        answer: Result<Reply, GrainError>,
+    ) -> TurnEnd {
+        let mut inner = self.lock();
+        let turn = inner.turn.take();
+        if turn.is_none() && inner.machine.end_plain_turn(wall_clock) {
+            drop(inner);
+            reply.answer(answer);
+            return TurnEnd::default();
+        }
+        let (transaction, problem, is_interrupted) =
+            turn.map_or((None, None, false), |turn| (Some(turn.transaction), turn.problem, turn.is_interrupted));
+        let answer = problem.map_or(answer, Err);
+        let outcome = match &answer {
+            Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
+            Err(error) if is_interrupted && !error.is_final() => Outcome::Interrupted,
+            Err(error) => outcome_of_error(error),
+        };
+        let has_failed = answer.is_err();
+        self.submit(
+            inner,
+            Input::TurnEnded(Caller { deadline, waits: Waits::Call(reply, answer) }, outcome, transaction),
+        );
+        TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+    }
+
+    /// Whether the grain has to be created again, since its memory has changes that were rolled back. To be asked when
+    /// the driver has [settled](Self::settled).
+    pub(crate) fn take_reload(&self) -> bool {
+        let mut inner = self.lock();
+        inner.has_state &= !inner.must_reload;
+        take(&mut inner.must_reload) && inner.machine.is_open()
+    }
+}
+
+pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {
+    if !error.is_final() {
+        return Outcome::Failed(error.to_string());
+    }
+    let GrainError { code, message, details } = error.clone();
+    Outcome::Rejected(Rejection { code: code.as_str().into(), message, details })
+}
+
+/// Ends an activation whose save was dropped: its memory may not be what is stored.
+struct Unsure<'a>(Option<&'a Arc<Driver>>);
+
+impl Drop for Unsure<'_> {
+    fn drop(&mut self) {
+        if let Some(driver) = self.0 {
+            driver.close();
+            driver.cluster.deactivate(driver.activation);
+        }
+    }
+}

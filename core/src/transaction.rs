@@ -1,0 +1,64 @@
+//! Transactional turns and durable calls. This module is shared by the crates of Gristmill and is not a stable API.
+//!
+//! # Guarantees
+//! - Everything that a transactional turn changes and sends is stored in one commit. No reply leaves before the commits
+//!   that it depends on.
+//! - A durable call is a row in the inbox of its target (a transactional outbox). The commit that handles it removes
+//!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
+//! - Each commit names the version of the grain's record that it replaces (optimistic concurrency). An activation that
+//!   has seen another version commits nothing more.
+//!
+//! ```text
+//!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob scans his inbox and runs the call
+//!                                                                           └─commit─► bob's state, the row removed
+//! ```
+//!
+//! A commit that was given up may still be applied at any later time, two activations of a grain may overlap, wakes may
+//! be lost, and clocks may differ. So no rule relies on a timeout: each change that depends on something that was read
+//! carries a condition that the storage checks.
+//!
+//! # Machines
+//! | machine | one for each | decides |
+//! | --- | --- | --- |
+//! | [`Machine`] | activation that uses the storage | commits, replies, idempotency keys, retries, deletion |
+//! | [`Sweeper`] | slot | which grains to wake, since a wake was lost or a scheduled call is due |
+//! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, gauges |
+//!
+//! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs all three in its simulator.
+
+mod canonical;
+mod changes;
+mod commit;
+mod deletion;
+mod format;
+mod idempotency;
+mod inbox;
+mod interface;
+pub mod keys;
+mod machine;
+mod pipeline;
+mod reader;
+mod retry;
+mod schedule;
+mod sweeper;
+#[cfg(test)]
+mod tests;
+mod turn;
+mod upkeep;
+mod version;
+
+pub use self::canonical::{encode_canonical, into_canonical, sort_maps};
+pub use self::changes::{CallStatus, Entry};
+pub use self::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
+pub use self::format::{Due, DueCall, StoredAnswer, StoredCall};
+pub use self::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
+pub use self::interface::{
+    CallEvent, CommitError, Effect, Environment, Event, Input, Load, Outcome, Rejection, Scan, Verdict,
+};
+pub use self::machine::{Machine, Out};
+pub use self::pipeline::{MAX_BYTES, MAX_TURNS};
+pub use self::reader::MAX_WINDOW;
+pub use self::retry::MAX_DEATHS;
+pub use self::sweeper::{Request, Response, Sweeper};
+pub use self::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
+pub use self::upkeep::{Census, Job, Upkeep};

@@ -1,0 +1,288 @@
+//! Stored calls as they were read, and the row changes that send, move and remove them.
+//!
+//! A change that depends on a call that was read must fail if anyone else has changed that call since. A storage can
+//! only check that a key exists, so each change of a call removes a key: the call's own in an inbox, and its `D` key in
+//! the schedule. A call that is rewritten moves to another such key.
+
+use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry as MapEntry;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use super::commit::{RowChange, Rows};
+use super::format::{StoredCall, encoded};
+use super::keys::{self, Table};
+
+/// A call in an inbox, in a schedule or among the dead letters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// The key of its row.
+    pub key: Bytes,
+    /// The value of its row.
+    pub call: StoredCall,
+    /// Version 0.1.1 has left an attempt marker behind it.
+    pub(super) has_marker: bool,
+}
+
+/// What a durable call is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum CallStatus {
+    /// It can run as soon as its grain gets to it.
+    Waiting,
+    /// Its method has failed, or a process has died while running it. It will be retried.
+    Failing,
+    /// Its time has not come yet.
+    Scheduled,
+    /// Its grain has rejected it. It is a dead letter, and stays until it is retried or removed.
+    Refused,
+}
+
+/// A row of an inbox, a schedule or the dead letters.
+pub(super) enum Row {
+    Call(Entry),
+    /// An attempt marker without its call, or a row that belongs to no grain.
+    Orphan(Bytes),
+    /// A value that is no call, with the grain in its key.
+    Malformed(Bytes, Bytes, ClusterIdentity),
+}
+
+/// Row changes that are stored together.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    pub(super) rows: BTreeMap<Bytes, RowChange>,
+    /// Calls for inboxes, in their order, by the prefix of the inbox.
+    pub(super) appended: Vec<(Bytes, Bytes)>,
+    /// By `S` key.
+    pub(super) schedule: BTreeMap<Bytes, ScheduleChange>,
+    /// The size of the keys and values.
+    pub(super) bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct ScheduleChange {
+    pub(super) stored: Stored,
+    pub(super) new: Option<StoredCall>,
+    /// The method or the name of the call, if it is cancelled and nothing else happens to it.
+    pub(super) cancels: Option<String>,
+}
+
+/// What the storage has under an `S` key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stored {
+    /// It has to be read before the commit, to find its `D` row.
+    Unknown,
+    /// A call with this time, or none. It is overwritten in any case.
+    Read(Option<u64>),
+    /// A call with this time, on which the commit depends.
+    Taken(u64),
+}
+
+impl Entry {
+    /// The calls among scanned rows.
+    pub fn all(rows: Rows) -> impl Iterator<Item = Self> {
+        Row::all(rows).filter_map(|row| if let Row::Call(entry) = row { Some(entry) } else { None })
+    }
+
+    /// What it is waiting for.
+    #[must_use]
+    pub fn status(&self, now: u64) -> CallStatus {
+        if Table::DeadLetters.has(&self.key) {
+            CallStatus::Refused
+        } else if self.call.failures > 0 || self.call.deaths > 0 {
+            CallStatus::Failing
+        } else if self.is_scheduled() && self.call.next > now {
+            CallStatus::Scheduled
+        } else {
+            CallStatus::Waiting
+        }
+    }
+
+    /// The changes that discard the call, for an operator.
+    #[must_use]
+    pub fn discard(&self) -> Vec<(Bytes, RowChange)> {
+        let mut changes = Changes::default();
+        changes.remove(self);
+        changes.take_rows()
+    }
+
+    /// The changes that let the call run now, for an operator. A dead letter starts over at the end of its inbox.
+    #[must_use]
+    pub fn retry(&self, now: u64) -> Vec<(Bytes, RowChange)> {
+        let (mut changes, call) = (Changes::default(), self.call.clone());
+        if Table::DeadLetters.has(&self.key) {
+            let StoredCall { kind, name, method, message, id, traceparent, sender, .. } = call;
+            let call = StoredCall { kind, name, method, message, id, traceparent, sender, ..StoredCall::default() };
+            changes.remove(self);
+            changes.send(&StoredCall { sent: now, ..call });
+        } else if call.paused_until > 0 {
+            changes.rewrite(self, StoredCall { paused_until: 0, ..call });
+        } else if self.is_scheduled() && call.next > now {
+            changes.remove(self);
+            changes.schedule(self.key.clone(), Stored::Read(None), StoredCall { next: now, ..call });
+        }
+        changes.take_rows()
+    }
+
+    pub(super) fn is_scheduled(&self) -> bool {
+        Table::Schedule.has(&self.key)
+    }
+}
+
+impl Row {
+    pub(super) fn all(rows: Rows) -> impl Iterator<Item = Self> {
+        let mut rows = rows.into_iter().peekable();
+        core::iter::from_fn(move || {
+            let (key, value) = rows.next()?;
+            if value.is_empty() {
+                return Some(Self::Orphan(key));
+            }
+            let has_marker = rows.next_if(|(next, value)| value.is_empty() && *next == keys::marker(&key)).is_some();
+            let is_valid = |call: &StoredCall| call.id.len() == 16 && !call.kind.is_empty() && !call.name.is_empty();
+            Some(match StoredCall::decode(value.clone()).ok().filter(is_valid) {
+                Some(call) => Self::Call(Entry { key, call, has_marker }),
+                None => match keys::parse(&key) {
+                    Some((grain, _)) => Self::Malformed(key, value, grain),
+                    None => Self::Orphan(key),
+                },
+            })
+        })
+    }
+}
+
+impl Changes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.appended.is_empty() && self.schedule.is_empty()
+    }
+
+    pub(super) fn put(&mut self, key: Bytes, change: RowChange) {
+        self.bytes += key.len() + change.value_len();
+        self.rows.insert(key, change);
+    }
+
+    /// Appends a call to the inbox of its target.
+    pub(super) fn send(&mut self, call: &StoredCall) {
+        let (inbox, value) = (Table::Inbox.key(&call.target(), &[]), encoded(call));
+        self.bytes += inbox.len() + value.len();
+        self.appended.push((inbox, value));
+    }
+
+    /// Puts a call into a schedule, at its time `next`.
+    pub(super) fn schedule(&mut self, key: Bytes, stored: Stored, call: StoredCall) {
+        self.bytes += 2 * key.len() + call.encoded_len();
+        self.change_schedule(key, ScheduleChange { stored, new: Some(call), cancels: None });
+    }
+
+    pub(super) fn cancel(&mut self, key: Bytes, what: String) {
+        self.bytes += key.len();
+        self.change_schedule(key, ScheduleChange { stored: Stored::Unknown, new: None, cancels: Some(what) });
+    }
+
+    /// Removes a call. The commit fails if the call has changed since it was read.
+    pub(super) fn remove(&mut self, entry: &Entry) {
+        if entry.has_marker {
+            self.put(keys::marker(&entry.key), RowChange::Clear);
+        }
+        if entry.is_scheduled() {
+            let change = ScheduleChange { stored: Stored::Taken(entry.call.next), new: None, cancels: None };
+            self.change_schedule(entry.key.clone(), change);
+        } else {
+            self.put(entry.key.clone(), RowChange::Remove);
+        }
+    }
+
+    /// Replaces a call without letting another one pass it, and returns it as it will be stored.
+    pub(super) fn rewrite(&mut self, entry: &Entry, mut call: StoredCall) -> Entry {
+        self.remove(entry);
+        let key = if entry.is_scheduled() {
+            call.next = another_time(entry.call.next);
+            self.schedule(entry.key.clone(), Stored::Read(None), call.clone());
+            entry.key.clone()
+        } else {
+            let key = keys::next_revision(&entry.key);
+            self.put(key.clone(), RowChange::Set(encoded(&call)));
+            key
+        };
+        Entry { key, call, has_marker: false }
+    }
+
+    /// Moves a value that is no call to the dead letters, as the message of a call without a method.
+    pub(super) fn quarantine(&mut self, key: Bytes, value: Bytes, grain: &ClusterIdentity, now: u64) -> StoredCall {
+        let id = u128::from_be_bytes(super::format::hash_128(&[&key]));
+        let refusal = format!("the stored row {} is not a call", key.escape_ascii());
+        let call = StoredCall { refusal, refused: now, sent: now, ..StoredCall::new(grain, "", value, id) };
+        self.put(key, RowChange::Remove);
+        self.put(Table::DeadLetters.key(grain, &[&call.id]), RowChange::Set(encoded(&call)));
+        call
+    }
+
+    /// The grains that calls are sent to, each once.
+    pub(super) fn targets(&self) -> Vec<ClusterIdentity> {
+        let mut inboxes: Vec<_> = self.appended.iter().map(|(inbox, _)| inbox).collect();
+        inboxes.sort_unstable();
+        inboxes.dedup();
+        inboxes.into_iter().filter_map(|inbox| Some(keys::parse(inbox)?.0)).collect()
+    }
+
+    /// The changes for the storage. No part of the schedule may be [`Stored::Unknown`].
+    pub(super) fn to_rows(&self) -> Vec<(Bytes, RowChange)> {
+        let mut rows = self.rows.clone();
+        for (key, change) in &self.schedule {
+            change.write(key, &mut rows);
+        }
+        let appended = self.appended.iter().map(|(inbox, call)| (inbox.clone(), RowChange::Append(call.clone())));
+        rows.into_iter().chain(appended).collect()
+    }
+
+    pub(super) fn take_rows(&mut self) -> Vec<(Bytes, RowChange)> {
+        take(self).to_rows()
+    }
+
+    /// A later change of the same call keeps what the first one knows about the storage.
+    fn change_schedule(&mut self, key: Bytes, change: ScheduleChange) {
+        match self.schedule.entry(key) {
+            MapEntry::Vacant(place) => drop(place.insert(change)),
+            MapEntry::Occupied(first) => {
+                let first = first.into_mut();
+                (first.new, first.cancels) = (change.new, None);
+            }
+        }
+    }
+}
+
+impl ScheduleChange {
+    fn write(&self, key: &Bytes, rows: &mut BTreeMap<Bytes, RowChange>) {
+        let (time, removal) = match self.stored {
+            Stored::Taken(time) => (Some(time), RowChange::Remove),
+            Stored::Read(time) => (time, RowChange::Clear),
+            Stored::Unknown => (None, RowChange::Clear),
+        };
+        rows.extend(time.map(|time| (keys::due(key, time), removal.clone())));
+        let Some(call) = &self.new else {
+            rows.insert(key.clone(), removal);
+            return;
+        };
+        // Setting the `D` row that is removed would drop the condition.
+        let moved =
+            (self.stored == Stored::Taken(call.next)).then(|| StoredCall { next: call.next + 1, ..call.clone() });
+        let call = moved.as_ref().unwrap_or(call);
+        rows.insert(key.clone(), RowChange::Set(encoded(call)));
+        rows.insert(keys::due(key, call.next), due_row(call));
+    }
+}
+
+/// Sets the `D` row of a call.
+pub(super) fn due_row(call: &StoredCall) -> RowChange {
+    RowChange::Set(encoded(&call.sequence.unwrap_or_default()))
+}
+
+/// The time to which a due call moves when it is rewritten: just before its own, so that it stays the first.
+const fn another_time(time: u64) -> u64 {
+    if time == 0 { 1 } else { time - 1 }
+}

@@ -1,0 +1,71 @@
+//! Finds all rows of a grain, so that one commit can remove them.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem::take;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+
+use super::changes::{Changes, Entry};
+use super::commit::{RowChange, Rows};
+use super::interface::CallEvent;
+use super::keys::{self, Table};
+use super::retry;
+
+/// The number of rows that are read from one range at a time.
+pub(super) const PAGE: usize = 1_000;
+
+#[derive(Debug)]
+pub(super) struct Deletion {
+    /// What has not been read yet.
+    pub(super) ranges: Vec<Range<Bytes>>,
+}
+
+impl Deletion {
+    pub(super) fn new(grain: &ClusterIdentity) -> Self {
+        // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
+        let mut ranges = vec![keys::collections(grain), Table::Due.of_slot(keys::slot(grain))];
+        let tables = [Table::Answers, Table::Inbox, Table::DeadLetters, Table::Schedule];
+        ranges.extend(tables.map(|table| table.of_grain(grain)));
+        Self { ranges }
+    }
+
+    /// Removes the rows that were read. Calls of other grains that have a fallback count as rejected.
+    pub(super) fn scanned(
+        &mut self,
+        grain: &ClusterIdentity,
+        rows: Rows,
+        changes: &mut Changes,
+        now: u64,
+    ) -> Vec<CallEvent> {
+        for range in take(&mut self.ranges) {
+            if let Some((last, _)) = rows.iter().filter(|(key, _)| range.contains(key)).nth(PAGE - 1) {
+                self.ranges.push(keys::after(last)..range.end);
+            }
+        }
+        let (schedule, mut events) = (Table::Schedule.of_grain(grain), Vec::new());
+        for (key, value) in rows {
+            let is_foreign =
+                Table::Due.has(&key) && !keys::parse_due(&key).is_some_and(|(_, of)| schedule.contains(&of));
+            // The call that deletes the grain is removed already.
+            if is_foreign || changes.rows.contains_key(&key) || changes.schedule.contains_key(&key) {
+                continue;
+            }
+            changes.put(key.clone(), RowChange::Clear);
+            if Table::Inbox.has(&key) || Table::Schedule.has(&key) {
+                let rejected = Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain));
+                events
+                    .extend(rejected.map(|entry| retry::reject(changes, &entry, "the grain was deleted".into(), now)));
+            }
+        }
+        events
+    }
+}
+
+/// A call that the grain has scheduled is cancelled instead. One that is retried has its own id in its key.
+fn needs_fallback(entry: &Entry, grain: &ClusterIdentity) -> bool {
+    let was_received = !entry.is_scheduled() || entry.key.ends_with(&entry.call.id);
+    was_received && entry.call.or.as_ref().is_some_and(|or| !or.is_for(grain))
+}

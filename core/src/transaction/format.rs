@@ -1,0 +1,178 @@
+//! The values of stored rows, and the wake message. Fields are only ever added: version 0.1.1 reads these rows too.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::{ClusterIdentity, StableHasher};
+use prost::Message;
+
+/// A durable call as it is stored.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoredCall {
+    /// The kind of the target.
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    /// The name of the target.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The method to call.
+    #[prost(string, tag = "3")]
+    pub method: String,
+    /// The encoded message.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub message: Bytes,
+    /// 16 random bytes, the same in each attempt.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub id: Bytes,
+    /// When it was sent, by the sender's clock.
+    #[prost(uint64, tag = "6")]
+    pub sent: u64,
+    /// The time for which it was scheduled; 0 if it was not.
+    #[prost(uint64, tag = "7")]
+    pub due: u64,
+    /// How often its method has failed.
+    #[prost(uint32, tag = "8")]
+    pub failures: u32,
+    /// How often a process has died while it ran this call.
+    #[prost(uint32, tag = "9")]
+    pub deaths: u32,
+    /// The fallback, which is sent if this call is rejected.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub or: Option<Box<StoredCall>>,
+    /// Why it became a dead letter.
+    #[prost(string, tag = "11")]
+    pub refusal: String,
+    /// When it became a dead letter.
+    #[prost(uint64, tag = "12")]
+    pub refused: u64,
+    /// In the schedule, the time of its `D` row.
+    #[prost(uint64, tag = "13")]
+    pub next: u64,
+    /// The trace context of the sender; may be empty.
+    #[prost(string, tag = "14")]
+    pub traceparent: String,
+    /// None in rows that version 0.1.1 has written or rewritten. The same holds for the fields below.
+    #[prost(message, optional, tag = "16")]
+    pub sender: Option<ClusterIdentity>,
+    /// The error of the last attempt.
+    #[prost(string, tag = "17")]
+    pub last_error: String,
+    /// The attempt marker: the id of the member that has begun to run the call. Empty if there is none.
+    #[prost(bytes = "bytes", tag = "18")]
+    pub running_on: Bytes,
+    /// The end of the backoff after a process has died.
+    #[prost(uint64, tag = "19")]
+    pub paused_until: u64,
+    /// In the schedule, its order among calls with the same time.
+    #[prost(message, optional, tag = "20")]
+    pub sequence: Option<Sequence>,
+}
+
+/// The order in which a grain has scheduled calls. It is also the value of a `D` row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct Sequence {
+    /// The epoch of the activation.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Counts within the activation.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+
+/// The answer to a call with an idempotency key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoredAnswer {
+    /// When the call ran.
+    #[prost(uint64, tag = "1")]
+    pub answered: u64,
+    /// The hash of the message, to detect a key that is reused for another one.
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+    /// The name of the reply.
+    #[prost(string, tag = "3")]
+    pub reply: String,
+    /// The encoded reply.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub data: Bytes,
+    /// The code of the error; empty if the call succeeded.
+    #[prost(string, tag = "5")]
+    pub error: String,
+    /// The message of the error.
+    #[prost(string, tag = "6")]
+    pub problem: String,
+    /// The details of the error.
+    #[prost(btree_map = "string, string", tag = "7")]
+    pub details: BTreeMap<String, String>,
+}
+
+/// A wake: the grain scans its inbox, and also its schedule if calls are listed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Due {
+    /// Some of the grain's `D` rows that are due.
+    #[prost(message, repeated, tag = "1")]
+    pub calls: Vec<DueCall>,
+}
+
+/// A `D` row in a [`Due`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DueCall {
+    /// Its time.
+    #[prost(uint64, tag = "1")]
+    pub time: u64,
+    /// The id in its key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: Bytes,
+}
+
+impl StoredCall {
+    /// A call that has not been sent yet. `id` is random.
+    #[must_use]
+    pub fn new(target: &ClusterIdentity, method: &str, message: Bytes, id: u128) -> Self {
+        let (kind, name, id) =
+            (target.kind.clone(), target.identity.clone(), Bytes::copy_from_slice(&id.to_be_bytes()));
+        Self { kind, name, method: method.into(), message, id, ..Self::default() }
+    }
+
+    /// The grain that is called.
+    #[must_use]
+    pub fn target(&self) -> ClusterIdentity {
+        ClusterIdentity::new(&*self.kind, &*self.name)
+    }
+
+    pub(super) fn is_for(&self, grain: &ClusterIdentity) -> bool {
+        self.kind == grain.kind && self.name == grain.identity
+    }
+
+    /// The time from which the call could have run.
+    #[must_use]
+    pub fn waits_since(&self) -> u64 {
+        self.sent.max(self.due)
+    }
+
+    /// Its id in the schedule: the same for the same target, method and message.
+    #[must_use]
+    pub fn hash(&self) -> [u8; 16] {
+        hash_128(&[self.kind.as_bytes(), self.name.as_bytes(), self.method.as_bytes(), &self.message])
+    }
+
+    /// The id in the schedule of a call that the user has named.
+    #[must_use]
+    pub fn hash_of_name(name: &str) -> [u8; 16] {
+        hash_128(&[name.as_bytes()])
+    }
+}
+
+pub(super) fn hash_128(fields: &[&[u8]]) -> [u8; 16] {
+    let half = |salt| {
+        let hasher = fields.iter().fold(StableHasher::new().u64(salt), |hasher, field| hasher.field(field));
+        u128::from(StableHasher::mix(hasher.finish()))
+    };
+    (half(1) << 64 | half(2)).to_be_bytes()
+}
+
+pub(super) fn encoded(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}

@@ -1,0 +1,112 @@
+//! Calls with an idempotency key. The commit of such a call adds its answer, which duplicates get.
+//!
+//! A keyed call keeps its position in the mailbox while its answer is looked up, so that no later call passes it. One
+//! lookup covers all keyed calls in the mailbox. A lookup only saves work: the commit fails if the key has an answer.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+use core::mem::take;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::{ClusterIdentity, StableHasher};
+use prost::Message as _;
+
+use super::commit::Rows;
+use super::format::{StoredAnswer, encoded, hash_128};
+use super::interface::{Outcome, Rejection, Verdict};
+use super::keys::{self, Table};
+
+/// The length of a key together with its method. A much longer row key would not fit into an index of PostgreSQL.
+pub const MAX_KEY_BYTES: usize = 1_000;
+
+/// An idempotency key, with the call that it was given for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdempotencyKey {
+    /// The key of the answer's row.
+    pub(super) row: Bytes,
+    hash: u64,
+}
+
+/// The results of the last lookup that no call has used yet.
+#[derive(Debug, Default)]
+pub(super) struct Lookups {
+    asked: Vec<Bytes>,
+    found: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl IdempotencyKey {
+    /// None if the key is too long.
+    #[must_use]
+    pub fn new(grain: &ClusterIdentity, method: &str, key: &str, message: &[u8]) -> Option<Self> {
+        (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
+            row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
+            hash: StableHasher::mix(StableHasher::new().field(message).finish()),
+        })
+    }
+
+    /// The id of the turn, which is the same in each attempt.
+    #[must_use]
+    pub fn turn_id(&self) -> [u8; 16] {
+        hash_128(&[&self.row])
+    }
+
+    /// The answer to store. None if the call may be attempted again.
+    pub(super) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
+        let answer = StoredAnswer { answered: now, hash: self.hash, ..StoredAnswer::default() };
+        Some(encoded(&match outcome {
+            Outcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
+            Outcome::Rejected(Rejection { code, message, details }) => {
+                // An empty code stands for success.
+                let error = if code.is_empty() { "FAILED_PRECONDITION".into() } else { code };
+                StoredAnswer { error, problem: message, details, ..answer }
+            }
+            Outcome::Failed(_) | Outcome::Interrupted => return None,
+        }))
+    }
+
+    /// The reply to a duplicate.
+    pub(super) fn verdict<E>(&self, answer: Bytes) -> Verdict<E> {
+        match StoredAnswer::decode(answer) {
+            Ok(answer) if answer.hash == self.hash => Verdict::Duplicate(Box::new(answer)),
+            Ok(_) => Verdict::KeyReused,
+            Err(error) => {
+                let problem = format!("the call has run, but its stored answer does not decode: {error}");
+                Verdict::Duplicate(Box::new(StoredAnswer {
+                    error: "INTERNAL".into(),
+                    problem,
+                    ..StoredAnswer::default()
+                }))
+            }
+        }
+    }
+}
+
+impl Lookups {
+    pub(super) fn has(&self, key: &IdempotencyKey) -> bool {
+        self.found.contains_key(&key.row)
+    }
+
+    /// Forgets the last results, and returns the ranges to scan.
+    pub(super) fn begin(&mut self, keys: impl Iterator<Item = IdempotencyKey>) -> Vec<Range<Bytes>> {
+        *self = Self { asked: keys.map(|key| key.row).collect(), found: BTreeMap::new() };
+        self.asked.iter().cloned().map(keys::only).collect()
+    }
+
+    pub(super) fn scanned(&mut self, rows: Rows) {
+        self.found.extend(take(&mut self.asked).into_iter().map(|row| (row, None)));
+        self.found.extend(rows.into_iter().map(|(row, answer)| (row, Some(answer))));
+    }
+
+    /// The stored answer, or that there is none. Each result is used once, since the call then adds an answer.
+    pub(super) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
+        let answer = self.found.remove(&key.row);
+        if self.found.is_empty() {
+            // Frees the last node.
+            self.found = BTreeMap::new();
+        }
+        answer
+    }
+}

@@ -1,0 +1,223 @@
+//! The keys of stored rows. They are part of the storage format and never change.
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `Q` slot, grain, number | [`StoredCall`](super::StoredCall): the inbox of a grain |
+//! | the same, then 2 and a revision of 4 bytes | the same call after it was rewritten |
+//! | `S` slot, grain, id | [`StoredCall`](super::StoredCall): what a grain has scheduled, or will retry |
+//! | `D` slot, time, grain, id | the order among equal times: the `S` rows of a slot by time |
+//! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](super::StoredAnswer) |
+//! | `R` slot, grain, id of the call | [`StoredCall`](super::StoredCall): a dead letter |
+//! | `C`, grain, name of the collection, key | a message in a collection of the grain |
+//! | `I` … | an index entry |
+//! | a `Q` or `S` key, then 1 | empty: an attempt marker, which only version 0.1.1 writes |
+//!
+//! A grain is its kind and its name. Each name ends with a zero byte, which no name contains. Numbers and times have 8
+//! bytes, big-endian, and ids 16.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+
+/// The number of slots. Grains are hashed to slots, and each slot is swept by one member.
+pub const SLOTS: u8 = 16;
+
+/// The rows whose keys begin with one letter and a slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Table {
+    /// Answers to calls with an idempotency key.
+    Answers = b'A',
+    /// The schedule by time. Its keys do not begin with the grain.
+    Due = b'D',
+    /// Calls that wait for their target.
+    Inbox = b'Q',
+    /// Calls that were rejected.
+    DeadLetters = b'R',
+    /// Calls that wait for a time.
+    Schedule = b'S',
+}
+
+impl Table {
+    /// The rows of all slots.
+    #[must_use]
+    pub fn all(self) -> Range<Bytes> {
+        prefixed(vec![self as u8].into())
+    }
+
+    /// The rows of a slot.
+    #[must_use]
+    pub fn of_slot(self, slot: u8) -> Range<Bytes> {
+        prefixed(vec![self as u8, slot].into())
+    }
+
+    /// The rows of a grain.
+    #[must_use]
+    pub fn of_grain(self, grain: &ClusterIdentity) -> Range<Bytes> {
+        prefixed(self.key(grain, &[]))
+    }
+
+    /// The key of a grain's row.
+    #[must_use]
+    pub fn key(self, grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
+        with_grain(&[self as u8, slot(grain)], grain, rest)
+    }
+
+    /// Whether the key is in this table.
+    #[must_use]
+    pub fn has(self, key: &[u8]) -> bool {
+        key.first() == Some(&(self as u8))
+    }
+}
+
+/// The slot of a grain.
+#[must_use]
+pub fn slot(grain: &ClusterIdentity) -> u8 {
+    u8::try_from(grain.stable_hash() % u64::from(SLOTS)).unwrap_or_default()
+}
+
+/// The prefix of the keys of a collection.
+#[must_use]
+pub fn collection(grain: &ClusterIdentity, name: &str) -> Bytes {
+    with_grain(b"C", grain, &[name.as_bytes(), &[0]])
+}
+
+/// The rows of all collections of a grain.
+#[must_use]
+pub fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
+    prefixed(with_grain(b"C", grain, &[]))
+}
+
+/// The `D` key that lists an `S` key at a time.
+#[must_use]
+pub fn due(scheduled: &[u8], time: u64) -> Bytes {
+    let (slot, rest) = (scheduled.get(1..2).unwrap_or_default(), scheduled.get(2..).unwrap_or_default());
+    [&[Table::Due as u8], slot, &time.to_be_bytes(), rest].concat().into()
+}
+
+/// The time and the `S` key in a `D` key.
+#[must_use]
+pub fn parse_due(key: &[u8]) -> Option<(u64, Bytes)> {
+    let ([_, slot], rest) = key.split_first_chunk()?;
+    let (time, rest) = rest.split_first_chunk()?;
+    Some((u64::from_be_bytes(*time), [&[Table::Schedule as u8, *slot], rest].concat().into()))
+}
+
+/// The `D` rows of a slot up to and including a time.
+#[must_use]
+pub fn due_until(slot: u8, time: u64) -> Range<Bytes> {
+    let start = Bytes::from(vec![Table::Due as u8, slot]);
+    let end = due(&start, time.saturating_add(1));
+    start..end
+}
+
+/// The grain in a key of a [`Table`] other than `Due`, and what follows it. None if it is no valid grain.
+#[must_use]
+pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
+    let mut parts = key.get(2..)?.splitn(3, |byte| *byte == 0);
+    let (kind, name) = (str::from_utf8(parts.next()?).ok()?, str::from_utf8(parts.next()?).ok()?);
+    let grain = ClusterIdentity::new(kind, name);
+    grain.validate().ok()?;
+    Some((grain, parts.next()?))
+}
+
+/// The key to which a call of an inbox moves when it is rewritten. It keeps its position, and no key is used twice.
+pub(super) fn next_revision(key: &[u8]) -> Bytes {
+    let (call, revision) = match (parse(key), key.split_last_chunk::<5>()) {
+        (Some((_, rest)), Some((call, [2, revision @ ..]))) if rest.len() == 13 => {
+            (call, u32::from_be_bytes(*revision))
+        }
+        _ => (key, 0),
+    };
+    [call, &[2], &revision.wrapping_add(1).to_be_bytes()].concat().into()
+}
+
+/// The attempt marker that version 0.1.1 puts behind a call.
+#[must_use]
+pub fn marker(call: &[u8]) -> Bytes {
+    [call, &[1]].concat().into()
+}
+
+/// The first key after this one.
+#[must_use]
+pub fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// The range that contains only this key.
+#[must_use]
+pub fn only(key: Bytes) -> Range<Bytes> {
+    let end = after(&key);
+    key..end
+}
+
+/// The first key after all keys with this prefix, which begins with a letter.
+#[must_use]
+pub fn behind(prefix: &[u8]) -> Bytes {
+    let mut end = prefix.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end.into()
+}
+
+/// All keys with this prefix.
+#[must_use]
+pub fn prefixed(prefix: Bytes) -> Range<Bytes> {
+    let end = behind(&prefix);
+    prefix..end
+}
+
+fn with_grain(start: &[u8], grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
+    let first = [start, grain.kind.as_bytes(), &[0], grain.identity.as_bytes(), &[0]];
+    let mut key = Vec::with_capacity(first.iter().chain(rest).map(|part| part.len()).sum());
+    first.iter().chain(rest).for_each(|part| key.extend_from_slice(part));
+    key.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alice() -> ClusterIdentity {
+        ClusterIdentity::new("account", "älice")
+    }
+
+    #[test]
+    fn collection_keys_never_change() {
+        assert_eq!(collection(&ClusterIdentity::new("lot", "vase"), "bids"), "Clot\0vase\0bids\0");
+    }
+
+    #[test]
+    fn range_of_a_grain_has_all_its_keys_and_no_others() {
+        let range = Table::Schedule.of_grain(&alice());
+        assert!([[0; 16], [0xff; 16]].iter().all(|id| range.contains(&Table::Schedule.key(&alice(), &[id]))));
+        let longer = ClusterIdentity::new("account", "älice\u{1}");
+        assert!(!range.contains(&with_grain(&range.start[..2], &longer, &[])));
+    }
+
+    #[test]
+    fn due_keys_sort_by_time_and_parse() {
+        let scheduled = Table::Schedule.key(&alice(), &[&[0; 16]]);
+        let times = [1, 255, 256, u64::MAX];
+        let keys = times.map(|time| due(&scheduled, time));
+        assert!(keys.is_sorted());
+        assert_eq!(keys.each_ref().map(|key| parse_due(key).unwrap()), times.map(|time| (time, scheduled.clone())));
+        assert_eq!(keys.map(|key| due_until(slot(&alice()), 255).contains(&key)), [true, true, false, false]);
+        assert_eq!(parse(&scheduled), Some((alice(), &[0; 16][..])));
+    }
+
+    #[test]
+    fn revisions_keep_the_position_in_the_inbox() {
+        // The number ends like a revision.
+        let [first, next] =
+            [0x02_0000_0001_u64, 0x02_0000_0002].map(|n| Table::Inbox.key(&alice(), &[&n.to_be_bytes()]));
+        let (second, third) = (next_revision(&first), next_revision(&next_revision(&first)));
+        assert_eq!(second.len(), third.len());
+        assert!([marker(&first), second, third, next].is_sorted_by(|one, other| one < other));
+    }
+}

@@ -1,0 +1,308 @@
+//! The transactions of one activation.
+
+mod committing;
+mod turns;
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem::{replace, take};
+
+use bytes::Bytes;
+use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
+
+use super::commit::{RowChange, Rows};
+use super::format::Sequence;
+use super::idempotency::{IdempotencyKey, Lookups};
+use super::inbox::Inbox;
+use super::interface::{Effect, Environment, Event, Input, Load, Scan, Verdict};
+use super::pipeline::{Cause, Kind, Phase, Pipeline};
+use super::schedule::Schedule;
+use super::version::Version;
+use crate::Outbox;
+
+/// The outbox of a [`Machine`].
+pub type Out<C, S, E> = Outbox<Effect<C, S, E>, Event<E>>;
+
+/// A caller, and what it is told if nothing fails.
+type Waiter<C, E> = (C, Verdict<E>);
+
+/// Decides what an activation stores and when, which durable calls it runs, and what its callers are told.
+///
+/// The next turn may begin before the last one is stored. If a commit fails, the activation ends, and nothing that has
+/// run on top of that commit is stored or confirmed.
+///
+/// `C` is a caller, `S` an SQL statement, and `E` an error of the storage.
+#[derive(Debug)]
+pub struct Machine<C, S, E> {
+    grain: Arc<ClusterIdentity>,
+    member: MemberId,
+    status: Status,
+    version: Version,
+    pipeline: Pipeline<Waiter<C, E>, S>,
+    /// The error of a save whose outcome is being resolved.
+    unresolved: Option<Box<E>>,
+    /// What has begun the running turn.
+    running: Option<Box<Cause>>,
+    /// The running turn knows the outcome of a save, so that its reply depends on no earlier turn.
+    has_saved: bool,
+    /// The memory of the grain is not what is stored.
+    is_void: bool,
+    lookups: Lookups,
+    /// Duplicates that wait for the check in flight, and for the next one.
+    checks: Vec<Vec<Waiter<C, E>>>,
+    /// For the next call that the grain schedules.
+    sequence: Sequence,
+    /// None until the first wake.
+    calls: Option<Box<Calls>>,
+}
+
+/// Only ever moves down this list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Status {
+    Open,
+    /// No turn begins, but those that have ended are committed.
+    Closed,
+    /// Only attempt markers are still removed.
+    Broken,
+}
+
+/// The durable calls that the grain has to run.
+#[derive(Debug, Default)]
+struct Calls {
+    inbox: Inbox,
+    schedule: Schedule,
+    has_ticket: bool,
+    /// Since when the ticket has been first in the mailbox.
+    slice: Option<u64>,
+}
+
+impl<C, S, E: Clone> Machine<C, S, E> {
+    /// The versions of the record are derived from `random`.
+    #[must_use]
+    pub fn new(grain: Arc<ClusterIdentity>, member: MemberId, epoch: ActivationEpoch, random: u64) -> Self {
+        Self {
+            grain,
+            member,
+            status: Status::Open,
+            version: Version::new(random),
+            pipeline: Pipeline::new(),
+            unresolved: None,
+            running: None,
+            has_saved: false,
+            is_void: false,
+            lookups: Lookups::default(),
+            checks: Vec::new(),
+            sequence: Sequence { epoch: epoch.get(), number: 1 },
+            calls: None,
+        }
+    }
+
+    /// Takes one input.
+    pub fn handle(&mut self, environment: Environment<'_>, input: Input<C, S, E>, out: &mut Out<C, S, E>) {
+        let now = environment.now;
+        match input {
+            Input::Wake(due) if self.is_open() => {
+                let calls = self.calls.get_or_insert_default();
+                // The sweeper sends a wake of its own for the inbox.
+                calls.inbox.has_more |= due.calls.is_empty();
+                calls.schedule.wake(&self.grain, due.calls);
+            }
+            Input::Wake(_) => {}
+            Input::Ticket => self.take_ticket(now, out),
+            Input::LookUp(keys) => {
+                let unanswered = keys.into_iter().filter(|key| self.pipeline.row(&key.row).is_none());
+                out.effect(Effect::Scan(Scan::Answers, self.lookups.begin(unanswered), 1));
+            }
+            Input::KeyedCall(key, caller) => self.begin_keyed(key, caller, out),
+            Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
+            Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
+            Input::Flush => self.prepare(out),
+            Input::Committed(result) => self.committed(result, now, out),
+            Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
+            Input::Loaded(load, result) => self.loaded(load, result, now, out),
+            Input::Close => self.status = self.status.max(Status::Closed),
+            Input::Abort => (self.status, self.calls) = (self.status.max(Status::Closed), None),
+        }
+        self.advance(now, out);
+    }
+
+    /// Whether turns may begin.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.status == Status::Open
+    }
+
+    /// Whether no commit is pending.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.pipeline.is_empty()
+    }
+
+    /// Whether turns were lost, or the state is out of date. Nothing that the grain does may leave the member then.
+    #[must_use]
+    pub const fn is_void(&self) -> bool {
+        self.is_void
+    }
+
+    /// Whether the next turn has to wait until the machine is settled.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.pipeline.is_full()
+    }
+
+    /// Whether the grain has loaded the version of its record. It must, before it reads rows or tables.
+    #[must_use]
+    pub const fn knows_version(&self) -> bool {
+        self.version.is_known()
+    }
+
+    /// The purpose for [`Input::Loaded`] of a load that begins now. The grain may use what was loaded if the machine is
+    /// still open after that input.
+    #[must_use]
+    pub const fn begin_load(&self) -> Load {
+        Load::Grain(self.version.commits())
+    }
+
+    /// Whether [`Input::LookUp`] has to come before [`Input::KeyedCall`].
+    #[must_use]
+    pub fn needs_lookup(&self, key: &IdempotencyKey) -> bool {
+        self.is_open() && self.pipeline.row(&key.row).is_none() && !self.lookups.has(key)
+    }
+
+    /// The fast path of [`Input::TurnEnded`] for a turn without a transaction. True if the reply can leave now, and no
+    /// input is needed.
+    pub fn end_plain_turn(&mut self, now: impl FnOnce() -> u64) -> bool {
+        let is_done = self.running.is_none() && self.is_settled() && !self.is_void && !self.version.needs_check(now);
+        self.has_saved &= !is_done;
+        is_done
+    }
+
+    /// The row changes that are not known to be stored, the oldest first.
+    pub fn pending_rows(&self) -> impl Iterator<Item = &BTreeMap<Bytes, RowChange>> {
+        self.pipeline.batches().map(|batch| &batch.changes.rows)
+    }
+
+    /// The callers that wait for the commit in flight.
+    pub fn committing_for(&self) -> impl Iterator<Item = &C> {
+        self.pipeline.batches().take(1).flat_map(|batch| &batch.waiters).map(|(caller, _)| caller)
+    }
+
+    /// Whether the commit in flight is a [save](Input::Save), which needs no transactions of the storage.
+    #[must_use]
+    pub fn is_saving(&self) -> bool {
+        self.pipeline.batches().next().is_some_and(|batch| batch.kind == Kind::Save)
+    }
+
+    /// All callers that wait, so that the driver can enforce their deadlines.
+    pub fn callers(&mut self) -> impl Iterator<Item = &mut C> {
+        self.pipeline.waiters().chain(self.checks.iter_mut().flatten()).map(|(caller, _)| caller)
+    }
+
+    /// Starts whatever can start.
+    fn advance(&mut self, now: u64, out: &mut Out<C, S, E>) {
+        self.discard_batches(out);
+        if self.is_open() {
+            self.read_calls(now, out);
+        } else if self.is_settled()
+            && let Some(mut calls) = self.calls.take()
+        {
+            if self.status == Status::Closed && calls.inbox.is_unfinished(&self.pipeline) {
+                out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain)));
+            }
+            for reader in [&mut calls.inbox.reader, &mut calls.schedule.reader] {
+                if !reader.is_done(&self.pipeline) {
+                    reader.release(&mut self.pipeline);
+                }
+            }
+        }
+        if self.pipeline.phase == Phase::Idle && !self.is_settled() {
+            self.pipeline.phase = Phase::Flushing;
+            out.effect(Effect::Flush);
+        }
+    }
+
+    fn read_calls(&mut self, now: u64, out: &mut Out<C, S, E>) {
+        let Some(calls) = &mut self.calls else { return };
+        if let Some((range, limit)) = calls.inbox.scan(&self.grain, &self.pipeline) {
+            out.effect(Effect::Scan(Scan::Inbox, vec![range], limit));
+        }
+        if let Some((ranges, limit)) = calls.schedule.scan(&self.grain, self.sequence, now, &self.pipeline) {
+            out.effect(Effect::Scan(Scan::Schedule, ranges, limit));
+        }
+        let has_next = calls.inbox.reader.has_next() || calls.schedule.reader.has_next();
+        if has_next && !replace(&mut calls.has_ticket, true) {
+            out.effect(Effect::Enqueue);
+        }
+    }
+
+    fn scanned(&mut self, scan: Scan, result: Result<Rows, E>, environment: Environment<'_>, out: &mut Out<C, S, E>) {
+        let calls = self.calls.as_deref_mut().filter(|_| self.status == Status::Open);
+        match (scan, result, calls) {
+            (Scan::Commit, result, _) => self.prepared(result, environment.now, out),
+            (Scan::Answers, Ok(rows), _) => self.lookups.scanned(rows),
+            (Scan::Inbox, Ok(rows), Some(calls)) => {
+                calls.inbox.scanned(rows, self.member, environment, &mut self.pipeline)
+            }
+            (Scan::Schedule, Ok(rows), Some(calls)) => {
+                let activation = (self.member, self.sequence.epoch);
+                calls.schedule.scanned(&self.grain, rows, activation, environment, &mut self.pipeline);
+            }
+            (Scan::Inbox, Err(error), Some(calls)) => {
+                calls.inbox.scan_failed();
+                out.event(Event::ScanFailed(error));
+            }
+            (Scan::Schedule, Err(error), Some(calls)) => {
+                calls.schedule.scan_failed();
+                out.event(Event::ScanFailed(error));
+            }
+            (Scan::Answers, Err(_), _) | (Scan::Inbox | Scan::Schedule, _, None) => {}
+        }
+    }
+
+    fn loaded(&mut self, load: Load, result: Result<Option<u64>, E>, now: u64, out: &mut Out<C, S, E>) {
+        let commits = match load {
+            Load::Resolve => return self.resolved(result.ok(), now, out),
+            Load::Grain(commits) | Load::Check(commits) => commits,
+        };
+        let is_stale = result.as_ref().is_ok_and(|found| !self.version.loaded(commits, *found, now));
+        if is_stale {
+            out.event(Event::FoundStale);
+            self.is_void = true;
+            self.shut(out);
+        }
+        if matches!(load, Load::Check(_)) && !self.checks.is_empty() {
+            for (caller, verdict) in self.checks.remove(0) {
+                let verdict = match &result {
+                    Ok(_) if is_stale => Verdict::Aborted,
+                    Ok(_) => verdict,
+                    Err(error) => Verdict::Failed(error.clone()),
+                };
+                out.effect(Effect::Reply(caller, verdict));
+            }
+            if let Some(waiters) = take(&mut self.checks).pop() {
+                self.check(waiters, out);
+            }
+        }
+    }
+
+    /// Answers these callers after a load, which begins after this call, has shown that the activation is not stale.
+    fn check(&mut self, waiters: Vec<Waiter<C, E>>, out: &mut Out<C, S, E>) {
+        if self.checks.is_empty() {
+            out.effect(Effect::Load(Load::Check(self.version.commits())));
+        }
+        match self.checks.get_mut(1) {
+            Some(next) => next.extend(waiters),
+            None => self.checks.push(waiters),
+        }
+    }
+
+    /// Ends the activation. It commits nothing more.
+    fn shut(&mut self, out: &mut Out<C, S, E>) {
+        if replace(&mut self.status, Status::Broken) != Status::Broken {
+            out.effect(Effect::Deactivate);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! How the first batch of the pipeline is prepared and committed, and what follows from the outcome.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use gristmill_messages::ClusterIdentity;
+
+use super::{Machine, Out, Status};
+use crate::transaction::changes::{Entry, Stored};
+use crate::transaction::commit::{RowChange, Rows, Write};
+use crate::transaction::interface::{CallEvent, CommitError, Effect, Event, Load, Scan, Verdict};
+use crate::transaction::pipeline::{Batch, Kind, Phase};
+use crate::transaction::{deletion, keys};
+
+impl<C, S, E: Clone> Machine<C, S, E> {
+    /// Reads what the first batch replaces, or else commits it.
+    pub(super) fn prepare(&mut self, out: &mut Out<C, S, E>) {
+        self.pipeline.phase = Phase::Idle;
+        self.discard_batches(out);
+        let Some(batch) = self.pipeline.first() else { return };
+        let unknown = batch.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
+        let scheduled: Vec<_> = unknown.map(|(key, _)| key.clone()..keys::after(&keys::marker(key))).collect();
+        let (effect, phase) = match &batch.deletion {
+            Some(deletion) if !deletion.ranges.is_empty() => {
+                (Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE), Phase::Preparing)
+            }
+            _ if !scheduled.is_empty() => (Effect::Scan(Scan::Commit, scheduled, 2), Phase::Preparing),
+            _ => {
+                let state = (batch.kind != Kind::Release)
+                    .then(|| self.version.begin(&self.grain, batch.state.take(), batch.needs_record));
+                let (rows, statements) = (batch.changes.to_rows(), take(&mut batch.statements));
+                (Effect::Commit(Write { state: state.flatten(), rows, statements }), Phase::Committing)
+            }
+        };
+        self.pipeline.phase = phase;
+        out.effect(effect);
+    }
+
+    pub(super) fn prepared(&mut self, result: Result<Rows, E>, now: u64, out: &mut Out<C, S, E>) {
+        let Some(batch) = self.pipeline.first() else { return };
+        match (result, &mut batch.deletion) {
+            (Err(error), _) => return self.fail(error, out),
+            (Ok(rows), Some(deletion)) => {
+                batch.events.extend(deletion.scanned(&self.grain, rows, &mut batch.changes, now))
+            }
+            (Ok(rows), None) => batch.found_scheduled(&self.grain, rows),
+        }
+        self.prepare(out);
+    }
+
+    pub(super) fn committed(&mut self, result: Result<(), CommitError<E>>, now: u64, out: &mut Out<C, S, E>) {
+        let Some(batch) = self.pipeline.first() else { return };
+        match (result, &mut batch.kind) {
+            (Ok(()), _) => self.confirm(out),
+            (Err(CommitError::Unknown(error)), Kind::Save) => {
+                self.unresolved = Some(Box::new(error));
+                out.effect(Effect::Load(Load::Resolve));
+            }
+            (Err(CommitError::NotStored(error)), Kind::Save) => self.reject_batch(error, out),
+            (Err(CommitError::Statement(error, outcome)), Kind::Exclusive(cause)) => {
+                let (cause, waiters) = (cause.take(), take(&mut batch.waiters));
+                self.version.revert();
+                self.pipeline.finish(false);
+                // No turn has run on top of it. It ends as if its method had returned this error.
+                self.record(cause, outcome, None, now);
+                if let Some(calls) = &mut self.calls {
+                    // Calls that it has cancelled are still due.
+                    calls.schedule.abandon(&mut self.pipeline);
+                }
+                waiters
+                    .into_iter()
+                    .for_each(|(caller, _)| self.reply_after_turns((caller, Verdict::Failed(error.clone())), out));
+                out.effect(Effect::Reload);
+            }
+            (Err(CommitError::Conflict(error)), kind) => {
+                self.is_void |= *kind != Kind::Release;
+                self.fail(error, out);
+            }
+            (
+                Err(CommitError::NotStored(error) | CommitError::Unknown(error) | CommitError::Statement(error, _)),
+                _,
+            ) => {
+                self.fail(error, out);
+            }
+        }
+    }
+
+    /// Takes the version that was loaded after a save had an unknown outcome. None if that has failed too.
+    pub(super) fn resolved(&mut self, found: Option<Option<u64>>, now: u64, out: &mut Out<C, S, E>) {
+        let Some(error) = self.unresolved.take() else { return };
+        match found {
+            Some(found) if self.version.is_pending(found) => self.confirm(out),
+            Some(found) if self.version.give_up(found, now) => self.reject_batch(*error, out),
+            _ => {
+                self.is_void = true;
+                self.fail(*error, out);
+            }
+        }
+    }
+
+    /// Aborts the batches that a broken activation has not sent.
+    pub(super) fn discard_batches(&mut self, out: &mut Out<C, S, E>) {
+        while self.status == Status::Broken
+            && self.pipeline.phase == Phase::Idle
+            && self.pipeline.first().is_some_and(|batch| batch.kind != Kind::Release)
+            && let Some(batch) = self.pipeline.finish(false)
+        {
+            self.is_void |= batch.has_turn;
+            batch.waiters.into_iter().for_each(|(caller, _)| out.effect(Effect::Reply(caller, Verdict::Aborted)));
+        }
+    }
+
+    fn confirm(&mut self, out: &mut Out<C, S, E>) {
+        self.version.confirm();
+        let Some(batch) = self.pipeline.finish(true) else { return };
+        self.has_saved |= batch.kind == Kind::Save;
+        if batch.deletion.is_some() {
+            self.calls = None;
+            self.shut(out);
+        }
+        batch.events.into_iter().for_each(|event| out.event(Event::Call(event)));
+        batch.waiters.into_iter().for_each(|(caller, verdict)| out.effect(Effect::Reply(caller, verdict)));
+        for target in batch.changes.targets() {
+            if target == *self.grain && self.is_open() {
+                self.calls.get_or_insert_default().inbox.has_more = true;
+            } else {
+                out.effect(Effect::WakeGrain(target));
+            }
+        }
+    }
+
+    /// Drops the first batch and answers its callers. After a save the grain can continue: its memory has not changed.
+    fn reject_batch(&mut self, error: E, out: &mut Out<C, S, E>) {
+        self.version.revert();
+        let Some(batch) = self.pipeline.finish(false) else { return };
+        self.has_saved |= batch.kind == Kind::Save;
+        self.is_void |= batch.has_turn;
+        for (caller, _) in batch.waiters {
+            out.effect(Effect::Reply(caller, Verdict::Failed(error.clone())));
+        }
+    }
+
+    fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
+        if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != Kind::Release) {
+            out.event(Event::CommitFailed(error.clone()));
+        }
+        self.shut(out);
+        self.reject_batch(error, out);
+    }
+}
+
+impl<W, S> Batch<W, S> {
+    /// Takes the stored rows of the calls that the batch schedules or cancels.
+    fn found_scheduled(&mut self, grain: &ClusterIdentity, rows: Rows) {
+        for entry in Entry::all(rows) {
+            if entry.has_marker {
+                self.changes.put(keys::marker(&entry.key), RowChange::Clear);
+            }
+            if let Some(change) = self.changes.schedule.get_mut(&entry.key) {
+                change.stored = Stored::Read(Some(entry.call.next));
+            }
+        }
+        for change in self.changes.schedule.values_mut().filter(|change| change.stored == Stored::Unknown) {
+            change.stored = Stored::Read(None);
+            self.events
+                .extend(change.cancels.take().map(|call| CallEvent::CancelMissed { grain: grain.clone(), call }));
+        }
+    }
+}

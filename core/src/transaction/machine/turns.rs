@@ -1,0 +1,203 @@
+//! How turns begin and end.
+
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use bytes::Bytes;
+
+use super::{Machine, Out, Waiter};
+use crate::transaction::changes::{Entry, Stored};
+use crate::transaction::commit::{NewData, RowChange};
+use crate::transaction::deletion::Deletion;
+use crate::transaction::format::{Sequence, StoredCall};
+use crate::transaction::idempotency::IdempotencyKey;
+use crate::transaction::interface::{Effect, Outcome, Verdict};
+use crate::transaction::keys::Table;
+use crate::transaction::pipeline::{Batch, Cause, Kind};
+use crate::transaction::retry;
+use crate::transaction::turn::{Outgoing, Transaction};
+
+/// How long durable calls may run in a row, in milliseconds, before the callers in the mailbox get their turn.
+const SLICE: u64 = 10;
+
+impl<C, S, E: Clone> Machine<C, S, E> {
+    pub(super) fn take_ticket(&mut self, now: u64, out: &mut Out<C, S, E>) {
+        let is_open = self.is_open();
+        let Some(calls) = self.calls.as_deref_mut().filter(|_| is_open) else { return };
+        let has_time = now.abs_diff(*calls.slice.get_or_insert(now)) < SLICE;
+        let is_inbox = calls.inbox.reader.is_marked() || !calls.schedule.reader.has_next();
+        let reader = if is_inbox { &mut calls.inbox.reader } else { &mut calls.schedule.reader };
+        if !reader.has_next() || !has_time && !reader.is_marked() {
+            (calls.has_ticket, calls.slice) = (false, None);
+            return;
+        }
+        let Some(entry) = reader.begin(&mut self.pipeline) else { return out.effect(Effect::Pause) };
+        out.effect(Effect::RunTurn(Box::new(entry.call.clone())));
+        self.running = Some(Box::new(Cause::Durable(Box::new(entry))));
+    }
+
+    pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {
+        let is_open = self.is_open();
+        if let Some(RowChange::Add(answer)) = self.pipeline.row(&key.row) {
+            let verdict = key.verdict(answer.clone());
+            return self.reply_after_turns((caller, verdict), out);
+        }
+        match self.lookups.take(&key).filter(|_| is_open) {
+            Some(None) => {
+                self.running = Some(Box::new(Cause::Keyed(key)));
+                out.effect(Effect::RunKeyed(caller));
+            }
+            // A late commit may have added the answer. Later reads must not miss what the answer confirms.
+            Some(Some(answer)) if self.version.is_known() => self.check(vec![(caller, key.verdict(answer))], out),
+            Some(Some(answer)) => out.effect(Effect::Reply(caller, key.verdict(answer))),
+            None => out.effect(Effect::Reply(caller, Verdict::Aborted)),
+        }
+    }
+
+    pub(super) fn save(&mut self, caller: C, state: NewData, entries: Vec<(Bytes, RowChange)>, out: &mut Out<C, S, E>) {
+        if !self.is_open() {
+            return out.effect(Effect::Reply(caller, Verdict::Aborted));
+        }
+        let batch = self.pipeline.open(Kind::Save);
+        batch.state = Some(state);
+        entries.into_iter().for_each(|(key, change)| batch.changes.put(key, change));
+        batch.waiters.push((caller, Verdict::Confirmed));
+    }
+
+    pub(super) fn end_turn(
+        &mut self,
+        caller: C,
+        outcome: Outcome,
+        transaction: Option<Box<Transaction<S>>>,
+        now: u64,
+        out: &mut Out<C, S, E>,
+    ) {
+        let (cause, has_saved) = (self.running.take(), take(&mut self.has_saved));
+        let has_succeeded = matches!(outcome, Outcome::Returned { .. });
+        if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
+            out.effect(Effect::Reload);
+        }
+        let transaction = transaction.filter(|transaction| has_succeeded && !transaction.is_empty());
+        if cause.is_none() && transaction.is_none() {
+            if self.is_open() && self.checks.is_empty() && self.version.needs_check(|| now) {
+                self.version.checked(now);
+                self.check(Vec::new(), out);
+            }
+            return match has_saved {
+                true => out.effect(Effect::Reply(caller, Verdict::Confirmed)),
+                false => self.reply_after_turns((caller, Verdict::Confirmed), out),
+            };
+        }
+        if !self.is_open() {
+            self.is_void = true;
+            return out.effect(Effect::Reply(caller, Verdict::Aborted));
+        }
+        self.record(cause, outcome, transaction, now);
+        self.reply_after_turns((caller, Verdict::Confirmed), out);
+    }
+
+    /// Adds the outcome of a turn to the pipeline. Only a turn that has succeeded has a transaction.
+    pub(super) fn record(
+        &mut self,
+        cause: Option<Box<Cause>>,
+        outcome: Outcome,
+        transaction: Option<Box<Transaction<S>>>,
+        now: u64,
+    ) {
+        let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive());
+        let kind = if is_exclusive { Kind::Exclusive(None) } else { Kind::Shared };
+        let batch = match cause.as_deref() {
+            Some(Cause::Durable(entry)) => self.record_call(entry, outcome, kind, now),
+            Some(Cause::Keyed(key)) => key.answer(outcome, now).map(|answer| {
+                let batch = self.pipeline.open(kind);
+                // An answer would keep the name of a grain that is deleted.
+                if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
+                    batch.changes.put(key.row.clone(), RowChange::Add(answer));
+                }
+            }),
+            None => transaction.as_ref().map(|_| _ = self.pipeline.open(kind)),
+        };
+        let Some(batch) = batch.and(self.pipeline.last()) else { return };
+        batch.has_turn = true;
+        if is_exclusive {
+            batch.kind = Kind::Exclusive(cause);
+        }
+        if let Some(transaction) = transaction {
+            self.record_transaction(*transaction);
+        }
+    }
+
+    /// Answers a caller when all turns that have ended are stored.
+    pub(super) fn reply_after_turns(&mut self, (caller, verdict): Waiter<C, E>, out: &mut Out<C, S, E>) {
+        match self.pipeline.last_turn() {
+            Some(batch) => batch.waiters.push((caller, verdict)),
+            None => out.effect(Effect::Reply(caller, if self.is_void { Verdict::Aborted } else { verdict })),
+        }
+    }
+
+    /// None if the call stays where it is.
+    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: Kind, now: u64) -> Option<()> {
+        let calls = self.calls.as_deref_mut()?;
+        if matches!(outcome, Outcome::Interrupted) {
+            if entry.is_scheduled() {
+                calls.schedule.abandon(&mut self.pipeline);
+            } else {
+                calls.inbox.reader.abandon(&mut self.pipeline);
+                calls.inbox.has_more = false;
+            }
+            return None;
+        }
+        let Batch { number, changes, events, .. } = self.pipeline.open(kind);
+        match outcome {
+            Outcome::Rejected(rejection) => {
+                events.push(retry::reject(changes, entry, alloc::format!("{rejection}"), now))
+            }
+            Outcome::Failed(error) => events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence))),
+            Outcome::Returned { .. } | Outcome::Interrupted => changes.remove(entry),
+        }
+        let reader = if entry.is_scheduled() { &mut calls.schedule.reader } else { &mut calls.inbox.reader };
+        reader.ended(*number);
+        Some(())
+    }
+
+    /// Adds to the last batch.
+    fn record_transaction(&mut self, transaction: Transaction<S>) {
+        let Transaction { state, mut rows, statements, mut calls, deletes, changes, .. } = transaction;
+        let Some(batch) = self.pipeline.last() else { return };
+        batch.statements = statements;
+        if let Some(index_entries) = deletes {
+            (batch.state, batch.deletion) = (Some(NewData::Cleared), Some(Box::new(Deletion::new(&self.grain))));
+            rows = index_entries.into_iter().map(|entry| (entry, RowChange::Clear)).collect();
+            calls.retain(|call| matches!(call, Outgoing::Send(call) if !call.is_for(&self.grain)));
+        } else {
+            batch.needs_record = (batch.needs_record || changes > 0) && state != Some(NewData::Cleared);
+            batch.state = state.or(batch.state.take());
+        }
+        rows.into_iter().for_each(|(key, change)| batch.changes.put(key, change));
+        for call in calls {
+            let key = match &call {
+                Outgoing::Send(call) => {
+                    batch.changes.send(call);
+                    continue;
+                }
+                Outgoing::Schedule(id, _) | Outgoing::Cancel(id, _) => Table::Schedule.key(&self.grain, &[id]),
+            };
+            if let Some(calls) = &mut self.calls {
+                calls.schedule.forget(&key);
+            }
+            if let Outgoing::Schedule(_, call) = call {
+                let call = StoredCall { next: call.due, sequence: Some(next(&mut self.sequence)), ..call };
+                batch.changes.schedule(key, Stored::Unknown, call);
+            } else if let Outgoing::Cancel(_, what) = call {
+                batch.changes.cancel(key, what);
+            }
+        }
+    }
+}
+
+const fn next(sequence: &mut Sequence) -> Sequence {
+    sequence.number += 1;
+    Sequence { number: sequence.number - 1, ..*sequence }
+}

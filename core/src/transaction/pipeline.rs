@@ -1,0 +1,174 @@
+//! Group commit: the changes of an activation that are not known to be stored, in their order.
+//!
+//! One commit is in flight at a time. Turns that end meanwhile form the next batch, so that a busy grain waits neither
+//! for the disk nor for the network.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::changes::{Changes, Entry};
+use super::commit::{NewData, RowChange};
+use super::deletion::Deletion;
+use super::idempotency::IdempotencyKey;
+use super::interface::CallEvent;
+
+/// The number of turns that may wait for a commit.
+pub const MAX_TURNS: usize = 10_000;
+
+/// The bytes of rows that may wait for a commit. One turn may add as many again.
+pub const MAX_BYTES: usize = 16 * 1024 * 1024;
+
+/// `W` waits for a batch, and `S` is an SQL statement.
+#[derive(Debug)]
+pub(super) struct Pipeline<W, S> {
+    batches: VecDeque<Batch<W, S>>,
+    pub(super) phase: Phase,
+    /// The number of the last batch that was opened.
+    opened: u64,
+    /// The number of the last batch that was stored.
+    stored: u64,
+}
+
+/// What happens to the first batch. The phases follow each other in this order, and some are skipped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    /// Nothing is in flight.
+    Idle,
+    /// It still takes turns.
+    Flushing,
+    /// Rows that it replaces are being read.
+    Preparing,
+    Committing,
+}
+
+#[derive(Debug)]
+pub(super) struct Batch<W, S> {
+    pub(super) number: u64,
+    pub(super) kind: Kind,
+    pub(super) state: Option<NewData>,
+    pub(super) changes: Changes,
+    pub(super) statements: Vec<S>,
+    /// The grain needs a record even if it has saved no state.
+    pub(super) needs_record: bool,
+    pub(super) deletion: Option<Box<Deletion>>,
+    /// It has changes on which the replies of later turns depend.
+    pub(super) has_turn: bool,
+    pub(super) waiters: Vec<W>,
+    /// Reported once it is stored.
+    pub(super) events: Vec<CallEvent>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Any number of turns, and changes that belong to no turn.
+    Shared,
+    /// One turn with SQL or a deletion, and what has begun it. The database may reject it without failing others.
+    Exclusive(Option<Box<Cause>>),
+    /// A save outside of a transaction. The activation survives its failure.
+    Save,
+    /// Removes an attempt marker of an activation that ends. It does not depend on the state.
+    Release,
+}
+
+/// What has begun a turn, other than an ordinary call.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Durable(Box<Entry>),
+    Keyed(IdempotencyKey),
+}
+
+impl<W, S> Pipeline<W, S> {
+    pub(super) const fn new() -> Self {
+        Self { batches: VecDeque::new(), phase: Phase::Idle, opened: 0, stored: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// Whether so much waits that the grain has to wait too.
+    pub(super) fn is_full(&self) -> bool {
+        let turns: usize = self.batches.iter().map(|batch| batch.waiters.len()).sum();
+        turns >= MAX_TURNS || self.batches.back().is_some_and(|last| last.changes.bytes >= MAX_BYTES)
+    }
+
+    /// Whether the batch with this number is stored.
+    pub(super) const fn is_stored(&self, number: u64) -> bool {
+        number <= self.stored
+    }
+
+    /// The batch that takes the next changes.
+    pub(super) fn open(&mut self, kind: Kind) -> &mut Batch<W, S> {
+        let is_sealed = self.batches.len() == 1 && self.phase > Phase::Flushing;
+        let shares = |last: &mut Batch<W, S>| kind == Kind::Shared && last.kind == Kind::Shared && !is_sealed;
+        let batch = self.batches.pop_back_if(shares).unwrap_or_else(|| {
+            self.opened += 1;
+            Batch::new(self.opened, kind)
+        });
+        if self.batches.capacity() == 0 {
+            self.batches.reserve_exact(1);
+        }
+        self.batches.push_back_mut(batch)
+    }
+
+    pub(super) fn first(&mut self) -> Option<&mut Batch<W, S>> {
+        self.batches.front_mut()
+    }
+
+    pub(super) fn last(&mut self) -> Option<&mut Batch<W, S>> {
+        self.batches.back_mut()
+    }
+
+    /// Takes the first batch, whose commit has ended or will not be sent.
+    pub(super) fn finish(&mut self, is_stored: bool) -> Option<Batch<W, S>> {
+        self.phase = Phase::Idle;
+        let batch = self.batches.pop_front()?;
+        if is_stored {
+            self.stored = batch.number;
+        }
+        if self.batches.is_empty() {
+            // Most grains are idle most of the time.
+            self.batches = VecDeque::new();
+        }
+        Some(batch)
+    }
+
+    /// The batch that a turn without changes has to wait for.
+    pub(super) fn last_turn(&mut self) -> Option<&mut Batch<W, S>> {
+        self.batches.iter_mut().rfind(|batch| batch.has_turn)
+    }
+
+    /// The latest change of a row.
+    pub(super) fn row(&self, key: &Bytes) -> Option<&RowChange> {
+        self.batches.iter().rev().find_map(|batch| batch.changes.rows.get(key))
+    }
+
+    /// The oldest first.
+    pub(super) fn batches(&self) -> impl Iterator<Item = &Batch<W, S>> {
+        self.batches.iter()
+    }
+
+    pub(super) fn waiters(&mut self) -> impl Iterator<Item = &mut W> {
+        self.batches.iter_mut().flat_map(|batch| &mut batch.waiters)
+    }
+}
+
+impl<W, S> Batch<W, S> {
+    fn new(number: u64, kind: Kind) -> Self {
+        Self {
+            number,
+            kind,
+            state: None,
+            changes: Changes::default(),
+            statements: Vec::new(),
+            needs_record: false,
+            deletion: None,
+            has_turn: false,
+            waiters: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+}

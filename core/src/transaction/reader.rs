@@ -1,0 +1,190 @@
+//! Hands the durable calls of an inbox or a schedule to the grain in their order, and detects poison messages.
+//!
+//! Calls are read in pages, and the next page only when the last one is stored. The first page of an activation has one
+//! call, and each further one twice as many.
+//!
+//! A poison message kills its process, for example by exhausting its memory, so it cannot record its own failure. A
+//! suspect call is therefore marked with the id of the member, in a commit just before its turn. If a later activation
+//! finds the marker of a member that is gone, that counts as a death. The call keeps its position until it has caused
+//! [`MAX_DEATHS`]. An activation that ends while its process lives removes its markers.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::MemberId;
+
+use super::changes::Entry;
+use super::format::StoredCall;
+use super::interface::Environment;
+use super::pipeline::{Batch, Kind, Pipeline};
+use super::retry::{self, MAX_DEATHS};
+
+/// The number of calls in a page, at most.
+pub const MAX_WINDOW: usize = 128;
+
+/// The first call of an activation is suspect if it has waited this long: it may have killed the last process.
+const SUSPECT_AGE: u64 = 1_000;
+
+const DEATH: &str = "its process has ended while it was handled";
+
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    /// The number of pages that were read.
+    pages: u32,
+    /// A call has run without killing the process.
+    pub(super) has_run: bool,
+    ready: VecDeque<Entry>,
+    is_running: bool,
+    /// The last batch with changes for this page.
+    last_batch: u64,
+    /// The only call of the page is suspect, and has no marker yet. This is its row with the marker.
+    unmarked: Option<Box<StoredCall>>,
+    /// The call that has a marker of this activation.
+    marked: Option<Box<Entry>>,
+}
+
+impl Reader {
+    /// The size of the next page.
+    pub(super) fn window(&self) -> usize {
+        1 << self.pages.min(MAX_WINDOW.ilog2())
+    }
+
+    /// Whether all calls of the page have run and are stored.
+    pub(super) fn is_done<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
+        let is_done = self.ready.is_empty() && !self.is_running && pipeline.is_stored(self.last_batch);
+        if is_done {
+            (self.unmarked, self.marked, self.ready) = (None, None, VecDeque::new());
+        }
+        is_done
+    }
+
+    pub(super) fn has_next(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether the next call has a marker, so that no other may run before it.
+    pub(super) fn is_marked(&self) -> bool {
+        self.marked.is_some() && self.has_next()
+    }
+
+    /// Begins the next call. None if its marker has to be stored first.
+    pub(super) fn begin<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) -> Option<Entry> {
+        let entry = self.ready.pop_front()?;
+        let entry = match self.unmarked.take() {
+            Some(call) => {
+                let entry = self.batch(pipeline).changes.rewrite(&entry, *call);
+                self.marked.insert(Box::new(entry)).as_ref().clone()
+            }
+            None => entry,
+        };
+        self.is_running = self.marked.is_none() || pipeline.is_stored(self.last_batch);
+        if !self.is_running {
+            self.ready.push_front(entry);
+            return None;
+        }
+        Some(entry)
+    }
+
+    /// The turn of the running call has ended, and this batch stores the outcome.
+    pub(super) const fn ended(&mut self, batch: u64) {
+        (self.is_running, self.has_run, self.last_batch) = (false, true, batch);
+    }
+
+    /// The batch for a change that belongs to this page.
+    pub(super) fn batch<'a, W, S>(&mut self, pipeline: &'a mut Pipeline<W, S>) -> &'a mut Batch<W, S> {
+        let batch = pipeline.open(Kind::Shared);
+        self.last_batch = batch.number;
+        batch
+    }
+
+    /// Takes a page, and returns the calls that have to be read again. None if they wait for the end of a backoff.
+    pub(super) fn admit<W, S>(
+        &mut self,
+        mut page: Vec<Entry>,
+        member: MemberId,
+        environment: Environment<'_>,
+        pipeline: &mut Pipeline<W, S>,
+    ) -> Option<Vec<Entry>> {
+        self.pages = self.pages.saturating_add(1);
+        let is_old = |call: &StoredCall| environment.now.abs_diff(call.next.max(call.sent)) > SUSPECT_AGE;
+        let is_suspect = |(position, Entry { call, has_marker, .. }): (usize, &Entry)| {
+            *has_marker
+                || call.deaths > 0
+                || !call.running_on.is_empty()
+                || position == 0 && !self.has_run && is_old(call)
+        };
+        match page.iter().enumerate().position(is_suspect) {
+            Some(0) => self.admit_suspect(&page.remove(0), member, environment, pipeline).then_some(page),
+            position => {
+                let rest = page.split_off(position.unwrap_or(page.len()));
+                self.ready.extend(page);
+                Some(rest)
+            }
+        }
+    }
+
+    /// Does not run a call, which a turn has cancelled or scheduled again.
+    pub(super) fn forget(&mut self, key: &Bytes) {
+        self.ready.retain(|entry| entry.key != key);
+    }
+
+    /// Leaves the rest of the page in the storage, with the running call if there is one.
+    pub(super) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        if (self.is_running || !self.ready.is_empty()) && self.marked.is_some() {
+            self.release(pipeline);
+        }
+        self.ready.clear();
+        self.is_running = false;
+    }
+
+    /// Removes the marker of a call whose outcome was not stored.
+    pub(super) fn release<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        if let Some(entry) = self.marked.take() {
+            let batch = pipeline.open(Kind::Release);
+            batch.changes.rewrite(&entry, StoredCall { running_on: Bytes::new(), ..entry.call.clone() });
+            self.last_batch = batch.number;
+        }
+    }
+
+    /// False if the call waits for the end of a backoff.
+    fn admit_suspect<W, S>(
+        &mut self,
+        entry: &Entry,
+        member: MemberId,
+        Environment { now, is_alive }: Environment<'_>,
+        pipeline: &mut Pipeline<W, S>,
+    ) -> bool {
+        let mut call = entry.call.clone();
+        // A later end was computed by a clock that is ahead.
+        if (now + 1..=now + pause(&call)).contains(&call.paused_until) {
+            return false;
+        }
+        let is_gone = |other| other != member && !is_alive(other);
+        if entry.has_marker || MemberId::try_from(&*call.running_on).is_ok_and(is_gone) {
+            (call.deaths, call.last_error) = (call.deaths.saturating_add(1), DEATH.into());
+            if call.deaths >= MAX_DEATHS {
+                let (entry, batch) = (Entry { call, ..entry.clone() }, self.batch(pipeline));
+                batch.events.push(retry::reject(&mut batch.changes, &entry, format!("DEADLY: {DEATH}"), now));
+                return true;
+            }
+            if call.deaths > 1 {
+                (call.paused_until, call.running_on) = (now + pause(&call), Bytes::new());
+                self.batch(pipeline).changes.rewrite(entry, call);
+                return false;
+            }
+        }
+        (call.paused_until, call.running_on) = (0, Bytes::copy_from_slice(&member.to_bytes()));
+        self.unmarked = Some(Box::new(call));
+        self.ready.push_back(entry.clone());
+        true
+    }
+}
+
+/// The backoff after a death. The jitter separates a poison message from calls that have run concurrently with it.
+fn pause(call: &StoredCall) -> u64 {
+    let backoff = retry::backoff(call.deaths.saturating_sub(1));
+    backoff + backoff * u64::from(call.id.last().copied().unwrap_or_default()) / 256
+}

@@ -1,0 +1,63 @@
+//! What becomes of a durable call that did not succeed: a retry with backoff, its fallback, or a dead letter.
+
+use alloc::string::String;
+
+use super::changes::{Changes, Entry, Stored};
+use super::commit::RowChange;
+use super::format::{Sequence, StoredCall, encoded};
+use super::interface::CallEvent;
+use super::keys::Table;
+
+/// The number of processes that a call may kill before it becomes a dead letter.
+pub const MAX_DEATHS: u32 = 8;
+
+/// The backoff after the first failure. It doubles with each one.
+const FIRST_BACKOFF: u64 = 1_000;
+
+const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
+
+/// How long a call with a fallback is tried.
+const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
+
+/// The length at which an error is cut off in a call that is retried.
+const MAX_ERROR_BYTES: usize = 1_000;
+
+pub(super) fn backoff(failures: u32) -> u64 {
+    (FIRST_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
+}
+
+/// Whether the call has a fallback, and had waited for a day at this time.
+pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
+    call.or.is_some() && time.saturating_sub(call.waits_since()) > FALLBACK_TIMEOUT
+}
+
+/// Moves a call whose method has failed to the schedule of its target, so that later calls pass it.
+pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64, sequence: Sequence) -> CallEvent {
+    if is_expired(&entry.call, now) {
+        return reject(changes, entry, error, now);
+    }
+    let (mut call, target) = (entry.call.clone(), entry.call.target());
+    call.failures = call.failures.saturating_add(1);
+    let backoff = backoff(call.failures);
+    call.last_error = error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default().into();
+    (call.next, call.sequence, call.running_on) = (now + backoff, Some(sequence), Default::default());
+    // A scheduled call keeps its key, so that it can still be cancelled.
+    let key = if entry.is_scheduled() { entry.key.clone() } else { Table::Schedule.key(&target, &[&call.id]) };
+    let method = call.method.clone();
+    changes.remove(entry);
+    changes.schedule(key, Stored::Read(None), call);
+    CallEvent::Retried { target, method, error, backoff }
+}
+
+/// Replaces a call by its fallback, or else by a dead letter.
+pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u64) -> CallEvent {
+    changes.remove(entry);
+    let (mut call, target, method) = (entry.call.clone(), entry.call.target(), entry.call.method.clone());
+    if let Some(or) = call.or.take() {
+        changes.send(&StoredCall { sent: now, traceparent: call.traceparent, sender: call.sender, ..*or });
+        return CallEvent::FellBack { target, method, error };
+    }
+    (call.refusal, call.refused, call.running_on) = (error.clone(), now, Default::default());
+    changes.put(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
+    CallEvent::DeadLettered { target, method, error }
+}

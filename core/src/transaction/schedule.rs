@@ -1,0 +1,267 @@
+//! Reads the scheduled calls of a grain that are due, by time and then in the order in which they were scheduled.
+//!
+//! A wake names only some of them, so the grain lists all itself. They are both among its own `S` rows and among the due
+//! `D` rows of its slot, and either range may be long. The two are scanned in turn until one ends, which costs at most
+//! a small multiple of the shorter one. The calls are then read by key, a page at a time.
+//!
+//! A call to the grain itself runs from the schedule, so that it can be cancelled until its turn begins. A call to
+//! another grain moves to the inbox of its target.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem::take;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::{ClusterIdentity, MemberId};
+use prost::Message as _;
+
+use super::changes::{Entry, Row};
+use super::commit::{RowChange, Rows};
+use super::format::{DueCall, Sequence, StoredCall};
+use super::interface::{CallEvent, Environment};
+use super::keys::{self, Table};
+use super::pipeline::Pipeline;
+use super::reader::Reader;
+
+/// The sizes of the first and the largest page of a listing.
+const PAGES: [usize; 2] = [32, 1_024];
+
+/// The number of due calls that an activation remembers. Later ones are listed again.
+const MAX_AGENDA: usize = 100_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    pub(super) reader: Reader,
+    /// The `D` rows of the last wake, by time and `S` key. They reveal rows whose call is gone.
+    hints: BTreeSet<(u64, Bytes)>,
+    /// Due calls that have not been read.
+    agenda: BTreeSet<Position>,
+    step: Step,
+}
+
+/// Sorts as the calls have to run.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    time: u64,
+    /// None if only a wake has named the row: it is removed if its call is gone, and never run.
+    sequence: Option<Sequence>,
+    key: Bytes,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    #[default]
+    Idle,
+    Listing(Box<Listing>),
+    Reading(Vec<Position>),
+}
+
+#[derive(Debug)]
+struct Listing {
+    /// The rest of the `S` range and of the `D` range, with what each has yielded.
+    sides: [(Range<Bytes>, BTreeSet<Position>); 2],
+    pages: usize,
+    is_scanning: bool,
+    until: u64,
+    /// Calls from here on were not stored when the listing began, so that it may find only some of them.
+    unstored: Sequence,
+    hints: BTreeSet<(u64, Bytes)>,
+}
+
+impl Schedule {
+    pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
+        if !due.is_empty() {
+            self.hints = due.into_iter().map(|call| (call.time, Table::Schedule.key(grain, &[&call.id]))).collect();
+        }
+    }
+
+    /// The next scan, with its limit. `next` is the sequence of the next call that the grain schedules.
+    pub(super) fn scan<W, S>(
+        &mut self,
+        grain: &ClusterIdentity,
+        next: Sequence,
+        now: u64,
+        pipeline: &Pipeline<W, S>,
+    ) -> Option<(Vec<Range<Bytes>>, usize)> {
+        if matches!(self.step, Step::Idle) && self.reader.is_done(pipeline) {
+            let is_changed = |key| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
+            let mut page = Vec::new();
+            while page.len() < self.reader.window()
+                && let Some(position) = self.agenda.pop_first()
+            {
+                page.push(position);
+            }
+            let unchanged: Vec<_> = page.iter().filter(|position| !is_changed(&position.key)).cloned().collect();
+            if !page.is_empty() {
+                let ranges = page.iter().flat_map(|Position { time, key, .. }| {
+                    [keys::only(keys::due(key, *time)), key.clone()..keys::after(&keys::marker(key))]
+                });
+                self.step = Step::Reading(unchanged);
+                return Some((ranges.collect(), 2));
+            }
+            if !self.hints.is_empty() {
+                let changes = pipeline.batches().flat_map(|batch| batch.changes.schedule.values());
+                let unstored = changes.filter_map(|change| change.new.as_ref()?.sequence);
+                let unstored = unstored.filter(|other| other.epoch == next.epoch).min().unwrap_or(next);
+                self.step = Step::Listing(Box::new(Listing::new(grain, now, unstored, take(&mut self.hints))));
+            }
+        }
+        let Step::Listing(listing) = &mut self.step else { return None };
+        listing.scan()
+    }
+
+    pub(super) fn scanned<W, S>(
+        &mut self,
+        grain: &ClusterIdentity,
+        rows: Rows,
+        (member, epoch): (MemberId, u64),
+        environment: Environment<'_>,
+        pipeline: &mut Pipeline<W, S>,
+    ) {
+        match take(&mut self.step) {
+            Step::Idle => {}
+            Step::Listing(mut listing) => match listing.scanned(grain, rows) {
+                Some(agenda) => self.agenda = agenda,
+                None => self.step = Step::Listing(listing),
+            },
+            Step::Reading(positions) => {
+                let page = self.check(positions, rows, epoch, environment.now, pipeline);
+                let (own, others): (Vec<_>, _) = page.into_iter().partition(|entry| entry.call.is_for(grain));
+                for entry in others {
+                    let changes = &mut self.reader.batch(pipeline).changes;
+                    changes.remove(&entry);
+                    changes.send(&StoredCall { sequence: None, ..entry.call });
+                }
+                match self.reader.admit(own, member, environment, pipeline) {
+                    Some(rest) => self.agenda.extend(rest.into_iter().map(Position::from)),
+                    None => self.agenda.clear(),
+                }
+            }
+        }
+    }
+
+    /// No call may pass those that were not read, so the next wake starts over.
+    pub(super) fn scan_failed(&mut self) {
+        self.step = Step::Idle;
+        self.agenda.clear();
+    }
+
+    /// A turn has cancelled this call or scheduled it again. What was read of it is out of date.
+    pub(super) fn forget(&mut self, key: &Bytes) {
+        self.reader.forget(key);
+        if let Step::Reading(positions) = &mut self.step {
+            positions.retain(|position| position.key != key);
+        }
+    }
+
+    /// Forgets what was read, and waits for the next wake.
+    pub(super) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+        self.reader.abandon(pipeline);
+        self.agenda.clear();
+        if let Step::Reading(positions) = &mut self.step {
+            positions.clear();
+        }
+    }
+
+    /// The calls that are still at their positions. Removes `D` rows without a call.
+    fn check<W, S>(
+        &mut self,
+        positions: Vec<Position>,
+        rows: Rows,
+        epoch: u64,
+        now: u64,
+        pipeline: &mut Pipeline<W, S>,
+    ) -> Vec<Entry> {
+        let mut rows = BTreeMap::from_iter(rows);
+        let mut page = Vec::new();
+        for Position { time, sequence, key } in positions {
+            let due = keys::due(&key, time);
+            // The upkeep restores a missing `D` row.
+            if rows.remove(&due).is_none() {
+                continue;
+            }
+            let found = [keys::marker(&key), key].into_iter().rev().filter_map(|key| rows.get_key_value(&key));
+            match Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next() {
+                Some(Row::Call(entry)) if entry.call.next == time => {
+                    let is_newer = entry.call.sequence.is_some_and(|own| own.epoch == epoch && Some(own) > sequence);
+                    page.extend((sequence.is_some() && !is_newer).then_some(entry));
+                }
+                row => {
+                    let batch = self.reader.batch(pipeline);
+                    batch.changes.put(due, RowChange::Clear);
+                    if let Some(Row::Malformed(key, value, grain)) = row {
+                        batch.events.push(CallEvent::quarantined(batch.changes.quarantine(key, value, &grain, now)));
+                    }
+                }
+            }
+        }
+        page
+    }
+}
+
+impl Listing {
+    fn new(grain: &ClusterIdentity, until: u64, unstored: Sequence, mut hints: BTreeSet<(u64, Bytes)>) -> Self {
+        // The clock of the sweeper may be ahead.
+        hints.retain(|(time, _)| *time <= until);
+        let ranges = [Table::Schedule.of_grain(grain), keys::due_until(keys::slot(grain), until)];
+        Self {
+            sides: ranges.map(|range| (range, BTreeSet::new())),
+            pages: 0,
+            is_scanning: false,
+            until,
+            unstored,
+            hints,
+        }
+    }
+
+    fn limit(&self) -> usize {
+        let [first, largest] = PAGES;
+        (first << (self.pages / 2).min(16)).min(largest)
+    }
+
+    fn scan(&mut self) -> Option<(Vec<Range<Bytes>>, usize)> {
+        let (range, _) = self.sides.get(self.pages % 2).filter(|_| !self.is_scanning)?;
+        self.is_scanning = true;
+        Some((vec![range.clone()], self.limit()))
+    }
+
+    /// Returns the agenda when one of the ranges has ended.
+    fn scanned(&mut self, grain: &ClusterIdentity, rows: Rows) -> Option<BTreeSet<Position>> {
+        let (is_last, own) = (rows.len() < self.limit(), Table::Schedule.of_grain(grain));
+        let (range, found) = self.sides.get_mut(self.pages % 2)?;
+        (self.pages, self.is_scanning) = (self.pages + 1, false);
+        if let Some((last, _)) = rows.last() {
+            range.start = keys::after(last);
+        }
+        let positions: Vec<_> = if Table::Due.has(&range.start) {
+            let position = |(key, value): (Bytes, Bytes)| {
+                let (time, key) = keys::parse_due(&key).filter(|(_, key)| own.contains(key))?;
+                Some(Position { time, sequence: Some(Sequence::decode(value).unwrap_or_default()), key })
+            };
+            rows.into_iter().filter_map(position).collect()
+        } else {
+            Entry::all(rows).map(Position::from).collect()
+        };
+        let is_stored = |sequence: Sequence| sequence.epoch != self.unstored.epoch || sequence < self.unstored;
+        for position in positions.into_iter().filter(|it| it.time <= self.until && it.sequence.is_some_and(is_stored)) {
+            self.hints.remove(&(position.time, position.key.clone()));
+            found.insert(position);
+            if found.len() > MAX_AGENDA {
+                found.pop_last();
+            }
+        }
+        is_last.then(|| {
+            let unlisted = take(&mut self.hints).into_iter().map(|(time, key)| Position { time, sequence: None, key });
+            take(found).into_iter().chain(unlisted).collect()
+        })
+    }
+}
+
+impl From<Entry> for Position {
+    fn from(Entry { key, call, .. }: Entry) -> Self {
+        Self { time: call.next, sequence: Some(call.sequence.unwrap_or_default()), key }
+    }
+}

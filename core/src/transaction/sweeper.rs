@@ -1,0 +1,201 @@
+//! Wakes the grains of a slot that have durable calls waiting, since a wake was lost or a scheduled call is due.
+//!
+//! It changes no call, so two sweepers of a slot do no harm. Its work in a tick is bounded whatever the backlog: one
+//! cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A third cursor reads
+//! each `D` row once when it becomes due, so that a backlog delays no call that is due later.
+
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::convert::Infallible;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use super::commit::{Record, RowChange, Rows, Write};
+use super::format::{Due, DueCall, StoredCall};
+use super::interface::CallEvent;
+use super::keys::{self, Table};
+use crate::Outbox;
+
+/// The number of inboxes, and of overdue rows, that a tick visits.
+const PAGE: usize = 128;
+
+/// The number of inbox rows that a tick reads first. The limit then follows the number of grains that a scan finds.
+const FIRST_INBOX_PAGE: usize = 16;
+
+/// The size and the number of the pages of rows that have become due, in a tick.
+const NEW_PAGES: (usize, usize) = (512, 16);
+
+/// A younger call is left to the wake that its sender has sent.
+const WAKE_TIMEOUT: u64 = 500;
+
+/// What a [`Sweeper`] or an [`Upkeep`](super::Upkeep) asks for. Each but a wake gets one [`Response`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Request {
+    /// Reads the first rows of each range, up to a limit for each.
+    Scan(Vec<Range<Bytes>>, usize),
+    /// Reads a record.
+    Load(ClusterIdentity),
+    /// Stores all changes or none.
+    Commit(Write<Infallible>),
+    /// Tells a grain to look for durable calls. The message may be lost.
+    Wake(ClusterIdentity, Due),
+}
+
+/// The input of a [`Sweeper`] or an [`Upkeep`](super::Upkeep).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Response {
+    /// Comes about once a second, while no request is in flight.
+    Tick,
+    /// The rows of a scan.
+    Scanned(Rows),
+    /// The record of a load.
+    Loaded(Option<Record>),
+    /// The commit is stored.
+    Committed,
+    /// The request has failed.
+    Failed,
+}
+
+pub(super) type Out = Outbox<Request, CallEvent>;
+
+/// Finds the grains of one slot that have to be woken.
+#[derive(Debug)]
+pub struct Sweeper {
+    slot: u8,
+    step: Step,
+    /// Where the next tick continues among the inboxes.
+    inboxes: Option<Bytes>,
+    /// The same among the overdue rows.
+    overdue: Option<Bytes>,
+    /// Each `D` row before this key was read at least once.
+    seen: Bytes,
+    oldest: Option<u64>,
+    /// `D` rows that belong to no grain.
+    orphans: Vec<(Bytes, RowChange)>,
+}
+
+#[derive(Debug)]
+enum Step {
+    Idle,
+    Inboxes { limit: usize, visited: usize },
+    Overdue { end: Bytes },
+    New { end: Bytes, pages: usize },
+}
+
+impl Sweeper {
+    /// A sweeper that has seen nothing.
+    #[must_use]
+    pub fn new(slot: u8) -> Self {
+        let seen = Table::Due.of_slot(slot).start;
+        Self { slot, step: Step::Idle, inboxes: None, overdue: None, seen, oldest: None, orphans: Vec::new() }
+    }
+
+    /// Since when the oldest call has waited that the last tick has seen.
+    #[must_use]
+    pub const fn oldest(&self) -> Option<u64> {
+        self.oldest
+    }
+
+    /// Takes one input.
+    pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
+        match (response, core::mem::replace(&mut self.step, Step::Idle)) {
+            (Response::Tick, _) => {
+                self.oldest = None;
+                self.scan_inboxes(FIRST_INBOX_PAGE, 0, out);
+            }
+            (Response::Scanned(rows), Step::Inboxes { limit, visited }) => {
+                let is_last = rows.len() < limit;
+                let grains = self.wake_inboxes(rows, now, out).max(1);
+                if !is_last && visited + grains < PAGE {
+                    return self.scan_inboxes((2 * grains).min(PAGE), visited + grains, out);
+                }
+                self.inboxes.take_if(|_| is_last);
+                let Range { start, end } = keys::due_until(self.slot, now);
+                // The clock may have been set back.
+                self.seen = self.seen.clone().min(end.clone());
+                let start = self.overdue.take().filter(|cursor| *cursor < end).unwrap_or(start);
+                out.effect(Request::Scan(vec![start..end.clone()], PAGE));
+                self.step = Step::Overdue { end };
+            }
+            (Response::Scanned(rows), Step::Overdue { end }) => {
+                self.overdue = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
+                self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
+                self.wake_due(rows, out);
+                self.scan_new(end, 0, out);
+            }
+            (Response::Scanned(rows), Step::New { end, pages }) => {
+                // The last grain lists its other calls of that time itself.
+                let behind_grain = |(last, _): &(Bytes, _)| {
+                    let grain = last.get(..last.len().saturating_sub(16)).filter(|key| key.ends_with(&[0]));
+                    grain.map_or_else(|| keys::after(last), keys::behind)
+                };
+                self.seen = rows.get(NEW_PAGES.0 - 1).map_or_else(|| end.clone(), behind_grain);
+                self.wake_due(rows, out);
+                self.scan_new(end, pages + 1, out);
+            }
+            (Response::Scanned(_), Step::Idle) | (Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
+        }
+    }
+
+    fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut Out) {
+        let Range { start, end } = Table::Inbox.of_slot(self.slot);
+        out.effect(Request::Scan(vec![self.inboxes.clone().unwrap_or(start)..end], limit));
+        self.step = Step::Inboxes { limit, visited };
+    }
+
+    fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut Out) {
+        if self.seen < end && pages < NEW_PAGES.1 {
+            out.effect(Request::Scan(vec![self.seen.clone()..end.clone()], NEW_PAGES.0));
+            self.step = Step::New { end, pages };
+        } else if !self.orphans.is_empty() {
+            out.effect(Request::Commit(Write::of_rows(core::mem::take(&mut self.orphans))));
+        }
+    }
+
+    /// Looks at the first call of each inbox. Returns the number of inboxes.
+    fn wake_inboxes(&mut self, rows: Rows, now: u64, out: &mut Out) -> usize {
+        let mut grains = 0;
+        for (key, value) in rows {
+            if self.inboxes.as_ref().is_some_and(|cursor| key < cursor) {
+                continue;
+            }
+            // The key decides, so that a damaged value hides no other row. Markers are empty.
+            let Some((grain, rest)) = keys::parse(&key).filter(|_| !value.is_empty()) else {
+                self.inboxes = Some(keys::after(&key));
+                continue;
+            };
+            self.inboxes = key.get(..key.len() - rest.len()).map(keys::behind);
+            grains += 1;
+            let since = StoredCall::decode(value).ok().map(|call| call.waits_since()).filter(|since| *since > 0);
+            self.oldest = self.oldest.into_iter().chain(since).min();
+            // A time in the future comes from a clock that is ahead, and delays nothing.
+            if since.is_none_or(|since| since > now || now - since >= WAKE_TIMEOUT) {
+                out.effect(Request::Wake(grain, Due::default()));
+            }
+        }
+        grains
+    }
+
+    fn wake_due(&mut self, rows: Rows, out: &mut Out) {
+        let mut grains: BTreeMap<Bytes, (ClusterIdentity, Due)> = BTreeMap::new();
+        for (key, _) in rows {
+            let parsed = keys::parse_due(&key).and_then(|(time, scheduled)| {
+                let (grain, id) = keys::parse(&scheduled)?;
+                let (prefix, id) = (scheduled.slice(..scheduled.len() - id.len()), scheduled.slice_ref(id));
+                Some((prefix, grain, DueCall { time, id }))
+            });
+            let Some((prefix, grain, call)) = parsed else {
+                self.orphans
+                    .extend((!self.orphans.iter().any(|(other, _)| *other == key)).then_some((key, RowChange::Clear)));
+                continue;
+            };
+            // The upkeep reports the age of these rows: only a call knows when it was sent.
+            grains.entry(prefix).or_insert_with(|| (grain, Due::default())).1.calls.push(call);
+        }
+        grains.into_values().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));
+    }
+}

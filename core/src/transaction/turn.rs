@@ -1,0 +1,155 @@
+//! The changes of a transactional turn while it runs.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::commit::{NewData, RowChange};
+use super::format::StoredCall;
+use super::pipeline::MAX_BYTES;
+
+/// The number of calls that a turn may send, schedule or cancel.
+pub const MAX_CALLS: usize = 1_000;
+
+/// The number of row changes and statements that a turn may make.
+pub const MAX_CHANGES: usize = 10_000;
+
+/// Collects what a turn changes. `S` is an SQL statement.
+#[derive(Debug)]
+pub struct Transaction<S> {
+    pub(super) state: Option<NewData>,
+    /// Rows of collections, and index entries.
+    pub(super) rows: BTreeMap<Bytes, RowChange>,
+    pub(super) statements: Vec<S>,
+    pub(super) calls: Vec<Outgoing>,
+    /// The index entries of the stored state, if the turn deletes its grain.
+    pub(super) deletes: Option<Vec<Bytes>>,
+    /// The memory of the grain may have changed.
+    pub(super) is_dirty: bool,
+    /// The number of statements and changes of collections.
+    pub(super) changes: usize,
+    bytes: usize,
+}
+
+/// What a turn does with a durable call.
+#[derive(Debug, Clone)]
+pub enum Outgoing {
+    /// Appends it to the inbox of its target.
+    Send(StoredCall),
+    /// Schedules it under an id for its time `due`, in place of an earlier call with that id.
+    Schedule([u8; 16], StoredCall),
+    /// Cancels the scheduled call with an id. The text names it in a report.
+    Cancel([u8; 16], String),
+}
+
+/// A turn has exceeded a limit. It must fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Limit {
+    /// Too many calls.
+    #[error("a turn sends at most {MAX_CALLS} calls")]
+    Calls,
+    /// Too many rows and statements, or too large ones.
+    #[error("a turn has at most {MAX_CHANGES} rows and statements, of {MAX_BYTES} bytes: use several")]
+    Changes,
+}
+
+impl<S> Default for Transaction<S> {
+    fn default() -> Self {
+        let (rows, statements, calls) = (BTreeMap::new(), Vec::new(), Vec::new());
+        Self { state: None, rows, statements, calls, deletes: None, is_dirty: false, changes: 0, bytes: 0 }
+    }
+}
+
+impl<S> Transaction<S> {
+    /// Records that the memory of the grain is about to change. If the turn then fails, the grain is reloaded.
+    pub const fn touch(&mut self) {
+        self.is_dirty = true;
+    }
+
+    /// Replaces the state, and changes its index entries.
+    pub fn save(&mut self, state: NewData, entries: Vec<(Bytes, RowChange)>) {
+        self.touch();
+        self.state = Some(state);
+        self.rows.extend(entries);
+    }
+
+    /// Changes a row of a collection.
+    ///
+    /// # Errors
+    /// The turn has too many changes.
+    pub fn change_row(&mut self, key: Bytes, change: RowChange) -> Result<(), Limit> {
+        self.grow(key.len() + change.value_len())?;
+        if matches!((&self.state, &change), (Some(NewData::Cleared), RowChange::Set(_))) {
+            self.state = Some(NewData::WITHOUT_STATE);
+        }
+        self.rows.insert(key, change);
+        Ok(())
+    }
+
+    /// Adds a statement of so many bytes.
+    ///
+    /// # Errors
+    /// The turn has too many changes.
+    pub fn execute(&mut self, statement: S, bytes: usize) -> Result<(), Limit> {
+        self.grow(bytes)?;
+        self.statements.push(statement);
+        Ok(())
+    }
+
+    /// Adds a call, and returns its position for [`set_fallback`](Self::set_fallback).
+    ///
+    /// # Errors
+    /// The turn has too many calls.
+    pub fn push(&mut self, call: Outgoing) -> Result<usize, Limit> {
+        if self.calls.len() >= MAX_CALLS {
+            return Err(Limit::Calls);
+        }
+        self.calls.push(call);
+        Ok(self.calls.len() - 1)
+    }
+
+    /// Sends another call if the one at this position is rejected.
+    pub fn set_fallback(&mut self, position: usize, or: StoredCall) {
+        if let Some(Outgoing::Send(call) | Outgoing::Schedule(_, call)) = self.calls.get_mut(position) {
+            call.or = Some(Box::new(or));
+        }
+    }
+
+    /// Deletes the grain at the end of the turn. Only the driver can compute the index entries of the stored state.
+    pub fn delete_grain(&mut self, index_entries: Vec<Bytes>) {
+        self.touch();
+        self.deletes = Some(index_entries);
+    }
+
+    /// The rows that it has changed.
+    #[must_use]
+    pub const fn rows(&self) -> &BTreeMap<Bytes, RowChange> {
+        &self.rows
+    }
+
+    /// Whether it deletes the grain.
+    #[must_use]
+    pub const fn is_deletion(&self) -> bool {
+        self.deletes.is_some()
+    }
+
+    /// Whether the next turn has to wait for its commit, and the version of the record has to be known before it ends.
+    #[must_use]
+    pub const fn is_exclusive(&self) -> bool {
+        !self.statements.is_empty() || self.is_deletion()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.state.is_none() && self.rows.is_empty() && self.calls.is_empty() && !self.is_exclusive()
+    }
+
+    fn grow(&mut self, bytes: usize) -> Result<(), Limit> {
+        // Fields of the grain may mirror the change.
+        self.touch();
+        (self.changes, self.bytes) = (self.changes + 1, self.bytes + bytes);
+        if self.changes > MAX_CHANGES || self.bytes > MAX_BYTES { Err(Limit::Changes) } else { Ok(()) }
+    }
+}

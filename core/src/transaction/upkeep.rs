@@ -1,0 +1,333 @@
+//! Periodic passes over the rows of a slot, for the work that needs no activation.
+//!
+//! A pass that takes more than a page keeps its cursor in a record, so that the next owner of the slot continues it.
+//! Each commit has the version of that record as a condition, which fences a former owner and its late commits.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem::{replace, take};
+
+use bytes::Bytes;
+use gristmill_messages::{ClusterIdentity, StableHasher};
+use prost::Message;
+
+use super::changes::{CallStatus, Changes, Entry, Row, due_row};
+use super::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
+use super::format::{StoredAnswer, encoded};
+use super::interface::CallEvent;
+use super::keys::{self, Table};
+use super::retry;
+use super::sweeper::{Out, Request, Response};
+
+const PAGE: usize = 500;
+
+/// How long the answer to a call with an idempotency key is kept.
+const ANSWER_RETENTION: u64 = 24 * 60 * 60 * 1_000;
+
+/// What a pass does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Job {
+    /// Every 30 minutes: removes the answers that are older than a day.
+    Answers,
+    /// Every 10 s, a page in each tick: counts the calls, sends the fallbacks of those that have waited for a day,
+    /// removes orphaned markers, and restores missing `D` rows.
+    Calls,
+}
+
+/// The durable calls of a slot, by status.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[allow(missing_docs)] // as in `CallStatus`
+pub struct Census {
+    #[prost(uint64, tag = "1")]
+    pub waiting: u64,
+    #[prost(uint64, tag = "2")]
+    pub failing: u64,
+    #[prost(uint64, tag = "3")]
+    pub scheduled: u64,
+    #[prost(uint64, tag = "4")]
+    pub refused: u64,
+    /// Since when the oldest call that is waiting or failing has waited.
+    #[prost(uint64, optional, tag = "5")]
+    pub oldest: Option<u64>,
+}
+
+/// Runs the passes of one job over one slot.
+#[derive(Debug)]
+pub struct Upkeep {
+    job: Job,
+    slot: u8,
+    random: u64,
+    /// The version of the record, or that there is none. None if it has to be loaded.
+    version: Option<Option<u64>>,
+    /// The record has a cursor, which has to be removed at the end of the pass.
+    has_stored_cursor: bool,
+    progress: Progress,
+    step: Step,
+}
+
+/// The data of the record.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Progress {
+    /// Empty between passes.
+    #[prost(bytes = "bytes", tag = "1")]
+    cursor: Bytes,
+    #[prost(uint64, tag = "2")]
+    started: u64,
+    /// The start of the pass before. Only what was late then is late now, so that grains get a chance after an outage.
+    #[prost(uint64, tag = "3")]
+    previous: u64,
+    #[prost(message, required, tag = "4")]
+    counting: Census,
+    #[prost(message, required, tag = "5")]
+    counted: Census,
+}
+
+#[derive(Debug)]
+enum Step {
+    Idle,
+    Loading,
+    Scanning,
+    /// Reads the `D` rows of overdue calls.
+    Checking(Box<Page>),
+    /// Reads those calls again whose `D` row is missing, since they may have run meanwhile.
+    Confirming(Box<Page>),
+    Committing(Box<Page>, u64),
+}
+
+/// What follows from a page.
+#[derive(Debug)]
+struct Page {
+    progress: Progress,
+    is_full: bool,
+    overdue: Vec<Entry>,
+    changes: Changes,
+    events: Vec<CallEvent>,
+}
+
+impl Job {
+    const fn tables(self) -> &'static [Table] {
+        match self {
+            Self::Answers => &[Table::Answers],
+            Self::Calls => &[Table::Inbox, Table::DeadLetters, Table::Schedule],
+        }
+    }
+
+    const fn interval(self) -> u64 {
+        match self {
+            Self::Answers => 30 * 60 * 1_000,
+            Self::Calls => 10 * 1_000,
+        }
+    }
+}
+
+impl Upkeep {
+    /// The versions of its record are derived from `random`.
+    #[must_use]
+    pub fn new(job: Job, slot: u8, random: u64) -> Self {
+        let progress = Progress::default();
+        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step: Step::Idle }
+    }
+
+    /// The result of the last pass, or more if the current pass has found more.
+    #[must_use]
+    pub fn census(&self) -> Census {
+        let Progress { counting, counted, .. } = &self.progress;
+        Census {
+            waiting: counted.waiting.max(counting.waiting),
+            failing: counted.failing.max(counting.failing),
+            scheduled: counted.scheduled.max(counting.scheduled),
+            refused: counted.refused.max(counting.refused),
+            oldest: counted.oldest.into_iter().chain(counting.oldest).min(),
+        }
+    }
+
+    /// Takes one input.
+    pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
+        match (response, replace(&mut self.step, Step::Idle)) {
+            (Response::Tick, _) if self.version.is_none() => {
+                out.effect(Request::Load(self.record()));
+                self.step = Step::Loading;
+            }
+            (Response::Tick, _) => self.scan(now, out),
+            (Response::Loaded(record), Step::Loading) => {
+                self.version = Some(record.as_ref().map(|record| record.version));
+                let stored = record.and_then(|record| Progress::decode(record.data).ok()).unwrap_or_default();
+                self.has_stored_cursor = !stored.cursor.is_empty();
+                // After a failed commit, this member knows more recent passes than a record that is rarely written.
+                if self.has_stored_cursor || stored.started >= self.progress.started {
+                    self.progress = stored;
+                }
+                self.scan(now, out);
+            }
+            (Response::Scanned(rows), Step::Scanning) => {
+                let page = self.read(rows, now);
+                let ranges = page.overdue.iter().map(|entry| keys::only(keys::due(&entry.key, entry.call.next)));
+                self.continue_with(ranges.collect(), page, Step::Checking, now, out);
+            }
+            (Response::Scanned(rows), Step::Checking(mut page)) => {
+                let due = BTreeMap::from_iter(rows);
+                for entry in take(&mut page.overdue) {
+                    if due.contains_key(&keys::due(&entry.key, entry.call.next)) {
+                        page.expire(&entry, now);
+                    } else {
+                        page.overdue.push(entry);
+                    }
+                }
+                let ranges = page.overdue.iter().map(|entry| keys::only(entry.key.clone()));
+                self.continue_with(ranges.collect(), page, Step::Confirming, now, out);
+            }
+            (Response::Scanned(rows), Step::Confirming(mut page)) => {
+                for Entry { key, call, .. } in Entry::all(rows) {
+                    if page.overdue.iter().any(|before| before.key == key && before.call == call) {
+                        page.changes.put(keys::due(&key, call.next), due_row(&call));
+                    }
+                }
+                self.commit(page, now, out);
+            }
+            (Response::Committed, Step::Committing(mut page, version)) => {
+                (self.version, self.has_stored_cursor) = (Some(Some(version)), !page.progress.cursor.is_empty());
+                page.changes
+                    .targets()
+                    .into_iter()
+                    .for_each(|grain| out.effect(Request::Wake(grain, Default::default())));
+                take(&mut page.events).into_iter().for_each(|event| out.event(event));
+                self.finish(*page, now, out);
+            }
+            (_, Step::Committing(..)) => self.version = None,
+            (Response::Scanned(_) | Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
+        }
+    }
+
+    fn record(&self) -> ClusterIdentity {
+        let job = match self.job {
+            Job::Answers => "answers",
+            Job::Calls => "calls",
+        };
+        ClusterIdentity::new("gristmill", format!("upkeep/{job}/{}", self.slot))
+    }
+
+    /// The table that the cursor is in, and the one after it.
+    fn tables(&self) -> (Option<Table>, Option<Table>) {
+        let mut tables = self.job.tables().iter().copied().skip_while(|table| !table.has(&self.progress.cursor));
+        (tables.next(), tables.next())
+    }
+
+    fn scan(&mut self, now: u64, out: &mut Out) {
+        if self.tables().0.is_none() {
+            let Some(first) = self.job.tables().first() else { return };
+            if now.abs_diff(self.progress.started) < self.job.interval() {
+                return;
+            }
+            let Progress { started, counted, .. } = self.progress;
+            let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());
+            self.progress = Progress { cursor, started: now, previous: started.min(now), counting, counted };
+        }
+        let Some(table) = self.tables().0 else { return };
+        out.effect(Request::Scan(vec![self.progress.cursor.clone()..table.of_slot(self.slot).end], PAGE));
+        self.step = Step::Scanning;
+    }
+
+    fn read(&self, mut rows: Rows, now: u64) -> Box<Page> {
+        let (mut progress, is_full) = (self.progress.clone(), rows.len() >= PAGE);
+        // The marker of the last call may be on the next page.
+        rows.pop_if(|(_, value)| is_full && !value.is_empty());
+        progress.cursor = match (rows.last().filter(|_| is_full), self.tables().1) {
+            (Some((last, _)), _) => keys::after(last),
+            (None, Some(next)) => next.of_slot(self.slot).start,
+            (None, None) => Bytes::new(),
+        };
+        let mut page =
+            Box::new(Page { progress, is_full, overdue: Vec::new(), changes: Changes::default(), events: Vec::new() });
+        match self.job {
+            Job::Answers => page.remove_answers(rows, now),
+            Job::Calls => Row::all(rows).for_each(|row| page.inspect(row, now)),
+        }
+        if page.progress.cursor.is_empty() {
+            page.progress.counted = take(&mut page.progress.counting);
+        }
+        page
+    }
+
+    fn continue_with(
+        &mut self,
+        ranges: Vec<core::ops::Range<Bytes>>,
+        page: Box<Page>,
+        step: fn(Box<Page>) -> Step,
+        now: u64,
+        out: &mut Out,
+    ) {
+        if ranges.is_empty() {
+            return self.commit(page, now, out);
+        }
+        out.effect(Request::Scan(ranges, 1));
+        self.step = step(page);
+    }
+
+    fn commit(&mut self, page: Box<Page>, now: u64, out: &mut Out) {
+        // An idle cluster writes nothing.
+        if page.changes.is_empty() && !page.is_full && !(self.has_stored_cursor && page.progress.cursor.is_empty()) {
+            return self.finish(*page, now, out);
+        }
+        self.random = self.random.wrapping_add(1);
+        let version = StableHasher::mix(self.random) >> 1;
+        let new = NewState::Record(Record { version, schema: 1, data: encoded(&page.progress) });
+        let state = Some(StateChange { grain: self.record(), old: self.version.flatten(), new });
+        out.effect(Request::Commit(Write { state, ..Write::of_rows(page.changes.to_rows()) }));
+        self.step = Step::Committing(page, version);
+    }
+
+    fn finish(&mut self, page: Page, now: u64, out: &mut Out) {
+        self.progress = page.progress;
+        // Answers have to be removed as fast as they are added.
+        if !self.progress.cursor.is_empty() && (!page.is_full || self.job == Job::Answers) {
+            self.scan(now, out);
+        }
+    }
+}
+
+impl Page {
+    fn remove_answers(&mut self, rows: Rows, now: u64) {
+        for (key, value) in rows {
+            if StoredAnswer::decode(value).is_ok_and(|answer| now.saturating_sub(answer.answered) > ANSWER_RETENTION) {
+                self.changes.put(key, RowChange::Clear);
+            }
+        }
+    }
+
+    fn inspect(&mut self, row: Row, now: u64) {
+        let entry = match row {
+            Row::Call(entry) => entry,
+            Row::Orphan(key) => return self.changes.put(key, RowChange::Clear),
+            Row::Malformed(key, value, grain) => {
+                return self.events.push(CallEvent::quarantined(self.changes.quarantine(key, value, &grain, now)));
+            }
+        };
+        let (census, status) = (&mut self.progress.counting, entry.status(now));
+        *match status {
+            CallStatus::Waiting => &mut census.waiting,
+            CallStatus::Failing => &mut census.failing,
+            CallStatus::Scheduled => &mut census.scheduled,
+            CallStatus::Refused => &mut census.refused,
+        } += 1;
+        if matches!(status, CallStatus::Scheduled | CallStatus::Refused) {
+            return;
+        }
+        census.oldest = census.oldest.into_iter().chain([entry.call.waits_since()]).min();
+        let previous = self.progress.previous;
+        if !entry.is_scheduled() {
+            self.expire(&entry, now);
+        } else if entry.call.next < previous || retry::is_expired(&entry.call, previous) {
+            self.overdue.push(entry);
+        }
+    }
+
+    /// Sends the fallback of a call that has waited for too long.
+    fn expire(&mut self, entry: &Entry, now: u64) {
+        if retry::is_expired(&entry.call, self.progress.previous) {
+            self.events.push(retry::reject(&mut self.changes, entry, "it was not handled within a day".into(), now));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The version of a grain's record, by which an activation finds out that it is stale.
+//!
+//! A commit of an earlier activation that was given up may still be applied after this one has loaded the state. The
+//! first commit of this activation either detects that or prevents it. Until then, an activation that is being called
+//! checks the version again whenever its age has doubled.
+
+use gristmill_messages::{ClusterIdentity, StableHasher};
+
+use super::commit::{NewData, NewState, Record, StateChange};
+
+/// The age of an activation at the first check. Storage backends take about as long to give up a commit.
+const FIRST_CHECK: u64 = 2_000;
+
+#[derive(Debug)]
+pub(super) struct Version {
+    /// The stored version, or that there is no record. None as long as the grain has read nothing.
+    known: Option<Option<u64>>,
+    /// The version before the last commit.
+    previous: Option<u64>,
+    /// The version that the commit in flight leaves.
+    pending: Option<Option<u64>>,
+    /// The number of commits that had the version as a condition.
+    commits: u64,
+    random: u64,
+    /// Since when a late commit may change the record, and when that was last checked.
+    unfenced: Option<(u64, u64)>,
+}
+
+impl Version {
+    pub(super) const fn new(random: u64) -> Self {
+        Self { known: None, previous: None, pending: None, commits: 0, random, unfenced: None }
+    }
+
+    pub(super) const fn is_known(&self) -> bool {
+        self.known.is_some()
+    }
+
+    pub(super) const fn commits(&self) -> u64 {
+        self.commits
+    }
+
+    /// Takes the result of a load that began after so many commits. False if someone else has changed the record.
+    pub(super) fn loaded(&mut self, commits: u64, found: Option<u64>, now: u64) -> bool {
+        if self.known.is_none() {
+            (self.known, self.unfenced) = (Some(found), Some((now, now)));
+        }
+        let is_own = [self.known, self.pending].contains(&Some(found));
+        match self.commits - commits {
+            0 => is_own,
+            1 => is_own || found == self.previous,
+            // The second commit began after the load, and found the version that it expected.
+            _ => true,
+        }
+    }
+
+    /// The change of the record for the next commit. None for a grain that has read nothing.
+    pub(super) fn begin(
+        &mut self,
+        grain: &ClusterIdentity,
+        data: Option<NewData>,
+        needs_record: bool,
+    ) -> Option<StateChange> {
+        let old = self.known?;
+        self.random = self.random.wrapping_add(1);
+        let version = StableHasher::mix(self.random) >> 1;
+        let new = match (data, old) {
+            (Some(NewData::Saved { schema, data }), _) => NewState::Record(Record { version, schema, data }),
+            (None, Some(_)) => NewState::Version(version),
+            _ if needs_record => NewState::Record(Record { version, schema: 0, data: Default::default() }),
+            (Some(NewData::Cleared), _) | (None, None) => NewState::Nothing,
+        };
+        self.pending = Some((new != NewState::Nothing).then_some(version));
+        Some(StateChange { grain: grain.clone(), old, new })
+    }
+
+    /// Whether this is the version that the commit in flight leaves.
+    pub(super) fn is_pending(&self, found: Option<u64>) -> bool {
+        self.pending == Some(found)
+    }
+
+    pub(super) fn confirm(&mut self) {
+        let Some(new) = self.pending.take() else { return };
+        (self.previous, self.known) = (self.known.flatten(), Some(new));
+        self.commits += 1;
+        if new != self.previous {
+            self.unfenced = None;
+        }
+    }
+
+    /// The commit in flight was not stored.
+    pub(super) const fn revert(&mut self) {
+        self.pending = None;
+    }
+
+    /// The commit in flight was not stored so far, but may still be. False if someone else has changed the record.
+    pub(super) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
+        (self.pending, self.unfenced) = (None, Some((now, now)));
+        self.known == Some(found)
+    }
+
+    pub(super) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {
+        self.unfenced.is_some_and(|(since, last)| now().abs_diff(last) >= last.abs_diff(since).max(FIRST_CHECK))
+    }
+
+    pub(super) const fn checked(&mut self, now: u64) {
+        if let Some((_, last)) = &mut self.unfenced {
+            *last = now;
+        }
+    }
+}
