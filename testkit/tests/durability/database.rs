@@ -1,0 +1,35 @@
+//! The database under test. No other module knows where it runs.
+
+use gristmill::PostgresStorage;
+
+use crate::grains::TABLES;
+use crate::postgres::Server;
+
+pub(crate) struct Database {
+    /// A direct connection, which the proxy does not affect.
+    pub(crate) storage: PostgresStorage,
+    url: String,
+    _server: Server,
+}
+
+impl Database {
+    /// Returns an empty database with the workload's tables, or `None` if PostgreSQL is not installed.
+    pub(crate) async fn open() -> Option<Self> {
+        let server = Server::start("durability").await?;
+        let url = server.create("durability", "").await;
+        let storage = PostgresStorage::connect(&url).await.unwrap();
+        storage.execute_batch(TABLES).await.unwrap();
+        Some(Self { storage, url, _server: server })
+    }
+
+    /// The `host:port` part of the URL.
+    pub(crate) fn address(&self) -> &str {
+        let authority = self.url.split('/').nth(2).unwrap();
+        authority.rsplit('@').next().unwrap()
+    }
+
+    /// The URL with the address of a proxy. It must not enable TLS, because the proxy inspects the requests.
+    pub(crate) fn url_through(&self, proxy: &str) -> String {
+        self.url.replacen(self.address(), proxy, 1)
+    }
+}

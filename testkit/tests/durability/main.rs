@@ -1,0 +1,109 @@
+//! End-to-end durability test: three member processes on PostgreSQL, under process and network faults.
+//!
+//! ```text
+//!  workload ──calls──► members ──► proxy ──► PostgreSQL
+//!     │                   ▲          │            │
+//!     │                nemesis     faults         │
+//!     └──► history ──────► oracle ◄── snapshot ◄──┘
+//! ```
+//!
+//! A run consists of rounds of at most a minute, which bounds the size of the history and of every state. Each round
+//! uses new grains on the same members and database. It applies load and faults, waits until no durable call is
+//! pending, and passes the history and the stored data to the [`oracle`]. The run stops at the first round that fails.
+//!
+//! ```console
+//! $ GRISTMILL_DURABILITY_SECONDS=1800 cargo test --workspace --test durability -- --nocapture
+//! ```
+//!
+//! [`settings`] lists the environment variables.
+#![cfg(unix)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+mod database;
+#[path = "../storage/folder.rs"]
+mod folder;
+mod grains;
+mod history;
+mod members;
+mod messages;
+mod nemesis;
+mod oracle;
+#[path = "../storage/postgres.rs"]
+#[allow(dead_code, reason = "the storage tests use more of it")]
+mod postgres;
+mod proxy;
+mod report;
+mod settings;
+mod snapshot;
+mod tally;
+mod workload;
+
+use std::time::Duration;
+
+use rand::SeedableRng as _;
+use rand::rngs::Xoshiro256PlusPlus;
+use tokio::time::Instant;
+
+use crate::database::Database;
+use crate::folder::Folder;
+use crate::history::{History, Names};
+use crate::nemesis::Nemesis;
+use crate::proxy::Proxy;
+use crate::settings::Settings;
+use crate::snapshot::Snapshot;
+use crate::tally::Tally;
+
+/// The longest round.
+const MAX_ROUND: Duration = Duration::from_secs(60);
+
+/// How long the last round may be extended until every kind of fault has occurred, as on a slow machine.
+const MAX_EXTENSION: Duration = Duration::from_secs(120);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn guarantees_hold_under_process_and_network_faults() {
+    members::run_if_member().await;
+    let settings = Settings::from_environment();
+    let Some(database) = Database::open().await else { return };
+    println!("durability: {settings}");
+
+    let tally = Tally::default();
+    let proxy = Proxy::start(database.address(), tally.clone()).await;
+    let cluster = members::start(&database.url_through(proxy.address())).await;
+    let client = cluster.context().clone();
+    let mut nemesis = Nemesis::new(cluster, tally.clone());
+    let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
+
+    let rounds = settings.duration.as_secs().div_ceil(MAX_ROUND.as_secs()).try_into().unwrap();
+    for round in 1..=rounds {
+        let (names, end) = (Names::of_round(round), Instant::now() + settings.duration / rounds);
+        let is_over = || {
+            let may_end = round < rounds || tally.missing_faults().is_empty();
+            Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }
+        };
+        let [load, processes, network] = [(); 3].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
+        let (mut operations, (), ()) = tokio::join!(
+            workload::run(&client, &names, settings.rate, load, is_over),
+            nemesis.run(processes, is_over),
+            proxy.inject(network, is_over),
+        );
+        let snapshot = Snapshot::when_drained(&database, &client, &names).await;
+        operations.extend(workload::read_all(&client, &names).await);
+        let history = History { operations, evictions: nemesis.take_evictions() };
+
+        let verdict = oracle::check(&history, &snapshot);
+        tally.add_round(&history, &snapshot, &verdict);
+        println!("durability: round {round} of {rounds}: {tally}");
+        let faults = tally.take_timeline();
+        if !verdict.violations.is_empty() {
+            panic!("round {round} failed with {settings}\n{}", report::write(&verdict, &history, &snapshot, &faults));
+        }
+        snapshot::remove_dead_letters(&client).await;
+        members::truncate_log();
+    }
+
+    let missing = [tally.missing_faults(), tally.missing_work()].concat();
+    assert!(missing.is_empty(), "the run proves too little; these never occurred: {missing:?}");
+    println!("durability: passed with {settings}: {tally}");
+    drop(nemesis);
+    members::remove_directory();
+}

@@ -1,0 +1,79 @@
+//! The member processes, and the directory through which they get the database URL and return their log.
+
+use std::fs::{self, File};
+use std::os::unix::process::parent_id;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{env, fmt, process};
+
+use gristmill::{OnEviction, PostgresStorage};
+use gristmill_testkit::ProcessCluster;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+
+use crate::grains;
+use crate::history::Time;
+
+pub(crate) const MEMBERS: usize = 3;
+
+const URL_FILE: &str = "url";
+const LOG_FILE: &str = "members.log";
+
+/// [`ProcessCluster`] runs the test again in each member process, with this variable set.
+const MEMBER_VARIABLE: &str = "GRISTMILL_TEST_MEMBER";
+
+/// Does not return in a member process.
+pub(crate) async fn run_if_member() {
+    if is_member() {
+        cluster().await;
+    }
+}
+
+pub(crate) async fn start(url: &str) -> ProcessCluster {
+    fs::create_dir_all(directory()).unwrap();
+    fs::write(directory().join(URL_FILE), url).unwrap();
+    truncate_log();
+    cluster().await
+}
+
+/// The directory of this run. It is kept if the test fails.
+pub(crate) fn directory() -> PathBuf {
+    let test = if is_member() { parent_id() } else { process::id() };
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("durability-{test}"))
+}
+
+pub(crate) fn remove_directory() {
+    fs::remove_dir_all(directory()).unwrap();
+}
+
+pub(crate) fn log() -> String {
+    String::from_utf8_lossy(&fs::read(directory().join(LOG_FILE)).unwrap()).into_owned()
+}
+
+pub(crate) fn truncate_log() {
+    File::create(directory().join(LOG_FILE)).unwrap();
+}
+
+fn is_member() -> bool {
+    env::var_os(MEMBER_VARIABLE).is_some()
+}
+
+async fn cluster() -> ProcessCluster {
+    ProcessCluster::start(MEMBERS, async |config, _| {
+        log_to_file();
+        let url = fs::read_to_string(directory().join(URL_FILE)).unwrap();
+        let storage = PostgresStorage::connect(&url).await.unwrap();
+        // A busy machine can cause evictions that the nemesis did not plan; the member must come back by itself.
+        let config = config.storage(storage).on_eviction(OnEviction::Rejoin);
+        grains::kinds().into_iter().fold(config, |config, kind| config.kind(kind))
+    })
+    .await
+}
+
+fn log_to_file() {
+    let file = File::options().append(true).open(directory().join(LOG_FILE)).unwrap();
+    let prefix: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{} pid {}", Time::now(), process::id());
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,gristmill=info"));
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_timer(prefix);
+    subscriber.with_ansi(false).with_writer(Arc::new(file)).init();
+}

@@ -1,0 +1,258 @@
+//! A TCP proxy in front of PostgreSQL that injects faults into commits.
+//!
+//! The proxy does not parse the protocol. A request is a commit of the workload if it contains the name of the commit
+//! function and the name of a grain. If that stops being true, the test fails because no fault has occurred.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rand::seq::SliceRandom as _;
+use rand::{Rng, RngExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{RwLock, oneshot, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::history::Names;
+use crate::tally::{Fault, Tally};
+
+/// The time after which the PostgreSQL backend of the library gives up on a commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest time for which a commit is held after it was given up.
+const MAX_OVERTIME: Duration = Duration::from_millis(1_500);
+
+const COMMIT_FUNCTION: &[u8] = b"gristmill_commit";
+
+/// The severity field of an `ErrorResponse` message.
+const ERROR_FIELD: &[u8] = b"VERROR\0";
+
+pub(crate) struct Proxy {
+    address: String,
+    shared: Arc<Shared>,
+    listener: JoinHandle<()>,
+}
+
+struct Shared {
+    tally: Tally,
+    /// The fault for the next commit.
+    armed: Mutex<Option<CommitFault>>,
+    /// A change closes all connections.
+    cut: watch::Sender<()>,
+    triggers: Mutex<Vec<Trigger>>,
+    /// Each held commit has a read guard until it is delivered.
+    held: RwLock<()>,
+}
+
+#[derive(Clone, Copy)]
+enum CommitFault {
+    /// Closes the connection without forwarding the commit.
+    Cut,
+    /// Forwards the commit, discards the answer, and closes the connection after this time.
+    DropAnswer(Duration),
+    DelayAnswer(Duration),
+    /// Holds the commit until it is given up. Then lets this many requests for the same grain pass, and delivers the
+    /// commit just before the next one. This places it between any two steps of the next activation.
+    Hold {
+        passing: u32,
+    },
+}
+
+/// Delivers a held commit ahead of a later request for the same grain.
+struct Trigger {
+    grain: String,
+    passing: u32,
+    /// Receives a sender, which is dropped once the database has processed the commit.
+    release: oneshot::Sender<oneshot::Sender<()>>,
+}
+
+impl Proxy {
+    pub(crate) async fn start(database: &str, tally: Tally) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (armed, cut, triggers, held) = Default::default();
+        let shared = Arc::new(Shared { tally, armed, cut, triggers, held });
+        Self { address, listener: tokio::spawn(accept(listener, database.into(), Arc::clone(&shared))), shared }
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Injects faults until the round is over. Returns when every held commit has been delivered.
+    pub(crate) async fn inject(&self, mut random: impl Rng, is_over: impl Fn() -> bool) {
+        let mut deck = Vec::new();
+        while !is_over() {
+            if deck.is_empty() {
+                deck = shuffled_deck(&mut random);
+            }
+            match deck.pop().unwrap() {
+                Some(fault) => *self.shared.armed.lock().unwrap() = Some(fault),
+                None => {
+                    self.shared.cut.send_replace(());
+                    self.shared.tally.fault(Fault::CutAll, "");
+                }
+            }
+            sleep(Duration::from_millis(random.random_range(200..900))).await;
+            while self.shared.armed.lock().unwrap().is_some() && !is_over() {
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+        *self.shared.armed.lock().unwrap() = None;
+        drop(self.shared.held.write().await);
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.listener.abort();
+    }
+}
+
+/// Every kind of fault in random order. `None` closes all connections.
+fn shuffled_deck(random: &mut impl Rng) -> Vec<Option<CommitFault>> {
+    let mut millis = |range| Duration::from_millis(random.random_range(range));
+    let mut deck = vec![
+        None,
+        Some(CommitFault::Cut),
+        Some(CommitFault::DropAnswer(millis(20..200))),
+        Some(CommitFault::DropAnswer(millis(20..4_000))),
+        Some(CommitFault::DelayAnswer(millis(20..500))),
+        Some(CommitFault::DelayAnswer(millis(500..3_500))),
+    ];
+    deck.extend([0..3, 1..4, 2..8].map(|passing| Some(CommitFault::Hold { passing: random.random_range(passing) })));
+    deck.shuffle(random);
+    deck
+}
+
+async fn accept(listener: TcpListener, database: String, shared: Arc<Shared>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let (member, _) = listener.accept().await.unwrap();
+        while connections.try_join_next().is_some() {}
+        let (database, shared) = (database.clone(), Arc::clone(&shared));
+        // An I/O error closes both sides, which the member sees as one more broken connection.
+        connections.spawn(async move { shared.relay(member, TcpStream::connect(database).await?).await });
+    }
+}
+
+impl Shared {
+    async fn relay(&self, mut member: TcpStream, mut database: TcpStream) -> io::Result<()> {
+        member.set_nodelay(true)?;
+        database.set_nodelay(true)?;
+        let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
+        let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
+        loop {
+            let request = tokio::select! {
+                _ = cut.changed() => return Ok(()),
+                () = async { sleep_until(delayed_until.unwrap()).await }, if delayed_until.is_some() => {
+                    delayed_until = None;
+                    continue;
+                }
+                length = database.read(&mut answer), if delayed_until.is_none() => {
+                    match length? {
+                        0 => return Ok(()),
+                        length => member.write_all(&answer[..length]).await?,
+                    }
+                    continue;
+                }
+                length = member.read(&mut request) => &request[..length?],
+            };
+            if request.is_empty() {
+                return Ok(());
+            }
+            self.deliver_held_before(request).await;
+            let Some((fault, grain)) = self.take_fault(request) else {
+                database.write_all(request).await?;
+                continue;
+            };
+            match fault {
+                CommitFault::Cut => {
+                    self.tally.fault(Fault::CutCommit, grain);
+                    return Ok(());
+                }
+                CommitFault::DropAnswer(silence) => {
+                    database.write_all(request).await?;
+                    self.tally.fault(Fault::DroppedAnswer, format!("{grain}, closed after {silence:?}"));
+                    drop(timeout(silence, discard_answers(member, database)).await);
+                    return Ok(());
+                }
+                CommitFault::DelayAnswer(delay) => {
+                    database.write_all(request).await?;
+                    self.tally.fault(Fault::DelayedAnswer, format!("{grain}, by {delay:?}"));
+                    delayed_until = Some(Instant::now() + delay);
+                }
+                CommitFault::Hold { passing } => return self.hold(member, database, request, grain, passing).await,
+            }
+        }
+    }
+
+    fn take_fault<'a>(&self, request: &'a [u8]) -> Option<(CommitFault, &'a str)> {
+        let mut armed = self.armed.lock().unwrap();
+        if armed.is_none() || !contains(request, COMMIT_FUNCTION) {
+            return None;
+        }
+        let grain = Names::first_in(request)?;
+        Some((armed.take()?, grain))
+    }
+
+    async fn hold(
+        &self,
+        mut member: TcpStream,
+        mut database: TcpStream,
+        request: &[u8],
+        grain: &str,
+        passing: u32,
+    ) -> io::Result<()> {
+        let _held = self.held.read().await;
+        let (began, mut request) = (Instant::now(), request.to_vec());
+        // The statements of a transaction may follow. The member closes the connection when it gives up.
+        let rest = async { while member.read_buf(&mut request).await.is_ok_and(|length| length > 0) {} };
+        drop(timeout(COMMIT_TIMEOUT + MAX_OVERTIME, rest).await);
+        let (release, released) = oneshot::channel();
+        self.triggers.lock().unwrap().push(Trigger { grain: grain.into(), passing, release });
+        let _waiting_request = timeout(MAX_OVERTIME, released).await;
+
+        let (held_for, mut answer) = (began.elapsed(), Vec::new());
+        database.write_all(&request).await?;
+        database.shutdown().await?;
+        database.read_to_end(&mut answer).await?;
+        // A commit is held for less than the timeout if its member is killed.
+        let fault = if held_for >= COMMIT_TIMEOUT { Fault::LateCommit } else { Fault::OrphanedCommit };
+        let is_applied = !contains(&answer, ERROR_FIELD);
+        self.tally.fault(fault, format!("{grain}, held for {held_for:.3?}, applied: {is_applied}"));
+        self.tally.add("held_commits_applied", is_applied.into());
+        Ok(())
+    }
+
+    /// Delivers the held commits that wait for this request, and waits until the database has processed them.
+    async fn deliver_held_before(&self, request: &[u8]) {
+        let is_due = |trigger: &mut Trigger| {
+            if !contains(request, trigger.grain.as_bytes()) {
+                return trigger.release.is_closed();
+            }
+            trigger.passing.checked_sub(1).map(|passing| trigger.passing = passing).is_none()
+        };
+        let due: Vec<_> = self.triggers.lock().unwrap().extract_if(.., is_due).collect();
+        for trigger in due {
+            let (sender, processed) = oneshot::channel();
+            drop(trigger.release.send(sender));
+            drop(processed.await);
+        }
+    }
+}
+
+/// Forwards requests and discards answers until one side closes the connection.
+async fn discard_answers(mut member: TcpStream, mut database: TcpStream) {
+    let ((mut answers, mut requests), mut nowhere) = (database.split(), sink());
+    tokio::select! {
+        _ = copy(&mut member, &mut requests) => {}
+        _ = copy(&mut answers, &mut nowhere) => {}
+    }
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
+    bytes.windows(part.len()).any(|window| window == part)
+}

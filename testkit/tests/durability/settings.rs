@@ -1,0 +1,46 @@
+//! Settings from the environment.
+//!
+//! | variable | default | meaning |
+//! | --- | --- | --- |
+//! | `GRISTMILL_DURABILITY_SECONDS` | 20 | duration of the load; draining adds a few seconds per round |
+//! | `GRISTMILL_DURABILITY_RATE` | 60 | scripts started per second; a script has one to five operations |
+//! | `GRISTMILL_DURABILITY_SEED` | 1 | a number, or `random` |
+//!
+//! The seed determines the sequence of operations and faults, but not their timing, so a run does not replay exactly.
+
+use std::fmt;
+use std::num::NonZeroU32;
+use std::str::FromStr;
+use std::time::Duration;
+
+const SECONDS: &str = "GRISTMILL_DURABILITY_SECONDS";
+const RATE: &str = "GRISTMILL_DURABILITY_RATE";
+const SEED: &str = "GRISTMILL_DURABILITY_SEED";
+
+pub(crate) struct Settings {
+    pub(crate) duration: Duration,
+    pub(crate) rate: u32,
+    pub(crate) seed: u64,
+}
+
+impl Settings {
+    pub(crate) fn from_environment() -> Self {
+        let is_random = std::env::var(SEED).is_ok_and(|seed| seed == "random");
+        Self {
+            duration: Duration::from_secs(variable(SECONDS).map_or(20, NonZeroU32::get).into()),
+            rate: variable(RATE).map_or(60, NonZeroU32::get),
+            seed: if is_random { rand::random() } else { variable(SEED).unwrap_or(1) },
+        }
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{SEED}={} {SECONDS}={} {RATE}={}", self.seed, self.duration.as_secs(), self.rate)
+    }
+}
+
+fn variable<T: FromStr<Err: fmt::Display>>(name: &str) -> Option<T> {
+    let value = std::env::var(name).ok()?;
+    Some(value.parse().unwrap_or_else(|error| panic!("invalid {name}={value}: {error}")))
+}

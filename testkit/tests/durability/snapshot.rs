@@ -1,0 +1,121 @@
+//! The stored data at the end of a round.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use gristmill::{ClusterContext, ClusterIdentity, GrainStorage as _, Sql};
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use crate::database::Database;
+use crate::grains::{AccountClient, InspectorClient, counter_journal, counter_row};
+use crate::history::Names;
+use crate::messages::{DeadLetter, Entry, Totals};
+
+/// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers. This is the only place
+/// that depends on the row layout. It is one statement, so it cannot miss a call that moves between the ranges.
+const PENDING_ROWS: &str = "SELECT key FROM gristmill_rows
+    WHERE key >= 'D' AND key < 'E' OR key >= 'Q' AND key < 'R' OR key >= 'S' AND key < 'T' ORDER BY key";
+
+/// Pending rows that do not change for this long, in the absence of faults, are considered stuck.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The limit for draining while there is progress, and for retrying each request.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub(crate) struct Snapshot {
+    pub(crate) grains: BTreeMap<String, StoredGrain>,
+    pub(crate) dead_letters: Vec<DeadLetter>,
+    /// The keys of the rows that remain in inboxes and schedules.
+    pub(crate) pending: Vec<String>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct StoredGrain {
+    pub(crate) totals: Totals,
+    pub(crate) journal: Vec<Entry>,
+}
+
+impl Snapshot {
+    /// Waits until no durable call is pending or the pending ones are stuck, and reads all that is stored.
+    pub(crate) async fn when_drained(database: &Database, client: &ClusterContext, names: &Names) -> Self {
+        let pending = drain(database).await;
+        let mut grains = BTreeMap::new();
+        for name in names.all() {
+            grains.insert(name.clone(), retry(async || read_grain(database, client, name).await).await);
+        }
+        let dead_letters = retry(async || inspector(client).dead_letters().await).await.letters;
+        Self { grains, dead_letters, pending }
+    }
+}
+
+/// Keeps the number of dead letters below the limit of `refused_calls`.
+pub(crate) async fn remove_dead_letters(client: &ClusterContext) {
+    retry(async || inspector(client).remove_dead_letters().await).await;
+}
+
+async fn drain(database: &Database) -> Vec<String> {
+    let (began, mut changed, mut before) = (Instant::now(), Instant::now(), Vec::new());
+    loop {
+        let rows = retry(async || database.storage.select(&Sql::new(PENDING_ROWS)).await).await;
+        let keys = rows.iter().map(|row| row.get::<Vec<u8>>("key").unwrap().escape_ascii().to_string());
+        let pending: Vec<_> = keys.collect();
+        if pending != before {
+            changed = Instant::now();
+        }
+        if pending.is_empty() || changed.elapsed() > PROGRESS_TIMEOUT || began.elapsed() > DRAIN_TIMEOUT {
+            return pending;
+        }
+        before = pending;
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Fails if the grain changes meanwhile, which a call that the client has given up can still cause.
+async fn read_grain(
+    database: &Database,
+    client: &ClusterContext,
+    name: &str,
+) -> Result<StoredGrain, Box<dyn std::error::Error>> {
+    let totals = read_totals(database, name).await?;
+    let journal = if Names::is_counter(name) {
+        let rows = database.storage.select(&counter_journal(name)).await?;
+        rows.iter().map(|row| Entry::decode(&*row.get::<Vec<u8>>("entry").unwrap()).unwrap()).collect()
+    } else {
+        AccountClient::new(client, name).journal().await?.entries
+    };
+    if read_totals(database, name).await? != totals {
+        return Err(format!("{name} is still changing").into());
+    }
+    Ok(StoredGrain { totals, journal })
+}
+
+/// Reads from the database, because the memory of an activation may be stale.
+async fn read_totals(database: &Database, name: &str) -> Result<Totals, gristmill::StorageError> {
+    let kind = if Names::is_counter(name) { "counter" } else { "account" };
+    let record = database.storage.load(&ClusterIdentity::new(kind, name)).await?;
+    let mut totals = record.map_or_else(Totals::default, |record| Totals::decode(record.data).unwrap());
+    if let Some(row) = database.storage.select(&counter_row(name)).await?.first() {
+        (totals.length, totals.balance) = (row.get("length")?, row.get("balance")?);
+    }
+    Ok(totals)
+}
+
+fn inspector(client: &ClusterContext) -> InspectorClient {
+    InspectorClient::new(client, "inspector")
+}
+
+async fn retry<T, E: Debug>(request: impl AsyncFn() -> Result<T, E>) -> T {
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    loop {
+        match request().await {
+            Ok(answer) => return answer,
+            Err(error) => assert!(Instant::now() < deadline, "cannot read the stored data: {error:?}"),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,126 @@
+//! Counts of faults and calls for the whole run, and the timeline of faults for the current round.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use crate::history::{Action, History, Outcome, Time};
+use crate::messages::Effect;
+use crate::oracle::Verdict;
+use crate::snapshot::Snapshot;
+
+/// A run in which one of these counts is zero has not exercised all checks.
+const REQUIRED_WORK: [&str; 12] = [
+    "deposits",
+    "transfers",
+    "rejections",
+    "saves",
+    "reads",
+    "duplicates",
+    "credits",
+    "refunds",
+    "dead_letters",
+    "alarms_fired",
+    "alarms_renewed",
+    "alarms_cancelled",
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fault {
+    Kill,
+    ShortStall,
+    /// A stall that lasts until the member is evicted.
+    LongStall,
+    CutAll,
+    CutCommit,
+    DroppedAnswer,
+    DelayedAnswer,
+    /// A commit that reaches the database after the commit timeout.
+    LateCommit,
+    /// A commit that reaches the database after its member was killed. It occurs only by coincidence.
+    OrphanedCommit,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Tally(Arc<Mutex<Counts>>);
+
+#[derive(Default)]
+struct Counts {
+    faults: BTreeMap<Fault, usize>,
+    work: BTreeMap<&'static str, usize>,
+    timeline: Vec<String>,
+}
+
+impl Tally {
+    pub(crate) fn fault(&self, fault: Fault, detail: impl fmt::Display) {
+        *self.0.lock().unwrap().faults.entry(fault).or_default() += 1;
+        self.note(format!("{fault:?} {detail}"));
+    }
+
+    pub(crate) fn note(&self, event: String) {
+        self.0.lock().unwrap().timeline.push(format!("{} {event}", Time::now()));
+    }
+
+    pub(crate) fn add(&self, name: &'static str, count: usize) {
+        *self.0.lock().unwrap().work.entry(name).or_default() += count;
+    }
+
+    pub(crate) fn add_round(&self, history: &History, snapshot: &Snapshot, verdict: &Verdict) {
+        for operation in &history.operations {
+            let name = match (&operation.outcomes[0].1, &operation.action) {
+                (Outcome::Answered(_), Action::Deposit(_)) => "deposits",
+                (Outcome::Answered(_), Action::Transfer(_)) => "transfers",
+                (Outcome::Answered(_), Action::SetAlarm(request)) if request.due.is_none() => "alarms_cancelled",
+                (Outcome::Answered(_), Action::SetAlarm(_)) => "alarms_set",
+                (Outcome::Answered(_), Action::Save) => "saves",
+                (Outcome::Answered(_), Action::Read { .. }) => "reads",
+                (Outcome::Answered(_), Action::Deactivate) => "deactivations",
+                (Outcome::Rejected(_), _) => "rejections",
+                (Outcome::NotApplied(_), _) => "not_applied",
+                (Outcome::Unknown(_) | Outcome::Unexpected(_), _) => "unknown_outcomes",
+            };
+            self.add(name, 1);
+            self.add("duplicates", operation.outcomes.len() - 1);
+        }
+        for entry in snapshot.grains.values().flat_map(|grain| &grain.journal) {
+            match entry.effect() {
+                Effect::Credited => self.add("credits", 1),
+                Effect::Refunded => self.add("refunds", 1),
+                Effect::AlarmFired => self.add("alarms_fired", 1),
+                Effect::AlarmRenewed => self.add("alarms_renewed", 1),
+                Effect::Deposited | Effect::Debited | Effect::AlarmSet => {}
+            }
+        }
+        self.add("operations", history.operations.len());
+        self.add("evictions", history.evictions.len());
+        self.add("dead_letters", snapshot.dead_letters.len());
+        self.add("stale_reads_during_overlap", verdict.excused_reads);
+        self.add("violations", verdict.violations.len());
+    }
+
+    pub(crate) fn take_timeline(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().unwrap().timeline)
+    }
+
+    pub(crate) fn missing_faults(&self) -> Vec<String> {
+        use Fault::{CutAll, CutCommit, DelayedAnswer, DroppedAnswer, Kill, LateCommit, LongStall, ShortStall};
+        let required = [Kill, ShortStall, LongStall, CutAll, CutCommit, DroppedAnswer, DelayedAnswer, LateCommit];
+        let faults = &self.0.lock().unwrap().faults;
+        required.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
+    }
+
+    pub(crate) fn missing_work(&self) -> Vec<String> {
+        let work = &self.0.lock().unwrap().work;
+        let is_missing = |name: &&str| work.get(name).is_none_or(|count| *count == 0);
+        REQUIRED_WORK.into_iter().filter(is_missing).map(String::from).collect()
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = self.0.lock().unwrap();
+        counts.work.iter().try_for_each(|(name, count)| write!(f, "{name}={count} "))?;
+        write!(f, "| faults:")?;
+        counts.faults.iter().try_for_each(|(fault, count)| write!(f, " {fault:?}={count}"))
+    }
+}

@@ -1,0 +1,133 @@
+//! The client: runs random [scripts](script) at a fixed rate and records the outcome of every operation.
+
+mod script;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill::{ClusterContext, ErrorCode, RequestError};
+use rand::Rng;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+
+use self::script::{Generator, Step};
+use crate::grains::{AccountClient, CounterClient};
+use crate::history::{Action, Names, Operation, Outcome, Time};
+use crate::messages::View;
+
+/// No script is started while this many are in flight.
+const MAX_SCRIPTS: usize = 400;
+
+/// The deadline of one attempt. It exceeds the commit timeout, so that the client sees the errors which follow it.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a call with an idempotency key is repeated before the oracle reports it as unanswered.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(180);
+
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// Starts `rate` scripts per second until the round is over, and waits for them.
+pub(crate) async fn run(
+    client: &ClusterContext,
+    names: &Names,
+    rate: u32,
+    random: impl Rng,
+    is_over: impl Fn() -> bool,
+) -> Vec<Operation> {
+    let (mut generator, mut scripts, mut operations) = (Generator::new(names, random), JoinSet::new(), Vec::new());
+    let mut ticks = interval(Duration::from_secs(1) / rate);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    while !is_over() {
+        ticks.tick().await;
+        while let Some(finished) = scripts.try_join_next() {
+            operations.extend(finished.unwrap());
+        }
+        if scripts.len() < MAX_SCRIPTS {
+            scripts.spawn(run_script(client.clone(), generator.script()));
+        }
+    }
+    operations.extend(scripts.join_all().await.into_iter().flatten());
+    operations.sort_by_key(|operation| operation.began);
+    operations
+}
+
+/// Reads every grain, which detects an activation that has remained stale.
+pub(crate) async fn read_all(client: &ClusterContext, names: &Names) -> Vec<Operation> {
+    let read = |grain: &String| Step::new(0, grain, Action::Read { with_rows: true });
+    join_all(names.all().map(|grain| run_step(client, read(grain)))).await
+}
+
+async fn run_script(client: ClusterContext, steps: Vec<Step>) -> Vec<Operation> {
+    let (start, mut operations) = (Instant::now(), Vec::new());
+    for step in steps {
+        sleep_until(start + step.not_before).await;
+        operations.push(run_step(&client, step).await);
+    }
+    operations
+}
+
+async fn run_step(client: &ClusterContext, step: Step) -> Operation {
+    let began = Time::now();
+    let copies = [Duration::ZERO].into_iter().chain(step.duplicate_after).map(async |delay| {
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let outcome = call_until_answered(client, &step).await;
+        (Time::now(), outcome)
+    });
+    let mut outcomes = join_all(copies).await;
+    outcomes.sort_by_key(|(time, _)| *time);
+    Operation { id: step.id, grain: step.grain, action: step.action, has_key: step.has_key, began, outcomes }
+}
+
+/// Repeats a call only if it has an idempotency key.
+async fn call_until_answered(client: &ClusterContext, step: &Step) -> Outcome {
+    let deadline = Instant::now() + ANSWER_TIMEOUT;
+    loop {
+        let outcome = call(client, step).await.map_or_else(classify, Outcome::Answered);
+        let is_transient = matches!(outcome, Outcome::NotApplied(_) | Outcome::Unknown(_));
+        if !step.has_key || !is_transient || Instant::now() > deadline {
+            return outcome;
+        }
+        sleep(BACKOFF).await;
+    }
+}
+
+async fn call(client: &ClusterContext, step: &Step) -> Result<View, RequestError> {
+    let mut account = AccountClient::new(client, &step.grain).deadline(ATTEMPT_TIMEOUT);
+    let mut counter = CounterClient::new(client, &step.grain).deadline(ATTEMPT_TIMEOUT);
+    if step.has_key {
+        (account, counter) = (account.once(step.id.to_string()), counter.once(step.id.to_string()));
+    }
+    let is_counter = Names::is_counter(&step.grain);
+    match step.action.clone() {
+        Action::Deposit(deposit) if is_counter => counter.deposit(deposit).await,
+        Action::Deposit(deposit) => account.deposit(deposit).await,
+        Action::Transfer(transfer) => account.transfer(transfer).await,
+        Action::SetAlarm(request) => account.set_alarm(request).await,
+        Action::Save if is_counter => counter.save(step.id).await,
+        Action::Save => account.save(step.id).await,
+        Action::Read { .. } if is_counter => counter.read().await,
+        Action::Read { with_rows } => account.read(with_rows).await,
+        Action::Deactivate => account.grain().deactivate().await.map(|()| View::default()),
+    }
+}
+
+/// Follows the tables in docs/semantics.md and docs/guide/tables.md.
+fn classify(error: RequestError) -> Outcome {
+    let text = error.to_string();
+    match error {
+        RequestError::Rejected(error) => match error.code {
+            ErrorCode::FailedPrecondition => Outcome::Rejected(text),
+            ErrorCode::Aborted | ErrorCode::Unavailable => Outcome::NotApplied(text),
+            // A statement that exceeds its time limit is reported as `Internal`.
+            ErrorCode::Unknown | ErrorCode::Internal => Outcome::Unknown(text),
+            _ => Outcome::Unexpected(text),
+        },
+        RequestError::NotDelivered { .. } | RequestError::Overloaded | RequestError::UnknownKind { .. } => {
+            Outcome::NotApplied(text)
+        }
+        RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. } => Outcome::Unknown(text),
+        _ => Outcome::Unexpected(text),
+    }
+}

@@ -1,0 +1,153 @@
+//! Random scripts: short sequences of operations on one grain.
+
+use std::time::{Duration, SystemTime};
+
+use rand::seq::IndexedRandom as _;
+use rand::{Rng, RngExt as _};
+
+use crate::history::{Action, Names, epoch_millis};
+use crate::messages::{Credit, Deposit, Reaction, SetAlarm, Transfer};
+
+/// An operation that begins when the previous one in its script has ended.
+pub(super) struct Step {
+    pub(super) id: u64,
+    pub(super) grain: String,
+    pub(super) action: Action,
+    pub(super) has_key: bool,
+    /// Relative to the start of the script.
+    pub(super) not_before: Duration,
+    /// When to send a duplicate with the same key, whether or not the original has been answered.
+    pub(super) duplicate_after: Option<Duration>,
+}
+
+pub(super) struct Generator<'a, R> {
+    names: &'a Names,
+    random: R,
+    last_id: u64,
+}
+
+impl Step {
+    pub(super) fn new(id: u64, grain: &str, action: Action) -> Self {
+        Self { id, grain: grain.into(), action, has_key: false, not_before: Duration::ZERO, duplicate_after: None }
+    }
+
+    fn not_before(self, millis: u64) -> Self {
+        Self { not_before: Duration::from_millis(millis), ..self }
+    }
+}
+
+impl<'a, R: Rng> Generator<'a, R> {
+    pub(super) const fn new(names: &'a Names, random: R) -> Self {
+        Self { names, random, last_id: 0 }
+    }
+
+    pub(super) fn script(&mut self) -> Vec<Step> {
+        let (account, counter) = (self.account(), self.counter());
+        let any = if self.random.random() { account } else { counter };
+        match self.random.random_range(0..100) {
+            0..25 => vec![self.transfer(account), self.read(account)],
+            25..35 => vec![self.deposit(account), self.read(account)],
+            35..55 => vec![self.deposit(counter), self.read(counter)],
+            55..75 => vec![self.plain(any, Action::Save), self.read(any)],
+            75..87 => self.alarm(account),
+            _ => vec![self.read(any)],
+        }
+    }
+
+    fn deposit(&mut self, grain: &str) -> Step {
+        let id = self.next_id();
+        let action = Action::Deposit(Deposit { operation: id, amount: self.random.random_range(1..=100) });
+        if self.random.random_ratio(2, 3) { self.keyed(id, grain, action) } else { Step::new(id, grain, action) }
+    }
+
+    /// Credits go to one receiver, so that their order can be checked.
+    fn transfer(&mut self, sender: &str) -> Step {
+        let operation = self.next_id();
+        let receiver = if self.random.random_ratio(1, 8) { self.counter() } else { self.account() };
+        let credits = (0..self.random.random_range(1..=5)).map(|part| self.credit(operation, part, receiver)).collect();
+        self.keyed(operation, sender, Action::Transfer(Transfer { operation, credits }))
+    }
+
+    fn credit(&mut self, operation: u64, part: u32, receiver: &str) -> Credit {
+        let amount = self.random.random_range(1..=40);
+        let credit = Credit { operation, part, receiver: receiver.into(), amount, ..Credit::default() };
+        if Names::is_counter(receiver) {
+            return credit;
+        }
+        let reaction = match self.random.random_range(0..100) {
+            0..88 => Reaction::Accept,
+            88..91 => Reaction::FailAtFirst,
+            91..98 => Reaction::Reject,
+            _ => Reaction::RejectAfterSave,
+        };
+        let due = self.random.random_ratio(1, 12).then(|| now() + self.random.random_range(0..1_500));
+        Credit { reaction: reaction.into(), is_refundable: self.random.random_ratio(4, 5), due, ..credit }
+    }
+
+    /// Each script has its own alarm, so that a later request cannot hide a lost call.
+    fn alarm(&mut self, grain: &str) -> Vec<Step> {
+        let (alarm, delay) = (self.next_id(), self.random.random_range(200..1_200));
+        let (due, repeats) = (now() + delay, self.random.random_range(0..4));
+        // Changes come before and after the due time, so that some race with the call.
+        let change_at = self.random.random_range(0..delay + 800);
+        let mut steps = vec![self.set_alarm(grain, alarm, Some(due), repeats)];
+        // An activation remembers its own scheduled calls, and treats those of its predecessors differently.
+        if self.random.random_ratio(1, 8) {
+            steps.push(self.plain(grain, Action::Deactivate));
+        }
+        match self.random.random_range(0..4) {
+            0 => {}
+            1 => steps.push(self.set_alarm(grain, alarm, None, 0).not_before(change_at)),
+            2 => {
+                let other_due = due - 500 + self.random.random_range(0..1_500);
+                steps.push(self.set_alarm(grain, alarm, Some(other_due), repeats).not_before(change_at));
+            }
+            _ => {
+                steps.push(self.set_alarm(grain, alarm, None, 0));
+                let just_after = delay + self.random.random_range(0..800);
+                steps.push(self.set_alarm(grain, alarm, Some(due), 0).not_before(just_after));
+            }
+        }
+        steps
+    }
+
+    fn set_alarm(&mut self, grain: &str, alarm: u64, due: Option<u64>, repeats: u32) -> Step {
+        let operation = self.next_id();
+        self.keyed(operation, grain, Action::SetAlarm(SetAlarm { operation, alarm, due, repeats }))
+    }
+
+    fn read(&mut self, grain: &str) -> Step {
+        let with_rows = self.random.random_ratio(1, 4);
+        self.plain(grain, Action::Read { with_rows })
+    }
+
+    fn plain(&mut self, grain: &str, action: Action) -> Step {
+        Step::new(self.next_id(), grain, action)
+    }
+
+    fn keyed(&mut self, id: u64, grain: &str, action: Action) -> Step {
+        let duplicate_after = match self.random.random_range(0..10) {
+            0 => Some(Duration::ZERO),
+            1 => Some(Duration::from_millis(self.random.random_range(1..1_500))),
+            _ => None,
+        };
+        Step { has_key: true, duplicate_after, ..Step::new(id, grain, action) }
+    }
+
+    fn account(&mut self) -> &'a str {
+        self.names.accounts.choose(&mut self.random).unwrap()
+    }
+
+    fn counter(&mut self) -> &'a str {
+        self.names.counters.choose(&mut self.random).unwrap()
+    }
+
+    const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+fn now() -> u64 {
+    epoch_millis(SystemTime::now())
+}
