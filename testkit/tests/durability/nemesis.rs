@@ -17,8 +17,14 @@ use crate::history::Time;
 use crate::members::{self, MEMBERS};
 use crate::tally::{Fault, Tally};
 
-/// How long the cluster may take to evict a stalled member or to become complete again.
-const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the cluster may take to become complete again.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long a long stall waits for the eviction. None comes if the other two members have fenced themselves.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A new member counts for the majority within this time. An earlier stall of another member may stop all three.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// A start can fail, for example when the proxy closes its connection. A process supervisor would try again, too.
 const MAX_STARTS: u32 = 5;
@@ -52,7 +58,8 @@ impl Nemesis {
     pub(crate) async fn run(&mut self, mut random: impl Rng, is_over: impl Fn() -> bool) {
         let mut deck = Vec::new();
         loop {
-            sleep(Duration::from_millis(random.random_range(300..1_500))).await;
+            self.wait_until_complete().await;
+            sleep(SETTLING_TIME + Duration::from_millis(random.random_range(0..500))).await;
             let member = random.random_range(0..MEMBERS);
             let duration = Duration::from_millis(random.random_range(50..1_200));
             let id = self.wait_until_complete().await[member];
@@ -72,9 +79,9 @@ impl Nemesis {
                 self.restart(member).await;
             } else {
                 self.cluster.stall(member);
-                if fault == Fault::LongStall {
-                    self.wait_for("the stalled member is evicted", || (self.id(member) != Some(id)).then_some(()))
-                        .await;
+                let is_evicted = || (self.id(member) != Some(id)).then_some(());
+                if fault == Fault::LongStall && poll(EVICTION_TIMEOUT, is_evicted).await.is_some() {
+                    self.tally.fault(Fault::Eviction, format!("member {id}"));
                 }
                 sleep(duration).await;
                 self.cluster.resume(member);
@@ -101,19 +108,10 @@ impl Nemesis {
     }
 
     async fn wait_until_complete(&self) -> Vec<MemberId> {
-        self.wait_for("all members have joined", || (0..MEMBERS).map(|member| self.id(member)).collect()).await
-    }
-
-    async fn wait_for<T>(&self, condition: &str, poll: impl Fn() -> Option<T>) -> T {
-        let deadline = Instant::now() + MEMBERSHIP_TIMEOUT;
-        loop {
-            if let Some(result) = poll() {
-                return result;
-            }
-            let (topology, logs) = (self.cluster.context().topology(), members::directory());
-            assert!(Instant::now() < deadline, "timed out until {condition}: {topology:?}; see {}", logs.display());
-            sleep(POLL_INTERVAL).await;
-        }
+        poll(JOIN_TIMEOUT, || (0..MEMBERS).map(|member| self.id(member)).collect()).await.unwrap_or_else(|| {
+            let (topology, faults) = (self.cluster.context().topology(), self.tally.take_timeline());
+            panic!("a member is missing in {topology:?} after {faults:#?}; see {}", members::directory().display())
+        })
     }
 
     fn id(&self, member: usize) -> Option<MemberId> {
@@ -125,6 +123,18 @@ impl Nemesis {
 impl Drop for Nemesis {
     fn drop(&mut self) {
         self.observer.abort();
+    }
+}
+
+/// Returns `None` if the condition yields nothing within the limit.
+async fn poll<T>(limit: Duration, condition: impl Fn() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let result = condition();
+        if result.is_some() || Instant::now() > deadline {
+            return result;
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }
 

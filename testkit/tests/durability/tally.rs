@@ -31,6 +31,8 @@ pub(crate) enum Fault {
     ShortStall,
     /// A stall that lasts until the member is evicted.
     LongStall,
+    /// The eviction of a member during a long stall.
+    Eviction,
     CutAll,
     CutCommit,
     DroppedAnswer,
@@ -92,7 +94,7 @@ impl Tally {
             }
         }
         self.add("operations", history.operations.len());
-        self.add("evictions", history.evictions.len());
+        self.add("evictions_observed", history.evictions.len());
         self.add("dead_letters", snapshot.dead_letters.len());
         self.add("stale_reads_during_overlap", verdict.excused_reads);
         self.add("violations", verdict.violations.len());
@@ -103,8 +105,8 @@ impl Tally {
     }
 
     pub(crate) fn missing_faults(&self) -> Vec<String> {
-        use Fault::{CutAll, CutCommit, DelayedAnswer, DroppedAnswer, Kill, LateCommit, LongStall, ShortStall};
-        let required = [Kill, ShortStall, LongStall, CutAll, CutCommit, DroppedAnswer, DelayedAnswer, LateCommit];
+        use Fault::{CutAll, CutCommit, DelayedAnswer, DroppedAnswer, Eviction, Kill, LateCommit, ShortStall};
+        let required = [Kill, ShortStall, Eviction, CutAll, CutCommit, DroppedAnswer, DelayedAnswer, LateCommit];
         let faults = &self.0.lock().unwrap().faults;
         required.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
     }
