@@ -20,6 +20,7 @@ macro_rules! on_each_database {
     )*};
 }
 
+mod backlog;
 mod find;
 #[path = "../storage/folder.rs"]
 mod folder;

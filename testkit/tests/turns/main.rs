@@ -1,12 +1,27 @@
 //! Turns: what a method changes and sends happens once.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
 
+mod backlog;
+mod bad_rows;
 mod bank;
 mod deadly;
 mod edges;
+mod failing;
 mod faults;
+#[path = "../storage/folder.rs"]
+mod folder;
 mod hanging;
+mod identity;
+mod journal;
+mod key_ranges;
+mod late_commits;
 mod order;
+mod poison;
+mod reordering;
+mod schedule;
+mod scripted;
+mod stored;
+mod upkeep;
 mod waiting;
 
 use std::time::Duration;

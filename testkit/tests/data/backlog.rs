@@ -1,0 +1,99 @@
+//! A backlog of durable calls leaves database connections to live callers.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::try_join_all;
+use gristmill::{GrainContext, GrainError, PostgresStorage, Sql, State, Timing, Turn};
+use gristmill_testkit::TestCluster;
+use tokio::time::{Instant, sleep};
+
+use crate::PATIENCE;
+use crate::postgres::Server;
+
+const CALLS: usize = 1_000;
+
+/// The test ends when so many calls of the backlog are done.
+const OBSERVED: i64 = 150;
+
+/// Calls of the backlog that may finish during one live save: three on each of the ten connections.
+const MAX_OVERTAKING: i64 = 30;
+
+#[gristmill::grain]
+trait Export {
+    /// The time is in seconds since 1970.
+    async fn plan(&mut self, time: u64, turn: &Turn) -> Result<(), GrainError>;
+    async fn run(&mut self, turn: &Turn) -> Result<(), GrainError>;
+}
+
+struct SlowExport;
+
+impl Export for SlowExport {
+    async fn plan(&mut self, time: u64, turn: &Turn) -> Result<(), GrainError> {
+        let this = ExportClient::new(turn.cluster(), turn.name());
+        turn.at(SystemTime::UNIX_EPOCH + Duration::from_secs(time)).send(this.run());
+        Ok(())
+    }
+
+    async fn run(&mut self, turn: &Turn) -> Result<(), GrainError> {
+        turn.execute(Sql::new("INSERT INTO exports SELECT 1 FROM pg_sleep(0.2)"));
+        Ok(())
+    }
+}
+
+#[gristmill::grain]
+trait Cart {
+    async fn add(&mut self) -> Result<(), GrainError>;
+}
+
+#[derive(Default)]
+struct Items(State<u64>);
+
+impl Cart for Items {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        self.0 = State::load(context).await?;
+        Ok(())
+    }
+
+    async fn add(&mut self) -> Result<(), GrainError> {
+        Ok(self.0.save(|items| *items += 1).await?)
+    }
+}
+
+#[tokio::test]
+async fn live_saves_do_not_wait_behind_a_backlog() {
+    let Some(server) = Server::shared().await else { return };
+    // No pooler: the storage's own connections are the limit.
+    let storage = PostgresStorage::connect(&server.create("backlog", "").await).await.unwrap();
+    storage.execute_batch("CREATE TABLE exports (one INT)").await.unwrap();
+    let session = server.session("backlog").await;
+    let done = async || session.query_one("SELECT count(*) FROM exports", &[]).await.unwrap().get::<_, i64>(0);
+    let cluster = TestCluster::builder()
+        .timing(Timing { membership: Timing::lan().membership, ..Timing::test() })
+        .configure(move |config| config.storage(storage.clone()).request_timeout(PATIENCE))
+        .kind(SlowExport::kind(|| SlowExport))
+        .kind(Items::kind(Items::default))
+        .start()
+        .await;
+    let context = cluster.member(0).context();
+    let cart = CartClient::new(context, "cart");
+    cart.add().await.unwrap();
+
+    let hour = Duration::from_secs(60 * 60);
+    let due = (SystemTime::now() + hour).duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    let plan = async |name: usize| ExportClient::new(context, name.to_string()).plan(due).await;
+    try_join_all((0..CALLS).map(plan)).await.unwrap();
+    cluster.jump(hour);
+
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let before = done().await;
+        cart.add().await.unwrap();
+        let after = done().await;
+        assert!(after - before <= MAX_OVERTAKING, "a save waited for {} calls of the backlog", after - before);
+        if after >= OBSERVED {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the backlog is starved: {after} calls are done");
+        sleep(Duration::from_millis(20)).await;
+    }
+}

@@ -1,0 +1,61 @@
+//! The work for a backlog is linear in its size.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::journal::{Batch, Fixture, MINUTE, SECOND, poll};
+
+const LATENCY: Duration = Duration::from_millis(5);
+
+async fn start() -> Fixture {
+    let fixture = Fixture::start().await;
+    fixture.storage.delay_commits(LATENCY);
+    fixture.storage.delay_scans(|_| LATENCY);
+    fixture
+}
+
+/// Has Alice schedule calls for one time, and waits until all are handled.
+async fn drain(fixture: &Fixture, target: &str, calls: u64) {
+    let due = fixture.now() + SECOND;
+    for first in (0..calls).step_by(200) {
+        fixture.journal("alice").post(Batch::new(target, first..first + 200).at(due)).await.unwrap();
+    }
+    let handled = poll(2 * MINUTE, async || fixture.controls().attempts as u64, |handled| *handled >= calls).await;
+    assert_eq!(handled, calls);
+}
+
+async fn rows_read_are_linear(target: &str) {
+    let mut rows = Vec::new();
+    for calls in [200, 2_000] {
+        let fixture = start().await;
+        drain(&fixture, target, calls).await;
+        sleep(30 * SECOND).await;
+        rows.push(fixture.storage.reads().rows);
+    }
+    assert!(rows[1] <= 15 * rows[0], "rows read for 200 and for 2,000 calls: {rows:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_due_calls_take_linear_reads() {
+    rows_read_are_linear("alice").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn due_calls_to_another_grain_take_linear_reads() {
+    rows_read_are_linear("bob").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_stop_when_the_backlog_is_gone() {
+    let fixture = start().await;
+    let scans_in_ten_seconds = async || {
+        let before = fixture.storage.reads().scans;
+        sleep(10 * SECOND).await;
+        fixture.storage.reads().scans - before
+    };
+    let idle = scans_in_ten_seconds().await;
+    drain(&fixture, "alice", 2_000).await;
+    let after = scans_in_ten_seconds().await;
+    assert!(after <= idle * 3 / 2 + 50, "{after} scans after the backlog, {idle} before it");
+}

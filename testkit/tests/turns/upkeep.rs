@@ -1,0 +1,152 @@
+//! Background maintenance depends neither on the uptime of a member nor on page sizes, and does not stop silently.
+
+use std::io::{self, Write};
+use std::ops::Range;
+
+use bytes::Bytes;
+use gristmill::{
+    ClusterEvent, ClusterIdentity, Downing, FindError, GrainContext, GrainError, GrainStorage as _, Index, Record,
+    State,
+};
+use gristmill_testkit::TestCluster;
+use prost::Message as _;
+use tokio::time::sleep;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, becomes, poll};
+use crate::scripted::{Fault, Scripted};
+use crate::stored::GARBAGE;
+
+#[tokio::test(start_paused = true)]
+async fn old_answers_are_removed_despite_frequent_restarts() {
+    let mut fixture = Fixture::start().await;
+    assert_eq!(fixture.journal("alice").once("old").append(0).await, Ok(1));
+    fixture.cluster.jump(DAY + HOUR);
+    assert_eq!(fixture.journal("alice").once("new").append(1).await, Ok(2));
+    let has_old = async |storage: &Scripted| storage.keys(b"A").await.iter().any(|key| key.ends_with(b"old"));
+    for _ in 0..12 {
+        fixture.cluster.shutdown(0).await.unwrap();
+        fixture.cluster.restart(0).await;
+        if !poll(5 * MINUTE, async || has_old(&fixture.storage).await, |has_old| !has_old).await {
+            break;
+        }
+    }
+    assert!(!has_old(&fixture.storage).await, "the answer is still stored after an hour");
+    assert_eq!(fixture.journal("alice").once("new").append(1).await, Ok(2));
+}
+
+#[gristmill::grain]
+trait Item {
+    async fn price(&self) -> Result<u64, GrainError>;
+}
+
+#[derive(Default)]
+struct Shelf(State<u64>);
+
+impl Item for Shelf {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        self.0 = State::load(context).await?;
+        Ok(())
+    }
+
+    async fn price(&self) -> Result<u64, GrainError> {
+        Ok(*self.0)
+    }
+}
+
+const PRICES: Index<ItemClient, u64, u64> = Index::new("prices", |price| Some(*price));
+
+async fn start_with_index(storage: &Scripted) -> TestCluster {
+    storage.start(Shelf::kind(Shelf::default).index(PRICES)).await
+}
+
+/// Counts the entries of an index over `states` states, of which those in `undecodable` do not decode.
+async fn count_indexed(states: u64, undecodable: Range<u64>) -> Result<u64, FindError> {
+    let storage = Scripted::new();
+    for number in 0..states {
+        let data = if undecodable.contains(&number) { GARBAGE } else { Bytes::from(number.encode_to_vec()) };
+        let grain = ClusterIdentity::new("item", format!("{number:04}"));
+        storage.replace(&grain, None, Some(Record { version: 1, schema: 1, data })).await.unwrap();
+    }
+    start_with_index(&storage).await.member(0).context().find(PRICES).count().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecodable_last_state_does_not_block_an_index() {
+    for good in [499, 500, 501] {
+        assert_eq!(count_indexed(good + 1, good..good + 1).await, Ok(good));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecodable_pages_do_not_block_an_index() {
+    assert_eq!(count_indexed(501, 0..500).await, Ok(1));
+    assert_eq!(count_indexed(1_001, 500..1_000).await, Ok(501));
+}
+
+#[tokio::test(start_paused = true)]
+async fn index_that_decodes_no_state_stays_incomplete() {
+    for states in [1, 500, 501] {
+        let count = count_indexed(states, 0..states).await;
+        assert!(matches!(count, Err(FindError::Incomplete(_))), "{states} states: {count:?}");
+    }
+    assert_eq!(count_indexed(0, 0..0).await, Ok(0));
+}
+
+fn has_reported_panic(cluster: &TestCluster) -> bool {
+    let is_panic = |event: &_| matches!(event, ClusterEvent::PartFailed { reason, .. } if reason.contains("scripted"));
+    cluster.member(0).saw(is_panic)
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_in_the_index_builder_is_part_failed() {
+    let storage = Scripted::new();
+    storage.panic_on_list("item");
+    let cluster = start_with_index(&storage).await;
+    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_in_the_storage_comparison_is_part_failed() {
+    let storage = Scripted::new();
+    storage.panic_on_load(("gristmill", "storage"));
+    let cluster = start_with_index(&storage).await;
+    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
+}
+
+/// A log that panics on the warning about different settings, which a background task of the node writes.
+struct BrokenLog;
+
+impl Write for BrokenLog {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        assert!(!String::from_utf8_lossy(line).contains("has other settings"), "scripted panic");
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_in_a_node_task_is_part_failed() {
+    let _log = tracing_subscriber::fmt().with_env_filter("warn").with_writer(|| BrokenLog).set_default();
+    let mut cluster = TestCluster::builder().start().await;
+    cluster.add_member_with(|config| config.downing(Downing::Off)).await;
+    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
+}
+
+/// The sweeper may treat a panic of the storage as an error and continue. Otherwise the member has to fail.
+#[tokio::test(start_paused = true)]
+async fn panic_does_not_stop_the_sweeper_silently() {
+    let fixture = Fixture::start().await;
+    fixture.journal("alice").once("old").append(0).await.unwrap();
+    fixture.journal("bob").post(Batch::new("bob", 0..1).at(fixture.now() + 7 * DAY)).await.unwrap();
+    fixture.storage.fail_next(Fault::Panic, |commit| commit.rows.iter().any(|(key, _)| key.starts_with(b"A")));
+    fixture.cluster.jump(DAY + HOUR);
+    assert_eq!(poll(HOUR, async || fixture.storage.injected(), |panics| *panics > 0).await, 1);
+    sleep(MINUTE).await;
+    fixture.cluster.jump(7 * DAY);
+    let is_noticed = async || has_reported_panic(&fixture.cluster) || fixture.controls().attempts == 2;
+    becomes("PartFailed is published, or the scheduled call comes", true, is_noticed).await;
+}
