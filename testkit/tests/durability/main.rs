@@ -59,6 +59,9 @@ const MAX_ROUND: Duration = Duration::from_secs(60);
 /// How long the last round may be extended until every kind of fault has occurred, as on a slow machine.
 const MAX_EXTENSION: Duration = Duration::from_secs(120);
 
+/// How many rounds may be added until every kind of call has occurred, as on a slow machine.
+const MAX_EXTRA_ROUNDS: u32 = 3;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guarantees_hold_under_process_and_network_faults() {
     members::run_if_member().await;
@@ -73,8 +76,8 @@ async fn guarantees_hold_under_process_and_network_faults() {
     let mut nemesis = Nemesis::new(cluster, tally.clone());
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
 
-    let rounds = settings.duration.as_secs().div_ceil(MAX_ROUND.as_secs()).try_into().unwrap();
-    for round in 1..=rounds {
+    let rounds: u32 = settings.duration.as_secs().div_ceil(MAX_ROUND.as_secs()).try_into().unwrap();
+    for round in 1..=rounds + MAX_EXTRA_ROUNDS {
         let (names, end) = (Names::of_round(round), Instant::now() + settings.duration / rounds);
         let is_over = || {
             let may_end = round < rounds || tally.missing_faults().is_empty();
@@ -99,6 +102,9 @@ async fn guarantees_hold_under_process_and_network_faults() {
         }
         snapshot::remove_dead_letters(&client).await;
         members::truncate_log();
+        if round >= rounds && tally.missing_work().is_empty() {
+            break;
+        }
     }
 
     let missing = [tally.missing_faults(), tally.missing_work()].concat();

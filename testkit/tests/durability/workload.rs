@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use gristmill::{ClusterContext, ErrorCode, RequestError};
 use rand::Rng;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::time::{Instant, interval, sleep, sleep_until};
 
 use self::script::{Generator, Step};
 use crate::grains::{AccountClient, CounterClient};
@@ -36,7 +36,6 @@ pub(crate) async fn run(
 ) -> Vec<Operation> {
     let (mut generator, mut scripts, mut operations) = (Generator::new(names, random), JoinSet::new(), Vec::new());
     let mut ticks = interval(Duration::from_secs(1) / rate);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while !is_over() {
         ticks.tick().await;
         while let Some(finished) = scripts.try_join_next() {

@@ -69,7 +69,8 @@ impl<'a, R: Rng> Generator<'a, R> {
     }
 
     fn credit(&mut self, operation: u64, part: u32, receiver: &str) -> Credit {
-        let amount = self.random.random_range(1..=40);
+        // A large amount usually overdraws the account.
+        let amount = if self.random.random_ratio(1, 30) { 1_000 } else { self.random.random_range(1..=15) };
         let credit = Credit { operation, part, receiver: receiver.into(), amount, ..Credit::default() };
         if Names::is_counter(receiver) {
             return credit;
@@ -81,7 +82,7 @@ impl<'a, R: Rng> Generator<'a, R> {
             _ => Reaction::RejectAfterSave,
         };
         let due = self.random.random_ratio(1, 12).then(|| now() + self.random.random_range(0..1_500));
-        Credit { reaction: reaction.into(), is_refundable: self.random.random_ratio(4, 5), due, ..credit }
+        Credit { reaction: reaction.into(), is_refundable: self.random.random_ratio(2, 3), due, ..credit }
     }
 
     /// Each script has its own alarm, so that a later request cannot hide a lost call.
