@@ -104,7 +104,11 @@ impl Indexer {
         let mut built = Ok(());
         for index in &self.node.config.indexes {
             if self.is_in_charge(&index.id) && self.is_everywhere(&index.id) {
-                built = built.and(self.build(index).await);
+                match self.build(index).await {
+                    // A quick retry would only read all states again.
+                    Err(error @ StorageError::Invalid(_)) => tracing::warn!(%error, "an index cannot be built"),
+                    result => built = built.and(result),
+                }
             }
         }
         for index in stored_indexes(&*self.storage).await? {
@@ -123,6 +127,7 @@ impl Indexer {
         if status.is_complete() {
             return Ok(());
         }
+        self.check_state_type(index).await?;
         tracing::info!(index = %index.id, "an index is being built");
         self.empty(&index.id, &mut status).await?;
         let (mut last, mut grains) = (None, 0);
@@ -135,6 +140,31 @@ impl Indexer {
             }
             self.add(index, &names, &mut status).await?;
             (grains, last) = (grains + names.len(), names.pop());
+        }
+        Ok(())
+    }
+
+    /// Fails if the kind has states and the index decodes none of them, which means that it names the wrong type.
+    /// Otherwise the build skips the states that do not decode.
+    async fn check_state_type(&self, index: &AnyIndex) -> Result<(), StorageError> {
+        let AnyIndex { id, state, .. } = index;
+        let (mut last, mut has_states) = (None, false);
+        loop {
+            let mut names = self.storage.names(&id.kind, last.as_deref(), Order::Ascending, TOGETHER).await?;
+            if names.is_empty() {
+                break;
+            }
+            let records = self.storage.load_many(&id.kind, &names).await?;
+            for record in records.iter().flatten().filter(|record| has_state(record)) {
+                if index.can_read(record) {
+                    return Ok(());
+                }
+                has_states = true;
+            }
+            last = names.pop();
+        }
+        if has_states {
+            return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but no stored state is one")));
         }
         Ok(())
     }
@@ -163,11 +193,6 @@ impl Indexer {
     async fn add(&self, index: &AnyIndex, names: &[String], status: &mut Status<'_>) -> Result<(), StorageError> {
         let read = || async {
             let records = self.storage.load_many(&index.id.kind, names).await?;
-            let mut states = records.iter().flatten().filter(|record| has_state(record)).peekable();
-            if states.peek().is_some() && !states.any(|record| index.can_read(record)) {
-                let AnyIndex { id, state, .. } = index;
-                return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but the states are none")));
-            }
             let mut entries = BTreeSet::new();
             for (name, record) in names.iter().zip(records) {
                 entries.extend(index::entries([index], name, record.as_ref()).into_iter().map(|entry| (entry, name)));
