@@ -160,6 +160,16 @@ pub(crate) enum ReminderMessage {
     Taken(Result<Vec<(ClusterIdentity, Reminder)>, StorageError>),
     /// Before the actor is stopped: let the calls come to their end.
     Finish,
+    /// A background task has panicked, which fails this actor.
+    Panicked(String),
+}
+
+/// Runs a background task. If it panics, `report` gets the name of the task and the panic message.
+pub(crate) async fn report_panic(name: &str, task: impl Future<Output = ()>, report: impl FnOnce(String)) {
+    if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        report(format!("the {name} panicked: {}", message.unwrap_or("see the log")));
+    }
 }
 
 pub(crate) struct ReminderState {
@@ -187,9 +197,14 @@ impl Actor for ReminderActor {
         myself.cast(ReminderMessage::Look)?;
         let (cluster, calls) = (ClusterContext::new(node), JoinSet::new());
         let mut _others = JoinSet::new();
-        _others.spawn(compare_storages(cluster.clone(), Arc::clone(&storage)));
-        _others.spawn(keep_indexes(Arc::clone(cluster.life()), Arc::clone(&storage)));
-        _others.spawn(sweep(cluster.clone(), Arc::clone(&storage)));
+        for (name, task) in [
+            ("storage comparison", compare_storages(cluster.clone(), Arc::clone(&storage)).boxed()),
+            ("index builder", keep_indexes(Arc::clone(cluster.life()), Arc::clone(&storage)).boxed()),
+            ("sweeper", sweep(cluster.clone(), Arc::clone(&storage)).boxed()),
+        ] {
+            let actor = myself.clone();
+            _others.spawn(report_panic(name, task, move |reason| drop(actor.cast(ReminderMessage::Panicked(reason)))));
+        }
         Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), fails: false, finishes: false, _others })
     }
 
@@ -234,6 +249,7 @@ impl Actor for ReminderActor {
                 state.finishes = true;
                 return Ok(());
             }
+            ReminderMessage::Panicked(reason) => return Err(reason.into()),
         }
         myself.send_after(pause, || ReminderMessage::Look);
         Ok(())

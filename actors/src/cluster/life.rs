@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
 use gristmill_transport::{Acceptor, Local, LocalPeer};
-use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ use crate::pid_cache::PidCacheActor;
 use crate::placement::{Directory, PlacementActor};
 use crate::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
 use crate::record::Records;
-use crate::reminder::{ReminderActor, ReminderMessage};
+use crate::reminder::{ReminderActor, ReminderMessage, report_panic};
 use crate::remoting::Remoting;
 use crate::timer::deadline_in;
 use crate::topic::DeliveryActor;
@@ -108,11 +108,8 @@ impl Life {
             let router = Arc::new(Router::new(Arc::downgrade(&node)));
             Acceptor::start(listener, local, router)
         });
-        let mut tasks = JoinSet::new();
-        tasks.spawn(sweep(Arc::clone(&node)));
-        tasks.spawn(Arc::clone(&node.records).keep_time(Arc::clone(&node.events.journal)));
         keep_awake(&node);
-        Ok(Self { node, config, parts: Vec::new(), acceptor, tasks, former: JoinSet::new() })
+        Ok(Self { node, config, parts: Vec::new(), acceptor, tasks: JoinSet::new(), former: JoinSet::new() })
     }
 
     /// Starts the actors, and joins through the reports of the provider. After a partition, also through the `known`
@@ -125,6 +122,10 @@ impl Life {
         cut_off: Option<(MemberId, Vec<MemberId>)>,
     ) -> Result<(), StartError> {
         let node = Arc::clone(&self.node);
+        let monitor = self.spawn("background tasks", TaskMonitor, (), root).await?;
+        self.spawn_task("peer cleanup", sweep(Arc::clone(&node)), &monitor);
+        let keep_time = Arc::clone(&node.records).keep_time(Arc::clone(&node.events.journal));
+        self.spawn_task("stall detection", keep_time, &monitor);
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;
         let member_list = match node.role {
             Role::Member => self.spawn("member list", MemberListActor, Arc::clone(&node), root).await?,
@@ -160,7 +161,8 @@ impl Life {
             NotJoined::Client(reason) => StartError::NoMember(reason),
         })?;
         if node.role == Role::Member {
-            self.tasks.spawn(compare_settings(Arc::clone(&node), shared_settings(&self.config)));
+            let compare = compare_settings(Arc::clone(&node), shared_settings(&self.config));
+            self.spawn_task("settings comparison", compare, &monitor);
             if let Some(storage) = &node.config.storage {
                 let mut claimant = Claimant::new(Arc::clone(&node), Arc::clone(storage));
                 claimant.settle().await.map_err(|refusal| match refusal {
@@ -168,7 +170,7 @@ impl Life {
                     Refusal::Other(member) => StartError::OtherStorage { member },
                 })?;
                 node.may_activate.store(true, Ordering::Release);
-                self.tasks.spawn(keep_storage(Arc::clone(&node), claimant));
+                self.spawn_task("storage lease renewal", keep_storage(Arc::clone(&node), claimant), &monitor);
             }
             // Fails if the node has just ended, which is told in another way.
             let _ = parts.directory.serves().wait_for(|serves| *serves).await;
@@ -197,6 +199,17 @@ impl Life {
         })?;
         self.parts.push((part, actor.get_cell()));
         Ok(actor)
+    }
+
+    /// Runs a task until the node stops. A panic in it fails the [`TaskMonitor`], and so the node.
+    fn spawn_task(
+        &mut self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+        monitor: &ActorRef<String>,
+    ) {
+        let monitor = monitor.clone();
+        self.tasks.spawn(report_panic(name, task, move |reason| drop(monitor.cast(reason))));
     }
 
     /// The name of an actor's part.
@@ -319,6 +332,23 @@ impl Drop for Life {
     }
 }
 
+/// Represents the node's tasks in the supervision tree: it fails with the first panic that one of them reports.
+struct TaskMonitor;
+
+impl Actor for TaskMonitor {
+    type Msg = String;
+    type State = ();
+    type Arguments = ();
+
+    async fn pre_start(&self, _: ActorRef<String>, (): ()) -> Result<(), ActorProcessingErr> {
+        Ok(())
+    }
+
+    async fn handle(&self, _: ActorRef<String>, reason: String, (): &mut ()) -> Result<(), ActorProcessingErr> {
+        Err(reason.into())
+    }
+}
+
 /// Wakes a worker of the runtime at regular intervals. If a grain blocks the worker that waited for the sockets, no
 /// other one may take over, and the node would fall silent until others declare it dead (tokio-rs/tokio#4730).
 fn keep_awake(node: &Arc<Node>) {
@@ -383,8 +413,6 @@ async fn stop(part: &'static str, cell: &ActorCell) -> Result<(), ShutdownError>
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use ractor::ActorProcessingErr;
 
     use super::*;
     use crate::cluster::{ClusterActor, Shutdown};

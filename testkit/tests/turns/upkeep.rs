@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use gristmill::{
@@ -95,7 +96,7 @@ async fn index_that_decodes_no_state_stays_incomplete() {
 
 fn has_reported_panic(cluster: &TestCluster) -> bool {
     let is_panic = |event: &_| matches!(event, ClusterEvent::PartFailed { reason, .. } if reason.contains("scripted"));
-    cluster.member(0).saw(is_panic)
+    cluster.running().any(|node| node.saw(is_panic))
 }
 
 #[tokio::test(start_paused = true)]
@@ -114,12 +115,14 @@ async fn panic_in_the_storage_comparison_is_part_failed() {
     becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
 }
 
-/// A log that panics on the warning about different settings, which a background task of the node writes.
+/// A log that panics on the first warning about different settings, which a background task of the node writes.
 struct BrokenLog;
 
 impl Write for BrokenLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        assert!(!String::from_utf8_lossy(line).contains("has other settings"), "scripted panic");
+        static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+        let is_warning = String::from_utf8_lossy(line).contains("has other settings");
+        assert!(!is_warning || HAS_PANICKED.swap(true, Ordering::Relaxed), "scripted panic");
         Ok(line.len())
     }
 
