@@ -10,5 +10,5 @@ mod sweeper;
 
 pub use self::calls::{DurableCall, RefusedCall};
 pub(crate) use self::driver::{Driver, OpenTurn, TurnEnd};
-pub(crate) use self::store::scan;
+pub(crate) use self::store::{caught, scan};
 pub(crate) use self::sweeper::sweep;

@@ -17,7 +17,7 @@ use crate::gossip::GossipUpdate;
 use crate::grain::GrainContext;
 use crate::index::{self, AnyIndex};
 use crate::indexer::outdate_unknown;
-use crate::persistence::Driver;
+use crate::persistence::{Driver, caught};
 use crate::storage::{GrainStorage, Record, StorageError, has_state, version};
 
 /// The state of a grain: a prost message that is saved with each change, and found by the next activation, wherever
@@ -232,7 +232,7 @@ fn new_data(record: Option<Record>) -> NewData {
 /// Tells of members that have another storage, as long as the node runs.
 pub(crate) async fn compare_storages(cluster: ClusterContext, storage: Arc<dyn GrainStorage>) {
     let own = loop {
-        match storage_id(&*storage).await {
+        match caught(async { Ok(storage_id(&*storage).await) }).await.ok().flatten() {
             Some(own) => break own,
             // It may not have started yet.
             None => tokio::time::sleep(Duration::from_secs(10)).await,

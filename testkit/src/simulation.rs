@@ -41,6 +41,8 @@ mod network;
 mod node;
 mod placement;
 pub mod scenario;
+#[doc(hidden)]
+pub mod transactions;
 mod trial;
 mod values;
 

@@ -33,7 +33,7 @@ pub(super) async fn scan_all(
     Ok(try_join_all(ranges.into_iter().map(|keys| scan(storage, keys, limit))).await?.concat())
 }
 
-pub(super) async fn caught<T>(asked: impl Future<Output = Result<T, StorageError>>) -> Result<T, StorageError> {
+pub(crate) async fn caught<T>(asked: impl Future<Output = Result<T, StorageError>>) -> Result<T, StorageError> {
     let answer = AssertUnwindSafe(asked).catch_unwind().await;
     answer.unwrap_or_else(|_| Err(StorageError::Failed("the storage panicked".into())))
 }

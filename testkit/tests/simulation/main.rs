@@ -6,3 +6,4 @@ mod figures;
 mod membership;
 mod planted;
 mod schedules;
+mod transactions;

@@ -51,8 +51,6 @@ struct Script {
     held: Option<(Commit, Fault)>,
     commit_latency: Duration,
     scan_latency: Option<ScanLatency>,
-    /// Loading this grain panics.
-    panics_on_load: Option<ClusterIdentity>,
     /// Listing this kind panics.
     panics_on_list: Option<&'static str>,
     reads: Reads,
@@ -108,10 +106,6 @@ impl Scripted {
         self.script().scan_latency = Some(Box::new(latency));
     }
 
-    pub(crate) fn panic_on_load(&self, grain: impl Into<ClusterIdentity>) {
-        self.script().panics_on_load = Some(grain.into());
-    }
-
     pub(crate) fn panic_on_list(&self, kind: &'static str) {
         self.script().panics_on_list = Some(kind);
     }
@@ -162,8 +156,6 @@ pub(crate) fn saves(name: &'static str) -> impl Fn(&Commit) -> bool + Send {
 impl GrainStorage for Scripted {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         Box::pin(async move {
-            let panics = self.script().panics_on_load.as_ref() == Some(grain);
-            assert!(!panics, "scripted panic");
             let record = self.backend.load(grain).await;
             let lands = self.script().held.as_ref().is_some_and(|(commit, fault)| {
                 *fault == Fault::LandsAfterLoad && commit.state.as_ref().is_some_and(|state| state.grain == *grain)

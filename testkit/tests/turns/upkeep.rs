@@ -107,14 +107,6 @@ async fn panic_in_the_index_builder_is_part_failed() {
     becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn panic_in_the_storage_comparison_is_part_failed() {
-    let storage = Scripted::new();
-    storage.panic_on_load(("gristmill", "storage"));
-    let cluster = start_with_index(&storage).await;
-    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
-}
-
 /// A log that panics on the first warning about different settings, which a background task of the node writes.
 struct BrokenLog;
 

@@ -17,6 +17,8 @@ simulate --scenario chaos|splits|deploys|overlaps [--nodes N] [--seed N] [--tria
     grains, and members that come and go. overlaps: grains, and the faults of chaos.
 simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
+simulate --scenario transactions [--seed N] [--trials N]
+    Transactions and durable calls under random faults. With one trial it prints each input and effect.
 simulate --scenario figures|NAME [--quick]
     Measures all figures, or one group, beside their targets. --quick: a tenth of the trials. Groups:";
 
@@ -38,6 +40,7 @@ fn main() -> ExitCode {
         (None, "splits") => Ok(campaign(&options, Trial::splits)),
         (None, "deploys") => Ok(campaign(&options, Trial::deploys)),
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
+        (None, "transactions") => Ok(transactions(&options)),
         (None, name) => figures::measure(name, options.quick),
     });
     match is_met {
@@ -119,6 +122,27 @@ fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
         println!("values agree after that: {:?}", times(|outcome| outcome.shared_after));
         println!("P2 was checked in {}", outcomes.iter().filter(|outcome| outcome.armed > 0).count());
     }
+    broken == 0
+}
+
+/// Runs random histories of the transaction machines, and prints each seed that breaks a rule.
+fn transactions(options: &Options) -> bool {
+    let (mut broken, mut totals) = (0, [0; 4]);
+    for seed in options.seed..options.seed + options.trials {
+        let report = gristmill_testkit::simulation::transactions::run(seed, None, options.trials == 1);
+        report.log.iter().for_each(|line| println!("{line}"));
+        if let Some(violation) = &report.violation {
+            broken += 1;
+            println!("failed: --scenario transactions --trials 1 --seed {seed}: {violation}");
+        }
+        let counts = [report.turns, report.calls, report.crashes, report.late_commits];
+        totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+    }
+    let [turns, calls, crashes, late] = totals;
+    println!("transactions: {broken} of {} histories from seed {} broke a rule", options.trials, options.seed);
+    println!(
+        "{turns} turns, {calls} durable calls, {crashes} crashes, {late} commits applied after they were given up"
+    );
     broken == 0
 }
 

@@ -1,0 +1,59 @@
+/// A defect that is planted around the machines, to show that a rule is really checked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Defect {
+    /// A commit removes a call whether or not it is still there.
+    UnconditionalRemove,
+    /// A scan of an inbox returns its rows in reverse.
+    ReversedInbox,
+    /// A caller is answered when its method returns.
+    EarlyReply,
+    /// The answer to an idempotency key is not stored.
+    LostAnswer,
+    /// The check for a late commit always finds the version that the activation knows.
+    BlindCheck,
+    /// A commit replaces any version of the record.
+    AnyVersion,
+    /// A grain keeps the changes of a turn that has failed in its memory.
+    NoReload,
+    /// Lost wakes are not made up for.
+    NoSweeper,
+    /// Nothing expires, and no row is repaired.
+    NoUpkeep,
+    /// The removal of a cancelled call is not stored.
+    LostCancellation,
+    /// The machines and sweepers read a clock that is ahead of their process.
+    EarlyClock,
+    /// Later activations have lower epochs.
+    FallingEpochs,
+    /// An activation that ends leaves its attempt marker.
+    NoRelease,
+    /// Every process counts as alive.
+    ImmortalProcesses,
+    /// The upkeep takes calls for older than they are.
+    EarlyExpiry,
+    /// A deletion finds no rows.
+    ShallowDeletion,
+}
+
+impl Defect {
+    /// Each defect, with the rule that it breaks.
+    pub const PLANTED: &[(Self, &str)] = &[
+        (Self::UnconditionalRemove, "T1"),
+        (Self::ReversedInbox, "T2"),
+        (Self::EarlyReply, "T3"),
+        (Self::LostAnswer, "T4"),
+        (Self::BlindCheck, "T5"),
+        (Self::AnyVersion, "T6"),
+        (Self::NoReload, "T6"),
+        (Self::NoSweeper, "T7"),
+        (Self::NoUpkeep, "T7"),
+        (Self::LostCancellation, "S1"),
+        (Self::EarlyClock, "S2"),
+        (Self::FallingEpochs, "S3"),
+        (Self::NoRelease, "D1"),
+        (Self::ImmortalProcesses, "D2"),
+        (Self::EarlyExpiry, "F1"),
+        (Self::ShallowDeletion, "E1"),
+    ];
+}

@@ -1,0 +1,313 @@
+//! Follows what is really stored and answered, and checks the rules. It shares no logic with the machines.
+
+use std::collections::BTreeMap;
+
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{MAX_DEATHS, RowChange, StoredCall, Write};
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+use prost::bytes::Bytes;
+
+use super::storage::{Statement, Storage};
+
+/// The first byte of the key of a row by which a turn shows that it was stored. Its number follows.
+pub(super) const JOURNAL: u8 = b'J';
+
+pub(super) const DAY: u64 = 24 * 60 * 60 * 1_000;
+
+/// Grains are numbered. Those before this one have a state, and this one has none.
+pub(super) const RELAY: usize = 2;
+
+/// The grain that never activates.
+pub(super) const BROKEN: usize = 3;
+
+/// A rule, and how it was broken.
+pub(super) type Checked = Result<(), (&'static str, String)>;
+
+/// One attempt of a method that has changed something.
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    pub(super) grain: usize,
+    /// The state that it has found: the number of turns since the grain was created.
+    pub(super) count: u64,
+    pub(super) call: Option<usize>,
+    pub(super) key: Option<usize>,
+    pub(super) actions: Vec<Action>,
+    pub(super) deletes: bool,
+    pub(super) is_stored: bool,
+    /// Its caller was told that nothing was stored.
+    pub(super) is_denied: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Action {
+    Send(usize),
+    Schedule(u64, usize),
+    Cancel(u64),
+}
+
+/// A durable call. Its number is its id.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Call {
+    pub(super) sender: usize,
+    pub(super) target: usize,
+    pub(super) due: Option<u64>,
+    pub(super) fallback: Option<usize>,
+    /// The call whose fallback it is.
+    pub(super) replaces: Option<usize>,
+    pub(super) is_poison: bool,
+    /// The processes that it has killed.
+    pub(super) kills: u32,
+    /// The deaths that may be charged to it.
+    pub(super) excuses: u32,
+    /// Its method has returned an error, so that others may pass it.
+    pub(super) has_failed: bool,
+    pub(super) was_rejected: bool,
+    /// Its rank among all calls that were sent, and when that was stored.
+    pub(super) sent: Option<(usize, u64)>,
+    pub(super) is_done: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Oracle {
+    pub(super) grains: [ClusterIdentity; 4],
+    pub(super) turns: Vec<Turn>,
+    pub(super) calls: Vec<Call>,
+    /// The state of each grain.
+    pub(super) counts: [u64; 4],
+    /// The latest state that a client was told of.
+    pub(super) answered: [u64; 4],
+    /// A turn has tried to delete the grain, so that its state may go back.
+    pub(super) may_be_deleted: [bool; 4],
+    /// The most that the clock of a process differs from the true time.
+    pub(super) skew: u64,
+    /// The turn that was stored for an idempotency key.
+    keys: BTreeMap<(usize, usize), usize>,
+    /// The scheduled calls, by grain and name.
+    schedule: BTreeMap<(usize, u64), usize>,
+    pub(super) sent: usize,
+}
+
+fn rule(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err((rule, what())) }
+}
+
+/// The number of a call that the oracle knows.
+pub(super) fn number_of(call: &StoredCall) -> Option<usize> {
+    usize::try_from(u128::from_be_bytes(*call.id.first_chunk()?)).ok()
+}
+
+fn call_in(key: &Bytes, value: &Bytes) -> Option<(usize, StoredCall)> {
+    let has_calls = [Table::Inbox, Table::Schedule, Table::DeadLetters].iter().any(|table| table.has(key));
+    let call = StoredCall::decode(value.clone()).ok().filter(|_| has_calls)?;
+    Some((number_of(&call)?, call))
+}
+
+impl Oracle {
+    pub(super) fn new(skew: u64) -> Self {
+        let names = [("account", "alice"), ("account", "bob"), ("relay", "r"), ("broken", "b")];
+        Self {
+            grains: names.map(ClusterIdentity::from),
+            turns: Vec::new(),
+            calls: Vec::new(),
+            counts: [0; 4],
+            answered: [0; 4],
+            may_be_deleted: [false; 4],
+            skew,
+            keys: BTreeMap::new(),
+            schedule: BTreeMap::new(),
+            sent: 0,
+        }
+    }
+
+    /// Takes a commit just before it is applied. Returns the grain that it deletes.
+    pub(super) fn commit(
+        &mut self,
+        write: &Write<Statement>,
+        storage: &Storage,
+        now: u64,
+    ) -> Result<Option<usize>, (&'static str, String)> {
+        let journal = write.rows.iter().filter_map(|(key, _)| key.strip_prefix(&[JOURNAL])?.try_into().ok());
+        let mut turns: Vec<_> = journal.map(usize::from_be_bytes).collect();
+        turns.extend(write.statements.iter().map(|(turn, _)| *turn));
+        turns.dedup();
+        let deleted = turns.iter().map(|turn| &self.turns[*turn]).find(|turn| turn.deletes).map(|turn| turn.grain);
+        for (key, change) in &write.rows {
+            let (RowChange::Set(value) | RowChange::Append(value)) = change else { continue };
+            let Some((number, stored)) = call_in(key, value) else { continue };
+            let call = self.calls[number].clone();
+            rule(stored.deaths <= call.excuses, "D1", || {
+                format!("call {number} has {} deaths: {call:?}", stored.deaths)
+            })?;
+            if Table::DeadLetters.has(key) {
+                rule(call.was_rejected || stored.deaths >= MAX_DEATHS, "T1", || {
+                    format!("call {number} is a dead letter")
+                })?;
+                self.end(number)?;
+            } else if matches!(change, RowChange::Append(_)) {
+                self.appended(number, deleted, now)?;
+            }
+        }
+        turns.into_iter().try_for_each(|turn| self.stored(turn, now))?;
+        if deleted.is_some() {
+            let removed =
+                write.rows.iter().filter(|(key, change)| *change == RowChange::Clear && !Table::DeadLetters.has(key));
+            for (number, _) in removed.filter_map(|(key, _)| call_in(key, storage.rows.get(key)?)) {
+                let call = &self.calls[number];
+                let is_owed = call.fallback.is_some() && call.due.is_none() && Some(call.sender) != deleted;
+                rule(!is_owed, "T1", || format!("call {number} was deleted without its fallback"))?;
+                self.calls[number].is_done = true;
+                self.schedule.retain(|_, other| *other != number);
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Takes the storage just after a grain with a record was deleted. New calls may have arrived.
+    pub(super) fn deleted(&self, grain: usize, storage: &Storage) -> Checked {
+        let grain = &self.grains[grain];
+        let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain)];
+        let is_own = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
+        let left = storage
+            .rows
+            .keys()
+            .find(|key| is_own(key) || Table::Due.has(key) && keys::parse_due(key).is_some_and(|(_, of)| is_own(&of)));
+        rule(left.is_none() && storage.version(grain).is_none(), "E1", || format!("{grain} still has {left:?}"))
+    }
+
+    /// A caller is told that this turn is stored, or gets a reply that depends on it.
+    pub(super) fn confirmed(&mut self, turn: usize) -> Checked {
+        let Turn { grain, count, is_stored, .. } = self.turns[turn];
+        self.answered[grain] = self.answered[grain].max(count + 1);
+        rule(is_stored, "T3", || format!("turn {turn} was confirmed before it was stored"))
+    }
+
+    pub(super) fn denied(&mut self, turn: usize) -> Checked {
+        self.turns[turn].is_denied = true;
+        rule(!self.turns[turn].is_stored, "T3", || format!("turn {turn} was stored, but its caller was told otherwise"))
+    }
+
+    pub(super) fn read(&self, grain: usize, count: u64, answered: u64) -> Checked {
+        let holds = grain >= RELAY || self.may_be_deleted[grain] || count >= answered;
+        rule(holds, "T5", || format!("a read of grain {grain} found {count} after {answered} was answered"))
+    }
+
+    /// The grain begins to run a call, by the clock of its process.
+    pub(super) fn begins(&mut self, number: usize, clock: u64) -> Checked {
+        let call = &mut self.calls[number];
+        call.kills += u32::from(call.is_poison);
+        // It is found in up to 8 pages, and a marker may be lost with each fault of the storage.
+        rule(call.kills < 5 * MAX_DEATHS, "D2", || format!("call {number} has killed {} processes", call.kills))?;
+        let is_early = call.sender == call.target && !call.has_failed && call.due.is_some_and(|due| clock < due);
+        rule(!is_early, "S2", || format!("call {number} runs at {clock}: {call:?}"))
+    }
+
+    /// A call is in the storage from the start.
+    pub(super) fn plant(&mut self, number: usize, name: Option<u64>) {
+        self.send(number, 0);
+        self.schedule.extend(name.map(|name| ((self.calls[number].sender, name), number)));
+    }
+
+    /// A call that was sent and has not taken effect.
+    pub(super) fn pending(&self, is_counted: impl Fn(&Call) -> bool) -> Option<usize> {
+        self.calls.iter().position(|call| call.sent.is_some() && !call.is_done && is_counted(call))
+    }
+
+    /// A call has moved from a schedule to an inbox, or a fallback is sent. Other calls are sent by their turn.
+    fn appended(&mut self, number: usize, deleted: Option<usize>, now: u64) -> Checked {
+        if let Some(first) = self.calls[number].replaces {
+            let call = &self.calls[first];
+            let is_old = call.sent.is_some_and(|(_, at)| now + 2 * self.skew > at + DAY);
+            let holds = call.was_rejected || call.excuses >= MAX_DEATHS || is_old || deleted == Some(call.target);
+            rule(holds, "F1", || format!("the fallback of call {first} was sent: {call:?}"))?;
+            self.end(first)?;
+            self.send(number, now);
+        } else if self.calls[number].due.is_some() {
+            self.comes(number, now)?;
+        }
+        Ok(())
+    }
+
+    fn stored(&mut self, number: usize, now: u64) -> Checked {
+        let turn = &mut self.turns[number];
+        let (Turn { grain, count, call, key, deletes, is_denied, .. }, actions) = (&*turn, turn.actions.clone());
+        let (grain, count, call, key, deletes, is_denied) = (*grain, *count, *call, *key, *deletes, *is_denied);
+        turn.is_stored = true;
+        rule(!is_denied, "T3", || format!("turn {number} was stored after its caller was told otherwise"))?;
+        if let Some(call) = call {
+            self.applied(call, now)?;
+        }
+        if let Some(first) = key.and_then(|key| self.keys.insert((grain, key), number)) {
+            return Err(("T4", format!("the turns {first} and {number} were stored for one key")));
+        }
+        let stored = self.counts[grain];
+        rule(grain == RELAY || count == stored, "T6", || {
+            format!("turn {number} ran on state {count} instead of {stored}")
+        })?;
+        self.counts[grain] = if deletes { 0 } else { stored + 1 };
+        if deletes {
+            self.keys.retain(|(other, _), _| *other != grain);
+        }
+        for action in actions {
+            let replaced = match action {
+                Action::Send(call) => {
+                    self.send(call, now);
+                    None
+                }
+                Action::Schedule(name, call) => {
+                    self.send(call, now);
+                    self.schedule.insert((grain, name), call)
+                }
+                Action::Cancel(name) => self.schedule.remove(&(grain, name)),
+            };
+            replaced.into_iter().for_each(|call| self.calls[call].is_done = true);
+        }
+        Ok(())
+    }
+
+    fn applied(&mut self, number: usize, now: u64) -> Checked {
+        let call = self.calls[number].clone();
+        if call.due.is_some() && call.sender == call.target {
+            self.comes(number, now)?;
+        }
+        self.end(number)?;
+        let is_ordered =
+            |call: &Call| call.due.is_none() && call.replaces.is_none() && !call.has_failed && !call.was_rejected;
+        let is_same_way = |other: &Call| (other.sender, other.target) == (call.sender, call.target);
+        let passed = self
+            .pending(|other| is_ordered(&call) && is_ordered(other) && is_same_way(other) && other.sent < call.sent);
+        rule(passed.is_none(), "T2", || format!("call {number} has passed call {passed:?}"))
+    }
+
+    /// A call leaves its schedule.
+    fn comes(&mut self, number: usize, now: u64) -> Checked {
+        let (call, due) = (&self.calls[number], self.calls[number].due.unwrap_or_default());
+        let name = self.schedule.iter().find(|(_, other)| **other == number).map(|(name, _)| *name);
+        let name = name.ok_or_else(|| ("S1", format!("call {number} has come, but is not scheduled")))?;
+        self.schedule.remove(&name);
+        rule(now + self.skew >= due, "S2", || format!("call {number} has come at {now}: {call:?}"))?;
+        // Calls that were scheduled when this one was already due have no order.
+        let is_before = |other: &Call| {
+            let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew < due);
+            let is_same_way = (other.sender, other.target) == (call.sender, call.target);
+            is_same_way
+                && was_known
+                && !other.has_failed
+                && !other.was_rejected
+                && (other.due, other.sent) < (call.due, call.sent)
+        };
+        let passed = self.schedule.values().find(|other| call.sender != RELAY && is_before(&self.calls[**other]));
+        rule(passed.is_none() || call.has_failed, "S3", || format!("scheduled call {number} has passed {passed:?}"))
+    }
+
+    fn send(&mut self, call: usize, now: u64) {
+        self.sent += 1;
+        self.calls[call].sent = Some((self.sent, now));
+    }
+
+    fn end(&mut self, number: usize) -> Checked {
+        self.schedule.retain(|_, other| *other != number);
+        let was_done = std::mem::replace(&mut self.calls[number].is_done, true);
+        rule(!was_done, "T1", || format!("call {number} has taken effect twice"))
+    }
+}

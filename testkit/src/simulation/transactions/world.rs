@@ -1,0 +1,423 @@
+//! The event loop: processes, clients, sweepers, the storage, and their faults.
+
+mod io;
+mod legacy;
+
+use std::collections::BTreeMap;
+
+use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::{Due, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys};
+use gristmill_core::{Outbox, Timestamp};
+use gristmill_messages::{ClusterIdentity, MemberId};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+pub(super) use self::io::{Owner, Query};
+use super::cell::{Caller, Cell, Input, Mail, Request};
+use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY};
+use super::storage::{Statement, Storage};
+use super::{Defect, Report};
+use crate::simulation::Violation;
+
+/// The true time at which a history begins, in milliseconds since 1970.
+const START: u64 = 1_800_000_000_000;
+
+/// How long clients send requests and faults happen.
+const FAULTY: u64 = 15_000;
+
+/// How long it may take to drain. A poison message and a skewed clock take a few minutes each.
+const DRAIN: u64 = 20 * 60 * 1_000;
+
+pub(super) struct World {
+    pub(super) random: StdRng,
+    pub(super) now: u64,
+    pub(super) faults: Faults,
+    pub(super) defect: Option<Defect>,
+    /// The number of names for scheduled calls. With few they are often replaced, and with many a schedule gets long.
+    pub(super) names: u64,
+    pub(super) processes: [Process; 3],
+    pub(super) cells: Vec<Cell>,
+    /// The activation of each grain that messages reach.
+    pub(super) current: [Option<usize>; 4],
+    /// The grains of keyed calls that their clients still repeat, by key.
+    pub(super) unanswered: BTreeMap<usize, usize>,
+    pub(super) last_read: [Option<u64>; 4],
+    pub(super) oracle: Oracle,
+    pub(super) violation: Option<Violation>,
+    storage: Storage,
+    sweeps: Vec<Sweep>,
+    events: BTreeMap<(u64, u64), Event>,
+    scheduled: u64,
+    is_faulty: bool,
+    /// Until when the disk is full.
+    full_until: u64,
+    report: Report,
+    logs: bool,
+}
+
+/// The probabilities of a history. Each is zero in some, so that one fault does not hide another.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    /// Before each effect.
+    pub(super) crash: f64,
+    /// For each turn.
+    pub(super) method: f64,
+    pub(super) deletion: f64,
+    /// For each call.
+    pub(super) poison: f64,
+    /// For each operation.
+    storage: f64,
+    lost_wake: f64,
+    /// Ten times a second.
+    restart: f64,
+    deactivation: f64,
+    overlap: f64,
+    full_disk: f64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Process {
+    pub(super) id: MemberId,
+    skew: i64,
+    /// It restarts as soon as its activations have ended.
+    pub(super) is_leaving: bool,
+}
+
+/// A sweeper or an upkeep, on a process.
+struct Sweep {
+    slot: u8,
+    job: Option<Job>,
+    process: usize,
+    /// None until its next tick, after its process has ended.
+    machine: Option<Result<Sweeper, Upkeep>>,
+    is_waiting: bool,
+}
+
+pub(super) enum Event {
+    /// Ten times a second, until the faults end.
+    Disturb,
+    Tick,
+    Deliver(usize, Mail),
+    Input(usize, Input),
+    EndTurn(usize, Caller, Option<usize>),
+    EndSave(usize),
+    Drain(usize),
+    /// An operation reaches the storage.
+    Query(Owner, Query),
+    /// Its answer comes back.
+    Answer(Owner, io::Answer),
+    LateCommit(Write<Statement>),
+}
+
+impl World {
+    pub(super) fn new(seed: u64, defect: Option<Defect>, logs: bool) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut draw = |share, most: f64| if random.random_bool(share) { random.random_range(0.0..most) } else { 0.0 };
+        let faults = Faults {
+            crash: draw(0.5, 0.01),
+            method: draw(0.6, 0.3),
+            deletion: draw(0.25, 0.06),
+            poison: draw(0.1, 0.1),
+            storage: draw(0.8, 0.25),
+            lost_wake: draw(0.5, 1.0),
+            restart: draw(0.5, 0.2),
+            deactivation: draw(0.5, 0.3),
+            overlap: draw(0.3, 0.1),
+            full_disk: draw(0.3, 0.03),
+        };
+        let skew = [0, 0, 300, 300, 3_000, 120_000][random.random_range(0..6)];
+        let process = |_| Process {
+            id: MemberId::new(random.random()),
+            skew: random.random_range(-skew..=skew),
+            is_leaving: false,
+        };
+        let processes = std::array::from_fn(process);
+        let report =
+            Report { violation: None, trace: 0, turns: 0, calls: 0, crashes: 0, late_commits: 0, log: Vec::new() };
+        let mut world = Self {
+            names: [2, 6, 200][random.random_range(0..3)],
+            random,
+            now: START,
+            faults,
+            defect,
+            processes,
+            cells: Vec::new(),
+            current: [None; 4],
+            unanswered: BTreeMap::new(),
+            last_read: [None; 4],
+            oracle: Oracle::new(skew.cast_unsigned()),
+            violation: None,
+            storage: Storage::default(),
+            sweeps: Vec::new(),
+            events: BTreeMap::new(),
+            scheduled: 0,
+            is_faulty: true,
+            full_until: 0,
+            report,
+            logs,
+        };
+        let mut slots: Vec<_> = world.oracle.grains.iter().map(keys::slot).collect();
+        if world.random.random_bool(0.3) {
+            slots.push(world.plant_legacy_rows());
+        }
+        slots.sort_unstable();
+        slots.dedup();
+        // While members disagree, a slot has two owners.
+        for slot in slots.repeat(if world.faults.overlap > 0.0 { 2 } else { 1 }) {
+            let sweep = |job| Sweep { slot, job, process: 0, machine: None, is_waiting: false };
+            world.sweeps.extend([None, Some(Job::Calls), Some(Job::Answers)].map(sweep));
+        }
+        world
+    }
+
+    pub(super) fn run(mut self) -> Report {
+        self.schedule(0, Event::Disturb);
+        self.schedule(0, Event::Tick);
+        self.run_until(START + FAULTY, |_| false);
+        self.is_faulty = false;
+        // Late commits are applied.
+        self.run_until(self.now + io::MAX_LATENESS, |_| false);
+        self.drain(|world| world.oracle.pending(|call| call.target != BROKEN).map(|call| format!("call {call}")));
+        self.drain(|world| world.unanswered.first_key_value().map(|(key, _)| format!("the call with key {key}")));
+        self.last_read = [None; 4];
+        let is_stale = |world: &Self, grain: &usize| world.last_read[*grain] != Some(world.oracle.counts[*grain]);
+        self.drain(|world| {
+            (0..RELAY).find(|grain| is_stale(world, grain)).map(|grain| format!("a read of grain {grain}"))
+        });
+        self.now += DAY + 10 * 60 * 1_000;
+        self.drain(|world| world.oracle.pending(|_| true).map(|call| format!("call {call}")));
+        self.drain(|world| {
+            let is_left = |key: &&_| {
+                [Table::Inbox, Table::Schedule, Table::Due, Table::Answers].iter().any(|table| table.has(key))
+            };
+            world
+                .storage
+                .rows
+                .keys()
+                .map(|key| &key[..])
+                .find(is_left)
+                .map(|key| format!("the row {}", key.escape_ascii()))
+        });
+        let turns = self.oracle.turns.iter().filter(|turn| turn.is_stored).count();
+        Report { violation: self.violation, turns, calls: self.oracle.sent, ..self.report }
+    }
+
+    pub(super) fn schedule(&mut self, after: u64, event: Event) {
+        self.scheduled += 1;
+        self.events.insert((self.now + after, self.scheduled), event);
+    }
+
+    /// Nothing happens any more once the faults have ended.
+    pub(super) fn happens(&mut self, probability: f64) -> bool {
+        self.is_faulty && probability > 0.0 && self.random.random_bool(probability)
+    }
+
+    pub(super) fn has(&self, defect: Defect) -> bool {
+        self.defect == Some(defect)
+    }
+
+    pub(super) const fn clock(&self, process: usize) -> u64 {
+        self.now.saturating_add_signed(self.processes[process].skew)
+    }
+
+    pub(super) fn machine_clock(&self, process: usize) -> u64 {
+        self.clock(process) + if self.has(Defect::EarlyClock) { 1_000 } else { 0 }
+    }
+
+    pub(super) fn check(&mut self, checked: Checked) {
+        if let (Err((rule, what)), None) = (checked, &self.violation) {
+            self.note(|| format!("{rule}: {what}"));
+            self.violation = Some(Violation { at: Timestamp::from_millis(self.now - START), rule, what });
+        }
+    }
+
+    pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
+        if self.logs {
+            self.report.log.push(format!("{:>8} {}", self.now - START, line()));
+        }
+    }
+
+    pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Due) {
+        let (grain, latency) =
+            (self.oracle.grains.iter().position(|other| other == grain), self.random.random_range(0..5));
+        if let Some(grain) = grain.filter(|_| !self.happens(self.faults.lost_wake)) {
+            self.schedule(latency, Event::Deliver(grain, Mail::Wake(due)));
+        }
+    }
+
+    /// Kills a process, and starts another one in its place.
+    pub(super) fn crash(&mut self, process: usize) {
+        self.note(|| format!("process {process} is killed"));
+        self.report.crashes += 1;
+        for cell in self.cells.iter_mut().filter(|cell| cell.process == process && cell.machine.is_some()) {
+            cell.marked.iter().for_each(|call| self.oracle.calls[*call].excuses += 1);
+            cell.machine = None;
+        }
+        self.restart(process);
+    }
+
+    fn restart(&mut self, process: usize) {
+        self.processes[process] =
+            Process { id: MemberId::new(self.random.random()), is_leaving: false, ..self.processes[process] };
+        self.sweeps.iter_mut().filter(|sweep| sweep.process == process).for_each(|sweep| sweep.machine = None);
+    }
+
+    /// Runs until nothing is left.
+    fn drain(&mut self, left: impl Fn(&Self) -> Option<String>) {
+        self.run_until(self.now + DRAIN, |world| left(world).is_none());
+        self.check(left(self).map_or(Ok(()), |left| Err(("T7", format!("{left} is stuck")))));
+    }
+
+    /// `is_done` is asked after each tick.
+    fn run_until(&mut self, end: u64, is_done: impl Fn(&Self) -> bool) {
+        let mut has_ticked = true;
+        while self.violation.is_none()
+            && self.now < end
+            && !(has_ticked && is_done(self))
+            && let Some(((time, _), event)) = self.events.pop_first()
+        {
+            (self.now, has_ticked) = (self.now.max(time), matches!(event, Event::Tick));
+            if let Some(cell) = self.dispatch(event) {
+                self.step(cell);
+            }
+        }
+    }
+
+    /// Returns the activation that may continue.
+    fn dispatch(&mut self, event: Event) -> Option<usize> {
+        match event {
+            Event::Disturb if self.is_faulty => self.disturb(),
+            Event::Disturb => {}
+            Event::Tick => self.tick(),
+            Event::Deliver(grain, mail) => {
+                // Some nodes still call an activation that others take for ended.
+                let former = self.cells.iter().position(|cell| cell.grain == grain && cell.machine.is_some());
+                let cell = former.filter(|_| self.random.random_bool(0.5)).or_else(|| self.activate(grain))?;
+                let (cell, is_draining) = (cell, self.cells[cell].is_draining);
+                self.cells[cell].mailbox.extend((!is_draining).then_some(mail));
+                return Some(cell);
+            }
+            Event::Input(cell, input) => {
+                self.handle(cell, input);
+                return Some(cell);
+            }
+            Event::EndTurn(cell, caller, call) => {
+                self.cells[cell].machine.as_ref()?;
+                self.end_turn(cell, caller, call);
+                return Some(cell);
+            }
+            Event::EndSave(cell) => {
+                self.end_save(cell);
+                return Some(cell);
+            }
+            Event::Drain(cell) => {
+                self.cells[cell].is_draining = true;
+                return Some(cell);
+            }
+            Event::Query(owner, query) => self.execute(owner, query),
+            Event::Answer(owner, answer) => return self.answer(owner, answer),
+            Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit(&write).is_ok()),
+        }
+        None
+    }
+
+    fn disturb(&mut self) {
+        self.schedule(100, Event::Disturb);
+        let (grain, process) = (self.random.random_range(0..BROKEN), self.random.random_range(0..self.processes.len()));
+        // Requests come in bursts, so that they share commits.
+        for _ in 0..[0, 0, 0, 0, 0, 1, 1, 4][self.random.random_range(0..8)] {
+            let request = match self.random.random_range(0..10) {
+                0..2 => Request::Read(self.oracle.answered[grain]),
+                2 if grain != RELAY => Request::Save,
+                2..6 => Request::Turn,
+                _ => Request::Keyed(self.scheduled as usize),
+            };
+            let copies = if let Request::Keyed(key) = request {
+                self.unanswered.insert(key, grain);
+                self.random.random_range(1..3)
+            } else {
+                1
+            };
+            for _ in 0..copies {
+                let latency = self.random.random_range(0..30);
+                self.schedule(latency, Event::Deliver(grain, Mail::Request(request)));
+            }
+        }
+        if let Some(cell) = self.current[grain] {
+            if self.happens(self.faults.deactivation) {
+                self.schedule(0, Event::Drain(cell));
+            } else if self.happens(self.faults.overlap) {
+                let lasts = self.random.random_range(0..3_000);
+                self.current[grain] = None;
+                self.schedule(lasts, Event::Drain(cell));
+            }
+        }
+        if self.happens(self.faults.restart) {
+            self.processes[process].is_leaving = true;
+            for cell in 0..self.cells.len() {
+                if self.cells[cell].process == process && self.cells[cell].machine.is_some() {
+                    self.schedule(0, Event::Drain(cell));
+                }
+            }
+        }
+        if self.happens(self.faults.full_disk) {
+            self.full_until = self.now + self.random.random_range(0..8_000);
+        }
+    }
+
+    fn tick(&mut self) {
+        let pause = self.random.random_range(500..=1_000);
+        self.schedule(pause, Event::Tick);
+        for process in 0..self.processes.len() {
+            let has_cells = self.cells.iter().any(|cell| cell.process == process && cell.machine.is_some());
+            if self.processes[process].is_leaving && !has_cells {
+                self.restart(process);
+            }
+        }
+        for (key, grain) in self.unanswered.clone() {
+            self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Keyed(key))));
+        }
+        for grain in (0..RELAY).filter(|_| pause % 4 == 0) {
+            self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Read(self.oracle.answered[grain]))));
+        }
+        for number in 0..self.sweeps.len() {
+            let Sweep { slot, job, is_waiting, .. } = self.sweeps[number];
+            if is_waiting || self.has(if job.is_some() { Defect::NoUpkeep } else { Defect::NoSweeper }) {
+                continue;
+            }
+            if self.sweeps[number].machine.is_none() {
+                let upkeep = job.map(|job| Upkeep::new(job, slot, self.random.random()));
+                self.sweeps[number].machine = Some(upkeep.map_or_else(|| Ok(Sweeper::new(slot)), Err));
+                self.sweeps[number].process = self.random.random_range(0..self.processes.len());
+            }
+            self.sweep(number, Response::Tick);
+        }
+    }
+
+    fn sweep(&mut self, number: usize, response: Response) {
+        let (now, mut out) = (self.machine_clock(self.sweeps[number].process), Outbox::new());
+        let ahead = if self.has(Defect::EarlyExpiry) { DAY } else { 0 };
+        let sweep = &mut self.sweeps[number];
+        sweep.is_waiting = false;
+        match &mut sweep.machine {
+            Some(Ok(sweeper)) => sweeper.handle(now, response, &mut out),
+            Some(Err(upkeep)) => upkeep.handle(now + ahead, response, &mut out),
+            None => {}
+        }
+        for request in out.drain_effects() {
+            let query = match request {
+                SweepRequest::Wake(grain, due) => {
+                    self.wake(&grain, due);
+                    continue;
+                }
+                SweepRequest::Scan(ranges, limit) => Query::Scan(None, ranges, limit, Vec::new()),
+                SweepRequest::Load(record) => Query::Record(record),
+                SweepRequest::Commit(Write { state, rows, .. }) => {
+                    Query::Commit(Write { state, rows, statements: Vec::new() })
+                }
+            };
+            self.sweeps[number].is_waiting = true;
+            self.ask(Owner::Sweep(number), query);
+        }
+    }
+}

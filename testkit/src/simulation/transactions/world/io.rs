@@ -1,0 +1,184 @@
+//! Operations on their way to the storage and back.
+
+use std::ops::Range;
+
+use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::{CommitError, Load, NewState, Record, Response, RowChange, Rows, Scan, Write};
+use gristmill_messages::{ClusterIdentity, StableHasher};
+use prost::bytes::Bytes;
+use rand::RngExt as _;
+
+use super::{Event, World};
+use crate::simulation::transactions::Defect;
+use crate::simulation::transactions::cell::{Input, IsUnknown, Phase};
+use crate::simulation::transactions::storage::{Refusal, Statement};
+use crate::simulation::transactions::turn::rejection;
+
+/// How long after it was given up a commit may still be applied.
+pub(super) const MAX_LATENESS: u64 = 6_000;
+
+/// Who waits for an operation.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::simulation::transactions) enum Owner {
+    Cell(usize),
+    Sweep(usize),
+}
+
+pub(in crate::simulation::transactions) enum Query {
+    Commit(Write<Statement>),
+    /// The ranges that are left, and the rows so far: each range is read at a time of its own.
+    Scan(Option<Scan>, Vec<Range<Bytes>>, usize, Rows),
+    Load(Load),
+    Record(ClusterIdentity),
+}
+
+pub(in crate::simulation::transactions) enum Answer {
+    /// With whether it had a state.
+    Committed(Result<(), CommitError<IsUnknown>>, bool),
+    Scanned(Option<Scan>, Result<Rows, IsUnknown>),
+    Loaded(Option<Load>, Result<Option<Record>, IsUnknown>),
+}
+
+impl World {
+    pub(in crate::simulation::transactions) fn ask(&mut self, owner: Owner, query: Query) {
+        let latency = self.latency();
+        self.schedule(latency, Event::Query(owner, query));
+    }
+
+    /// An operation reaches the storage, whether or not its process still lives.
+    pub(super) fn execute(&mut self, owner: Owner, query: Query) {
+        let fails = self.happens(self.faults.storage / if matches!(query, Query::Commit(_)) { 1.0 } else { 5.0 });
+        let answer = match (query, owner) {
+            (Query::Commit(write), _) => {
+                let has_state = write.state.is_some();
+                Answer::Committed(self.try_commit(write, fails), has_state)
+            }
+            (Query::Scan(scan, ..), _) if fails => Answer::Scanned(scan, Err(false)),
+            (Query::Scan(scan, mut ranges, limit, mut rows), _) => {
+                if !ranges.is_empty() {
+                    let range = ranges.swap_remove(self.random.random_range(0..ranges.len()));
+                    rows.extend(self.storage.scan(&range, limit));
+                }
+                if !ranges.is_empty() {
+                    let latency = self.random.random_range(0..2);
+                    return self.schedule(latency, Event::Query(owner, Query::Scan(scan, ranges, limit, rows)));
+                }
+                match self.defect {
+                    Some(Defect::ReversedInbox) if scan == Some(Scan::Inbox) => rows.reverse(),
+                    Some(Defect::ShallowDeletion) if scan == Some(Scan::Commit) && limit > 2 => rows.clear(),
+                    _ => {}
+                }
+                Answer::Scanned(scan, Ok(rows))
+            }
+            (Query::Load(load), Owner::Cell(cell)) => {
+                let record = self.storage.records.get(&self.oracle.grains[self.cells[cell].grain]).cloned();
+                Answer::Loaded(Some(load), if fails { Err(false) } else { Ok(record) })
+            }
+            (Query::Record(record), _) if !fails => {
+                Answer::Loaded(None, Ok(self.storage.records.get(&record).cloned()))
+            }
+            (Query::Record(_) | Query::Load(_), _) => Answer::Loaded(None, Err(false)),
+        };
+        let latency = self.latency();
+        self.schedule(latency, Event::Answer(owner, answer));
+    }
+
+    /// Returns the activation that may continue.
+    pub(super) fn answer(&mut self, owner: Owner, answer: Answer) -> Option<usize> {
+        let cell = match owner {
+            Owner::Cell(cell) => Some(cell).filter(|cell| self.cells[*cell].machine.is_some())?,
+            Owner::Sweep(sweep) => {
+                let response = match answer {
+                    Answer::Committed(Ok(()), _) => Response::Committed,
+                    Answer::Scanned(_, Ok(rows)) => Response::Scanned(rows),
+                    Answer::Loaded(_, Ok(record)) => Response::Loaded(record),
+                    Answer::Committed(Err(_), _) | Answer::Scanned(_, Err(_)) | Answer::Loaded(_, Err(_)) => {
+                        Response::Failed
+                    }
+                };
+                self.sweep(sweep, response);
+                return None;
+            }
+        };
+        match answer {
+            Answer::Committed(result, has_state) => self.committed(cell, result, has_state),
+            Answer::Scanned(scan, result) => {
+                if scan == Some(Scan::Answers) {
+                    self.cells[cell].phase = Phase::Idle;
+                    // The caller gets the error.
+                    result.is_err().then(|| self.cells[cell].mailbox.pop_front());
+                }
+                self.handle(cell, Input::Scanned(scan?, result));
+            }
+            Answer::Loaded(load, record) => {
+                let count =
+                    |record: Record| (record.version, record.data.first_chunk().copied().map_or(0, u64::from_be_bytes));
+                self.loaded(cell, load?, record.map(|record| record.map(count)));
+            }
+        }
+        Some(cell)
+    }
+
+    /// Applies a commit if its conditions hold.
+    pub(super) fn commit(&mut self, write: &Write<Statement>) -> Result<(), Refusal> {
+        let checked = self.storage.check(write);
+        self.note(|| format!("storage: {checked:?} for {write:?}"));
+        checked?;
+        let hasher = StableHasher::new().u64(self.report.trace).u64(self.now);
+        self.report.trace = write.rows.iter().fold(hasher, |hasher, (key, _)| hasher.field(key)).finish();
+        let deleted = self.oracle.commit(write, &self.storage, self.now);
+        self.storage.apply(write);
+        let had_record = write.state.as_ref().is_some_and(|state| state.old.is_some());
+        let deleted = deleted.map(|grain| grain.filter(|_| had_record));
+        self.check(deleted.and_then(|grain| grain.map_or(Ok(()), |grain| self.oracle.deleted(grain, &self.storage))));
+        Ok(())
+    }
+
+    fn try_commit(&mut self, mut write: Write<Statement>, fails: bool) -> Result<(), CommitError<IsUnknown>> {
+        self.damage(&mut write);
+        // Only rewriting a row needs no space.
+        let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
+        if self.is_faulty && self.now < self.full_until && has_data {
+            return Err(CommitError::NotStored(false));
+        }
+        match fails.then(|| self.random.random_range(0..5)) {
+            None => self.commit(&write).map_err(|refusal| match refusal {
+                Refusal::Conflict => CommitError::Conflict(false),
+                Refusal::Constraint => CommitError::Statement(false, rejection()),
+            }),
+            Some(0) => Err(CommitError::NotStored(false)),
+            Some(1) => Err(CommitError::Unknown(true)),
+            Some(draw) => {
+                let longest = [0, 200, MAX_LATENESS][draw - 2];
+                let lateness = self.random.random_range(0..=longest);
+                self.schedule(lateness, Event::LateCommit(write));
+                Err(CommitError::Unknown(true))
+            }
+        }
+    }
+
+    fn damage(&self, Write { state, rows, .. }: &mut Write<Statement>) {
+        match self.defect {
+            Some(Defect::AnyVersion) => {
+                state.iter_mut().for_each(|state| state.old = self.storage.version(&state.grain))
+            }
+            Some(Defect::LostAnswer) => rows.retain(|(_, change)| !matches!(change, RowChange::Add(_))),
+            Some(Defect::LostCancellation) => {
+                rows.retain(|(key, change)| {
+                    *change != RowChange::Clear || !Table::Schedule.has(key) && !Table::Due.has(key)
+                });
+            }
+            Some(Defect::UnconditionalRemove) => {
+                rows.iter_mut()
+                    .filter(|(_, change)| *change == RowChange::Remove)
+                    .for_each(|row| row.1 = RowChange::Clear);
+            }
+            _ => {}
+        }
+    }
+
+    fn latency(&mut self) -> u64 {
+        let longest = if self.happens(0.05) { 300 } else { 8 };
+        self.random.random_range(0..longest)
+    }
+}
