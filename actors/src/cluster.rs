@@ -244,7 +244,7 @@ pub enum ShutdownError {
     /// The node had to stop its grains: see [`OnEviction::Stop`](crate::OnEviction::Stop). Start it again.
     #[error("fenced: {0}")]
     Fenced(FenceReason),
-    /// A part of the node has failed, which is a bug in this library.
+    /// A part of the node has failed, because of a bug in this library or a panic in a storage backend.
     #[error("{part} failed: {reason}")]
     PartFailed {
         /// The name of the part.

@@ -3,7 +3,7 @@
 /// The kind of the grains that topics are.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
-/// The kind whose owners watch over stored calls. Its grains answer the queries of clients.
+/// The kind whose owners sweep the slots of durable calls. Its grains answer the queries of clients.
 pub(crate) const WATCHERS: &str = "gristmill/watcher";
 
 /// How the kinds begin that tell which indexes a member has.

@@ -180,7 +180,7 @@ pub(crate) struct ReminderState {
     /// Whether the storage has failed when it was last asked.
     fails: bool,
     finishes: bool,
-    /// Compares the storages of the members, builds indexes, and watches over stored calls. Ends with the actor.
+    /// Compares the storages of the members, builds indexes, and sweeps durable calls. Ends with the actor.
     _others: JoinSet<()>,
 }
 

@@ -24,7 +24,7 @@ use crate::trace::Side;
 /// No call waits for longer.
 const LATEST: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 
-/// Bytes of the message of a stored call.
+/// Bytes of the message of a durable call.
 pub(crate) const BYTES: usize = 64 * 1024;
 
 /// A turn that stores everything at its end, in one commit: the state, [`Rows`](crate::Rows), the calls that it sends,
@@ -326,7 +326,7 @@ fn take<F: Future>(call: GrainCall<F>) -> Result<StoredCall, GrainError> {
     let call = taken.ok_or_else(|| GrainError::internal("a turn sends only calls that were not awaited before"))?;
     call.target().validate().map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))?;
     if call.message.len() > BYTES {
-        let problem = format!("a stored call has {} bytes, {BYTES} at most", call.message.len());
+        let problem = format!("a durable call has {} bytes, {BYTES} at most", call.message.len());
         return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
     }
     Ok(call)

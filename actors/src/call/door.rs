@@ -102,7 +102,7 @@ impl Envelope {
         self.message.as_bytes().first() == Some(&BEGIN)
     }
 
-    /// Whether it is worth nothing to another activation, which looks for stored calls by itself.
+    /// Whether it is worth nothing to another activation, which looks for durable calls by itself.
     pub(crate) fn is_hint(&self) -> bool {
         self.is_own() && [TICKET, WAKE].contains(&&*self.message)
     }

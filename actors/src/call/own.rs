@@ -6,7 +6,7 @@ use prost::Message;
 
 /// A [`KeyedCall`].
 pub(crate) const KEYED: &str = "+once";
-/// The grain has to look for stored calls.
+/// The grain has to look for durable calls.
 pub(crate) const WAKE: &str = "+wake";
 /// Durable calls that were read get their turn.
 pub(crate) const TICKET: &str = "+next";

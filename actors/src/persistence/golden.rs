@@ -96,6 +96,27 @@ fn stored_call_encoding_never_changes() {
 }
 
 #[test]
+fn fields_of_format_3_never_change() {
+    let call = StoredCall {
+        sender: Some(("lot", "vase").into()),
+        last_error: "busy".into(),
+        running_on: Bytes::from_static(ID),
+        paused_until: 304,
+        ..StoredCall::default()
+    };
+    let fields: &[&[u8]] = &[
+        b"\x82\x01\x0b\x0a\x04vase\x12\x03lot",
+        b"\x8a\x01\x04busy",
+        b"\x92\x01\x100123456789abcdef",
+        b"\x98\x01\xb0\x02",
+    ];
+    assert_encoding(&call, fields);
+    let sequence = StoredCall::decode(&b"\xa2\x01\x04\x08\x07\x10\x09"[..]).unwrap().sequence.unwrap();
+    assert_eq!((sequence.epoch, sequence.number), (7, 9));
+    assert_eq!(StoredCall::hash_of_name("expiry"), 0x7265_522e_2216_0e6b_7819_9ce3_2fc5_7b26_u128.to_be_bytes());
+}
+
+#[test]
 fn stored_call_hash_never_changes() {
     let golden = 0x0aab_400c_b429_2ff2_0b27_e154_bb21_a14b_u128.to_be_bytes();
     assert_eq!(call().hash(), golden);

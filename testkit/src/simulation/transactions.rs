@@ -4,7 +4,8 @@
 //! idempotency keys. Turns send, schedule and cancel durable calls, run SQL, fail, and delete their grain. Each history
 //! draws its own mix of faults: crashes between any two effects, graceful restarts, commits that fail, are not
 //! confirmed or are applied long after they were given up, full disks, lost wakes, overlapping activations, skewed
-//! clocks, poison messages, and rows that version 0.1.1 has left. Then the faults end, and everything has to drain.
+//! clocks, poison messages, retries by an operator, and rows that version 0.1.1 has left. Then the faults end, and
+//! everything has to drain.
 //!
 //! | rule | what must hold |
 //! | --- | --- |

@@ -56,7 +56,8 @@ impl World {
         }
         let actions =
             if self.happens(if turn.call.is_some() { 0.25 } else { 0.7 }) { self.random.random_range(1..4) } else { 0 };
-        for _ in 0..actions {
+        let is_burst = turn.call.is_none() && self.happens(self.faults.burst);
+        for _ in 0..if is_burst { 150 } else { actions } {
             let (action, outgoing) = self.draw_action(grain, clock);
             transaction.push(outgoing).ok();
             let is_kept = matches!(action, Action::Send(call) if self.oracle.calls[call].target != grain);

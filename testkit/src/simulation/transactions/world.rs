@@ -6,7 +6,9 @@ mod legacy;
 use std::collections::BTreeMap;
 
 use gristmill_core::transaction::keys::Table;
-use gristmill_core::transaction::{Due, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys};
+use gristmill_core::transaction::{
+    CallStatus, Due, Entry, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys,
+};
 use gristmill_core::{Outbox, Timestamp};
 use gristmill_messages::{ClusterIdentity, MemberId};
 use rand::rngs::StdRng;
@@ -35,6 +37,8 @@ pub(super) struct World {
     pub(super) defect: Option<Defect>,
     /// The number of names for scheduled calls. With few they are often replaced, and with many a schedule gets long.
     pub(super) names: u64,
+    /// How often clients send something. Under a low load, no commit hides what a late one has done.
+    load: f64,
     pub(super) processes: [Process; 3],
     pub(super) cells: Vec<Cell>,
     /// The activation of each grain that messages reach.
@@ -63,6 +67,8 @@ pub(super) struct Faults {
     /// For each turn.
     pub(super) method: f64,
     pub(super) deletion: f64,
+    /// It sends more calls than a page has.
+    pub(super) burst: f64,
     /// For each call.
     pub(super) poison: f64,
     /// For each operation.
@@ -73,6 +79,7 @@ pub(super) struct Faults {
     deactivation: f64,
     overlap: f64,
     full_disk: f64,
+    operator: f64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -107,6 +114,7 @@ pub(super) enum Event {
     /// Its answer comes back.
     Answer(Owner, io::Answer),
     LateCommit(Write<Statement>),
+    Operator(Write<Statement>),
 }
 
 impl World {
@@ -117,6 +125,8 @@ impl World {
             crash: draw(0.5, 0.01),
             method: draw(0.6, 0.3),
             deletion: draw(0.25, 0.06),
+            burst: draw(0.15, 0.1),
+            operator: draw(0.3, 0.5),
             poison: draw(0.1, 0.1),
             storage: draw(0.8, 0.25),
             lost_wake: draw(0.5, 1.0),
@@ -136,6 +146,7 @@ impl World {
             Report { violation: None, trace: 0, turns: 0, calls: 0, crashes: 0, late_commits: 0, log: Vec::new() };
         let mut world = Self {
             names: [2, 6, 200][random.random_range(0..3)],
+            load: [0.1, 0.4][random.random_range(0..2)],
             random,
             now: START,
             faults,
@@ -314,6 +325,7 @@ impl World {
                 self.cells[cell].is_draining = true;
                 return Some(cell);
             }
+            Event::Operator(write) => _ = self.commit(&write),
             Event::Query(owner, query) => self.execute(owner, query),
             Event::Answer(owner, answer) => return self.answer(owner, answer),
             Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit(&write).is_ok()),
@@ -325,7 +337,7 @@ impl World {
         self.schedule(100, Event::Disturb);
         let (grain, process) = (self.random.random_range(0..BROKEN), self.random.random_range(0..self.processes.len()));
         // Requests come in bursts, so that they share commits.
-        for _ in 0..[0, 0, 0, 0, 0, 1, 1, 4][self.random.random_range(0..8)] {
+        for _ in 0..usize::from(self.random.random_bool(self.load)) * [1, 1, 4][self.random.random_range(0..3)] {
             let request = match self.random.random_range(0..10) {
                 0..2 => Request::Read(self.oracle.answered[grain]),
                 2 if grain != RELAY => Request::Save,
@@ -360,8 +372,22 @@ impl World {
                 }
             }
         }
+        if self.happens(self.faults.operator) {
+            self.retry_failing_call();
+        }
         if self.happens(self.faults.full_disk) {
             self.full_until = self.now + self.random.random_range(0..8_000);
+        }
+    }
+
+    /// An operator lets a failing call run now, on the strength of a listing that may be out of date.
+    fn retry_failing_call(&mut self) {
+        let rows = [Table::Inbox, Table::Schedule].map(|table| self.storage.scan(&table.all(), usize::MAX)).concat();
+        let is_failing = |entry: &Entry| entry.status(self.now) == CallStatus::Failing;
+        if let Some(entry) = Entry::all(rows).find(is_failing) {
+            let write = Write { state: None, rows: entry.retry(self.now), statements: Vec::new() };
+            let latency = self.random.random_range(0..2_000);
+            self.schedule(latency, Event::Operator(write));
         }
     }
 
