@@ -53,7 +53,10 @@ impl Deletion {
             if is_foreign || changes.rows.contains_key(&key) || changes.schedule.contains_key(&key) {
                 continue;
             }
-            changes.put(key.clone(), RowChange::Clear);
+            // A call that someone moves meanwhile, to a key that was not read, has to fail the commit.
+            let can_move =
+                Table::Due.has(&key) || !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
+            changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
             if Table::Inbox.has(&key) || Table::Schedule.has(&key) {
                 let rejected = Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain));
                 events

@@ -150,11 +150,13 @@ impl Oracle {
         }
         turns.into_iter().try_for_each(|turn| self.stored(turn, now))?;
         if deleted.is_some() {
-            let removed =
-                write.rows.iter().filter(|(key, change)| *change == RowChange::Clear && !Table::DeadLetters.has(key));
+            let removed = write.rows.iter().filter(|(key, change)| {
+                matches!(change, RowChange::Clear | RowChange::Remove) && !Table::DeadLetters.has(key)
+            });
             for (number, _) in removed.filter_map(|(key, _)| call_in(key, storage.rows.get(key)?)) {
                 let call = &self.calls[number];
-                let is_owed = call.fallback.is_some() && call.due.is_none() && Some(call.sender) != deleted;
+                let is_owed =
+                    !call.is_done && call.fallback.is_some() && call.due.is_none() && Some(call.sender) != deleted;
                 rule(!is_owed, "T1", || format!("call {number} was deleted without its fallback"))?;
                 self.calls[number].is_done = true;
                 self.schedule.retain(|_, other| *other != number);
