@@ -7,6 +7,7 @@ mod inbox;
 mod lease;
 mod message;
 mod pid_cache;
+mod send_queue;
 mod under_way;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ pub(crate) use self::message::{
     PlacementMessage, Published, Update, Values,
 };
 pub(crate) use self::pid_cache::{Pid, PidCache, Place};
+pub(crate) use self::send_queue::{Begun, Dequeued, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent};
 pub(crate) use self::under_way::Entered;
 use self::under_way::UnderWay;
 use crate::call::{Door, Ended};
@@ -83,6 +85,7 @@ pub(crate) struct Node {
     pub(crate) doors: DashMap<ActivationId, Arc<dyn Door>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) backlog: Backlog,
+    pub(crate) send_queues: SendQueues,
     pub(crate) remoting: Remoting,
     pub(crate) events: Events,
     pub(crate) metrics: Metrics,
@@ -188,6 +191,7 @@ impl Node {
         Self {
             pids: PidCache::new(config.pid_cache.get()),
             backlog: Backlog::default(),
+            send_queues: SendQueues::default(),
             me,
             role,
             config,
@@ -240,6 +244,20 @@ impl Node {
     /// The address of a running grain of this node.
     pub(crate) fn local_pid(&self, activation: ActivationId) -> Option<Pid> {
         Some(Pid::Local { activation, door: self.door(activation)? })
+    }
+
+    /// Adds an activation to the PID cache from outside the PID cache actor.
+    pub(crate) fn cache_pid(&self, identity: Arc<ClusterIdentity>, pid: Pid) {
+        let hash = identity.stable_hash();
+        self.pids.insert(identity, pid.clone());
+        // If the activation or its member is gone by now, the cache may have been cleared before the insertion.
+        let exists = match &pid {
+            Pid::Local { activation, .. } => self.doors.contains_key(activation),
+            Pid::Remote { endpoint, .. } => self.view.load().topology().member(endpoint.peer()).is_some(),
+        };
+        if !exists {
+            self.pids.remove(hash, pid.activation());
+        }
     }
 
     /// Stops every grain at its next await and starts none any more, since other members may be about to run them.

@@ -1,14 +1,17 @@
 //! Calls to grains.
 //!
-//! A [`GrainRef`] begins a [`delivery`], which makes an [`attempt`], and may [`retry`] it.
+//! A [`GrainRef`] begins a [`delivery`], which makes an [`attempt`], and may [`retry`] it. A message that has to
+//! wait does so in a [`send_queue`], and after a move of its grain also for a [`flush`]; both preserve the order.
 
 mod attempt;
 mod backlog;
 mod delivery;
 mod error;
+mod flush;
 mod message;
 mod observed;
 mod retry;
+mod send_queue;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -28,6 +31,7 @@ use tokio::sync::watch;
 use self::attempt::Expect;
 pub(crate) use self::backlog::serve_backlog;
 pub use self::error::{RequestError, Undelivered};
+pub(crate) use self::flush::{flush_connections, reject_or_flush};
 pub(crate) use self::message::Typed;
 use self::message::{Encoded, Outgoing};
 use crate::call::{Earlier, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running};
@@ -134,9 +138,17 @@ impl GrainRef {
     }
 
     pub(crate) fn for_one_call(cluster: ClusterContext, identity: ClusterIdentity) -> Self {
+        Self::new(cluster, identity.stable_hash(), Arc::new(identity))
+    }
+
+    fn without_options(&self) -> Self {
+        Self::new(self.cluster.clone(), self.hash, Arc::clone(&self.identity))
+    }
+
+    fn new(cluster: ClusterContext, hash: u64, identity: Arc<ClusterIdentity>) -> Self {
         Self {
-            hash: identity.stable_hash(),
-            identity: Arc::new(identity),
+            hash,
+            identity,
             name: OnceLock::new(),
             slot: AtomicUsize::new(usize::MAX),
             timeout: None,
@@ -295,7 +307,8 @@ impl GrainRef {
         }
         let kept = self.kept.as_ref().map(ArcSwapOption::load);
         let place = kept.as_ref().and_then(|kept| kept.as_deref());
-        let may = || node.backlog.is_empty() && self.key.is_none() && Running::earlier().is_none();
+        let is_next = || node.backlog.is_empty() && !node.send_queues.has(self.hash, &self.identity);
+        let may = || is_next() && self.key.is_none() && Running::earlier().is_none();
         let Some(place) = place.filter(|place| place.is_known() && may()) else { return false };
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
         let context =
@@ -308,7 +321,11 @@ impl GrainRef {
             Pid::Remote { endpoint, activation } => {
                 let target = Target::Activation(*activation);
                 let request = gristmill_transport::Request { target, message, data, context };
-                matches!(endpoint.try_tell(Lane::Data, &request, self.name(), None), Some(Ok(_)))
+                let told = matches!(endpoint.try_tell(Lane::Data, &request, self.name(), None), Some(Ok(_)));
+                if told && !place.is_recipient() {
+                    node.pids.add_recipient(self.hash, &self.identity, &place.pid);
+                }
+                told
             }
         };
         if told {

@@ -180,11 +180,17 @@ impl Connection {
     /// # Errors
     /// See [`CallError`].
     pub async fn call(&self, request: Request, deadline: Instant) -> Result<Outcome, CallError> {
-        match self.send(&request, Way::Call, deadline).await? {
-            Some(call) => call.await,
-            // Never: a call that was sent has a `PendingCall`.
-            None => Err(CallError::Expired { sent: false }),
-        }
+        self.begin_call(&request, deadline).await?.await
+    }
+
+    /// The first half of [`call`](Self::call): returns when the request is queued. For the `gristmill` crate only.
+    ///
+    /// # Errors
+    /// As [`notify`](Self::notify).
+    #[doc(hidden)]
+    pub async fn begin_call(&self, request: &Request, deadline: Instant) -> Result<PendingCall, CallError> {
+        // A call that was sent always has a `PendingCall`.
+        self.send(request, Way::Call, deadline).await?.ok_or(CallError::Expired { sent: false })
     }
 
     /// Queues a request that wants no answer, as soon as there is room, until `deadline`.

@@ -28,6 +28,7 @@ use crate::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderM
 use crate::record::Records;
 use crate::reminder::{ReminderActor, ReminderMessage, report_panic};
 use crate::remoting::Remoting;
+use crate::request::flush_connections;
 use crate::timer::deadline_in;
 use crate::topic::DeliveryActor;
 
@@ -39,6 +40,10 @@ const AWAKE_EVERY: Duration = Duration::from_millis(100);
 
 /// How often a shutdown looks whether all messages are passed on, and all calls have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// A node remembers for one to two of these intervals that it has sent one-way messages to an activation that is no
+/// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
+const PID_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What peers are told when their connections are closed.
 const CLOSING: &str = "this node shuts down";
@@ -124,6 +129,7 @@ impl Life {
         let node = Arc::clone(&self.node);
         let monitor = self.spawn("background tasks", TaskMonitor, (), root).await?;
         self.spawn_task("peer cleanup", sweep(Arc::clone(&node)), &monitor);
+        self.spawn_task("PID cache cleanup", sweep_pids(Arc::clone(&node)), &monitor);
         let keep_time = Arc::clone(&node.records).keep_time(Arc::clone(&node.events.journal));
         self.spawn_task("stall detection", keep_time, &monitor);
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;
@@ -243,6 +249,7 @@ impl Life {
             while !node.backlog.is_empty() {
                 sleep(LOOK_EVERY).await;
             }
+            flush_connections(&node).await;
         };
         drop(timeout(PATIENCE.min(grace), passed_on).await);
         let reminders = self.end("reminders", ReminderMessage::Finish).await;
@@ -381,6 +388,13 @@ async fn sweep(node: Arc<Node>) {
         sleep(node.config.timing.rediscovery).await;
         let topology = Arc::clone(node.view.load().topology());
         node.remoting.forget_disconnected(|peer| topology.member(peer).is_some());
+    }
+}
+
+async fn sweep_pids(node: Arc<Node>) {
+    loop {
+        sleep(PID_SWEEP_INTERVAL).await;
+        node.pids.sweep();
     }
 }
 

@@ -17,7 +17,7 @@ use crate::node::{
     Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
 };
 use crate::record::Outcome;
-use crate::request::serve_backlog;
+use crate::request::{reject_or_flush, serve_backlog};
 use crate::sync::lock;
 use crate::timer::deadline_in;
 
@@ -60,7 +60,7 @@ impl Handler for Router {
         match request.target {
             Target::Activation(activation) => match node.door(activation) {
                 Some(door) => deliver(&node, &*door, envelope(request)),
-                None => request.responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, "")),
+                None => reject_or_flush(&node, request),
             },
             Target::System(actor) => {
                 let Some(parts) = node.parts() else {

@@ -35,12 +35,7 @@ pub(crate) async fn resolve(
         let located = wait(located, || parts.directory.withdraw(node, request)).await?;
         return Some(located.and_then(|Location { activation, .. }| {
             let pid = node.local_pid(activation).ok_or(Unresolved::NotOwner)?;
-            let hash = identity.stable_hash();
-            node.pids.insert(identity, pid.clone());
-            // If it has ended meanwhile, the table was told before the insertion.
-            if !node.doors.contains_key(&activation) {
-                node.pids.remove(hash, activation);
-            }
+            node.cache_pid(identity, pid.clone());
             Ok(pid)
         }));
     }

@@ -1,26 +1,28 @@
-//! One attempt: it looks the grain up, unless it is known, and hands the message to its door or to the connection of
-//! its member.
+//! One attempt: it hands the message to the door of a known grain or to the connection of its member, or else queues
+//! it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, Payload};
-use gristmill_transport::{CallError, Lane, Outcome, PendingCall, Request, Target};
+use gristmill_transport::{CallError, Lane, Outcome, Request, Target};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::message::Outgoing;
+use super::send_queue::{Reason, Ticket};
 use super::{GrainRef, RequestError, serve_backlog};
 use crate::call::{
     Answered, Deadline, Door, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
 };
-use crate::node::Pid;
+use crate::node::{Begun, Node, Pid, Place};
 use crate::pid_cache;
-use crate::remoting::Endpoint;
 use crate::settings::OnEviction;
 
 /// What all attempts of a call have in common.
@@ -38,72 +40,101 @@ pub(super) struct Attempts<'a> {
 }
 
 impl Attempts<'_> {
-    /// Begins an attempt without waiting. None if the grain has to be looked up first.
+    /// Sends the message if that takes no waiting.
     #[inline(always)]
-    pub(super) fn begin(&mut self, now: Instant) -> Option<Result<Begun, Stop>> {
-        let GrainRef { cluster, identity, hash, kept, .. } = self.grain;
+    pub(super) fn begin(&mut self, node: &Node, now: Instant) -> Result<Begun, NotBegun> {
+        let GrainRef { identity, hash, kept, .. } = self.grain;
+        if node.send_queues.has(*hash, identity) {
+            return Err(NotBegun::Blocked);
+        }
         // Not cloned: the callers of a grain would contend for the reference count.
         if let Some(kept) = kept
             && let Some(place) = kept.load().as_deref().filter(|place| place.is_known())
         {
-            return Some(self.send(&place.pid, now));
+            return self.send(node, place, now);
         }
-        self.tried = None;
-        let place = cluster.node().pids.get(*hash, identity)?;
-        let begun = self.send(&place.pid, now);
+        let place = node.pids.get(*hash, identity).ok_or(NotBegun::Unknown)?;
+        let begun = self.send(node, &place, now);
         if let Some(kept) = kept {
             kept.store(Some(place));
         }
-        Some(begun)
+        begun
     }
 
-    /// Waits for the end of the attempt that [`begin`](Self::begin) has returned.
-    pub(super) async fn finish(&mut self, begun: Option<Result<Begun, Stop>>) -> Result<Reply, Stop> {
-        let begun = match begun {
-            Some(begun) => begun?,
-            None => {
-                let pid = self.grain.resolve(matches!(self.expect, Expect::Reply), self.deadline).await?;
-                self.send(&pid, Instant::now())?
+    /// Continues after [`begin`](Self::begin) has failed. The message has its position when this returns.
+    #[cold]
+    pub(super) fn begin_slowly(&mut self, node: &Node, why: NotBegun, now: Instant) -> Attempt {
+        let is_call = matches!(self.expect, Expect::Reply);
+        let reason = match why {
+            NotBegun::Stopped(Stop::Final(error)) => return Attempt::Failed(Stop::Final(error)),
+            NotBegun::Stopped(Stop::Failed(failure)) if is_call && is_full_mailbox(&failure) => {
+                return Attempt::Failed(failure.into());
+            }
+            // The queue repeats a failed attempt, and keeps later messages behind it.
+            NotBegun::Stopped(Stop::Failed(_)) | NotBegun::Blocked => Reason::Blocked,
+            NotBegun::Unknown => {
+                let mut lookup = self.grain.look_up(is_call);
+                // The directory of this node usually answers at once, so a first call needs no queue.
+                match (&mut lookup).now_or_never() {
+                    None => Reason::Lookup(lookup),
+                    Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
+                        Some(Ok(begun)) => return Attempt::Begun(begun),
+                        Some(Err(_)) | None => {
+                            if let Ok(Pid::Local { door, .. }) = &found {
+                                // An early answer leaves that to the first message, which may be cancelled now.
+                                door.begin();
+                            }
+                            Reason::Lookup(Box::pin(std::future::ready(found)))
+                        }
+                    },
+                }
             }
         };
+        Attempt::Queued(self.enqueue(reason, now))
+    }
+
+    /// Waits for the reply to a message that was sent.
+    pub(super) async fn reply(&self, begun: Begun) -> Result<Reply, Stop> {
         match begun {
             Begun::Told => Ok(told()),
-            Begun::Called(answer, true) => {
+            Begun::Called(answer, needs_timer) if needs_timer || self.grain.key.is_some() => {
                 local_reply(timeout_at(self.deadline, answer).await.ok().and_then(Result::ok))
             }
-            Begun::Called(answer, false) => local_reply(answer.await.ok()),
+            Begun::Called(answer, _) => local_reply(answer.await.ok()),
             Begun::Sent(answer) => remote_reply(answer.await),
-            // Boxed, since this is rare, and would make the future of every first call larger.
-            Begun::Deferred(endpoint, request) => Box::pin(self.send_later(&endpoint, *request)).await,
         }
     }
 
     /// Delivers the message to a grain of this node, or sends it if there is room in the connection.
-    fn send(&mut self, pid: &Pid, now: Instant) -> Result<Begun, Stop> {
-        self.tried = Some(pid.activation());
-        match pid {
-            Pid::Local { door, .. } => self.send_here(&**door, now),
-            Pid::Remote { endpoint, activation } => self.send_there(endpoint, *activation, now),
+    fn send(&mut self, node: &Node, place: &Place, now: Instant) -> Result<Begun, NotBegun> {
+        self.tried = Some(place.pid.activation());
+        let (endpoint, target) = match &place.pid {
+            Pid::Local { door, .. } => return self.send_here(&**door, now).map_err(NotBegun::Stopped),
+            Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
+        };
+        let GrainRef { identity, hash, .. } = self.grain;
+        if node.backlog.has(identity) {
+            return Err(NotBegun::Blocked);
         }
-    }
-
-    #[inline]
-    fn send_there(&self, endpoint: &Arc<Endpoint>, activation: ActivationId, now: Instant) -> Result<Begun, Stop> {
-        let (target, context) = (Target::Activation(activation), self.context.clone());
-        let request = Request { target, message: self.name(), data: self.encode(), context };
+        let request = Request { target, message: self.name(), data: self.encode(), context: self.context.clone() };
         let sent = match self.expect {
             Expect::Reply => endpoint.try_call(Lane::Data, &request, self.deadline, now),
             Expect::Nothing => endpoint.try_tell(Lane::Data, &request, self.grain.name(), Some((self.deadline, now))),
         };
         match sent {
             Some(Ok(Some(answer))) => Ok(Begun::Sent(answer)),
-            Some(Ok(None)) => Ok(Begun::Told),
-            Some(Err(error)) => Err(error.into()),
-            None => Ok(Begun::Deferred(Arc::clone(endpoint), Box::new(request))),
+            Some(Ok(None)) => {
+                if !place.is_recipient() {
+                    node.pids.add_recipient(*hash, identity, &place.pid);
+                }
+                Ok(Begun::Told)
+            }
+            Some(Err(error)) => Err(NotBegun::Stopped(error.into())),
+            None => Err(NotBegun::Blocked),
         }
     }
 
-    fn send_here(&self, door: &dyn Door, now: Instant) -> Result<Begun, Stop> {
+    pub(super) fn send_here(&self, door: &dyn Door, now: Instant) -> Result<Begun, Stop> {
         let (deadline, reply, begun) = match self.expect {
             Expect::Reply => {
                 let (caller, answer) = oneshot::channel();
@@ -124,50 +155,44 @@ impl Attempts<'_> {
             door.begin();
             node.backlog.add(&self.grain.identity, envelope);
             serve_backlog(node, &self.grain.identity);
-            return Ok(begun.with_timer());
+            // Nothing else enforces the caller's deadline.
+            return Ok(if let Begun::Called(answer, _) = begun { Begun::Called(answer, true) } else { begun });
         }
         let delivered = door.deliver(envelope);
         delivered.map(|()| begun).map_err(|(reason, _)| Failure::NotDelivered(reason, String::new()).into())
     }
 
-    /// Sends it as soon as there is a connection with room.
-    async fn send_later(&self, endpoint: &Arc<Endpoint>, request: Request) -> Result<Reply, Stop> {
-        let connection = endpoint.connection(Lane::Data, self.deadline).await.map_err(not_reached)?;
-        match self.expect {
-            Expect::Reply => remote_reply(connection.call(request, self.deadline).await),
-            Expect::Nothing => {
-                connection.tell(request, self.grain.name(), self.deadline).await?;
-                Ok(told())
-            }
-        }
-    }
-
-    fn name(&self) -> SmolStr {
+    pub(super) fn name(&self) -> SmolStr {
         if self.grain.key.is_some() { SmolStr::new_static(KEYED) } else { self.message.owned_name() }
     }
 
     /// A call with a key is wrapped in a message of the library.
-    fn encode(&self) -> Payload {
+    pub(super) fn encode(&self) -> Payload {
         let Some(key) = self.grain.key.as_deref() else { return self.message.encode() };
         let (method, message) = (self.message.name().into(), (&self.message.encode()).into());
         Payload::encode(&KeyedCall { key: key.into(), method, message })
     }
 }
 
+/// A lookup of a grain. It has no deadline; dropping it withdraws it.
+pub(super) type Lookup = BoxFuture<'static, Result<Pid, Stop>>;
+
 impl GrainRef {
-    pub(super) async fn resolve(&self, early: bool, deadline: Instant) -> Result<Pid, Stop> {
-        self.identity.validate().map_err(|error| Stop::Final(error.into()))?;
-        let node = self.cluster.node();
-        match timeout_at(deadline, pid_cache::resolve(node, Arc::clone(&self.identity), early)).await {
-            Ok(Some(resolved)) => Ok(resolved.map_err(Failure::Unresolved)?),
-            // The node may have another life before the deadline.
-            Ok(None) if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
-                Err(not_reached("this node was cut off and is about to rejoin").into())
+    /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
+    pub(super) fn look_up(&self, early: bool) -> Lookup {
+        let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
+        Box::pin(async move {
+            identity.validate().map_err(|error| Stop::Final(error.into()))?;
+            match pid_cache::resolve(&node, identity, early).await {
+                Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
+                // The node may rejoin before the deadline.
+                None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
+                    Err(not_reached("this node was cut off and is about to rejoin").into())
+                }
+                None if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
+                None => Err(Stop::Final(RequestError::NotRunning)),
             }
-            Ok(None) if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
-            Ok(None) => Err(Stop::Final(RequestError::NotRunning)),
-            Err(_) => Err(Failure::DeadlinePassed { sent: false }.into()),
-        }
+        })
     }
 }
 
@@ -177,22 +202,20 @@ pub(super) enum Expect {
     Nothing,
 }
 
-/// What an attempt has done without waiting.
-pub(super) enum Begun {
-    Told,
-    /// Delivered to a grain of this node. The flag says whether the caller needs a timer.
-    Called(oneshot::Receiver<Answered>, bool),
-    /// Sent to another member.
-    Sent(PendingCall),
-    /// There is no connection, or no room in it.
-    Deferred(Arc<Endpoint>, Box<Request>),
+/// The state of an attempt.
+pub(super) enum Attempt {
+    Queued(Ticket),
+    Begun(Begun),
+    Failed(Stop),
 }
 
-impl Begun {
-    /// The caller's deadline is kept by nothing else.
-    fn with_timer(self) -> Self {
-        if let Self::Called(answer, _) = self { Self::Called(answer, true) } else { self }
-    }
+/// The reason why a message was not sent at once.
+pub(super) enum NotBegun {
+    /// The grain is not in the PID cache.
+    Unknown,
+    /// Earlier messages are waiting, or there is no connection with room.
+    Blocked,
+    Stopped(Stop),
 }
 
 /// Why an attempt brought no reply.
@@ -230,6 +253,12 @@ impl From<CallError> for Stop {
             other => Failure::UnknownOutcome(other.to_string()),
         })
     }
+}
+
+/// Whether a message was not sent because the mailbox of a local grain is full. A full connection reports the same
+/// reason, but only at the deadline.
+pub(super) const fn is_full_mailbox(failure: &Failure) -> bool {
+    matches!(failure, Failure::NotDelivered(NotDeliveredReason::Overloaded, _))
 }
 
 pub(super) fn not_reached(why: impl ToString) -> Failure {

@@ -8,9 +8,10 @@ use std::time::Duration;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::attempt::{Stop, not_reached};
+use super::flush::FLUSH;
 use super::{GrainRef, RequestError};
 use crate::call::Envelope;
 use crate::context::ClusterContext;
@@ -96,10 +97,15 @@ impl Service {
 
     /// Hands the messages to the activation that the grain has now. What is left was not delivered.
     async fn deliver(&mut self, deadline: Instant) -> Result<(), Stop> {
-        let pid = self.grain.resolve(false, deadline).await?;
+        let found = timeout_at(deadline, self.grain.look_up(false)).await;
+        let pid = found.map_err(|_| Failure::DeadlinePassed { sent: false })??;
         // The activation before may have ended meanwhile, and left older ones.
         self.take();
         while let Some((since, message)) = self.messages.pop_front() {
+            if message.message == FLUSH {
+                // Dropping the marker wakes the flush.
+                continue;
+            }
             let is_one_way = message.is_one_way();
             let refused = match &pid {
                 Pid::Local { door, .. } => {
@@ -135,7 +141,9 @@ impl Service {
         };
         let sent = async {
             let connection = endpoint.connection(Lane::Data, deadline).await.map_err(not_reached)?;
-            Ok(connection.tell(request, self.grain.name(), deadline).await?)
+            connection.tell(request, self.grain.name(), deadline).await?;
+            self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
+            Ok(())
         };
         sent.await.map_err(|stop| (message, stop))
     }

@@ -7,18 +7,18 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt as _;
-use gristmill_core::request::Failure;
 use gristmill_transport::{Outcome, PendingCall};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::unconstrained;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
-use super::attempt::{Attempts, Begun, Expect, Stop, local_reply, remote_reply, told};
+use super::attempt::{Attempt, Attempts, Expect, local_reply, remote_reply, told};
 use super::message::Outgoing;
 use super::observed::Observed;
-use super::{GrainRef, RequestError, stored};
+use super::send_queue::Reason;
+use super::{GrainRef, RequestError};
 use crate::call::{Answered, Earlier, Reply, Running};
-use crate::node::Entered;
+use crate::node::{Begun, Entered};
 use crate::timer::deadline_after;
 
 /// A message on its way to a grain, however many attempts it takes.
@@ -34,7 +34,7 @@ enum Waits<'a> {
     ForNothing,
     Local(oneshot::Receiver<Answered>),
     Remote(PendingCall),
-    /// A lookup, a full connection, or a retry.
+    /// A send queue, a timer, or a retry.
     Boxed(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync + 'a>>),
 }
 
@@ -57,16 +57,20 @@ impl GrainRef {
         let traceparent = observed.span.as_ref().map_or(&*self.traceparent, |span| &span.traceparent);
         let waits = if under_way.is_none() {
             Waits::failed(RequestError::NotRunning)
-        } else if let Some(earlier) = Running::earlier() {
-            Waits::boxed(attempts.clone().after(earlier, traceparent.into()))
         } else if let Err(cycle) = attempts.inherit(traceparent) {
             Waits::failed(cycle)
+        } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != Earlier::Stored) {
+            let queued = Attempt::Queued(attempts.enqueue(Reason::Commits(earlier), now));
+            Waits::boxed(attempts.clone().complete(queued, now))
         } else {
-            match attempts.begin(now) {
-                Some(Ok(Begun::Sent(answer))) => Waits::Remote(answer),
-                Some(Ok(Begun::Called(answer, false))) => Waits::Local(answer),
-                Some(Ok(Begun::Told)) => Waits::ForNothing,
-                begun => Waits::boxed(attempts.clone().go_on(begun)),
+            match attempts.begin(node, now) {
+                Ok(Begun::Sent(answer)) => Waits::Remote(answer),
+                Ok(Begun::Called(answer, false)) => Waits::Local(answer),
+                Ok(Begun::Told) => Waits::ForNothing,
+                begun => match begun.map_or_else(|why| attempts.begin_slowly(node, why, now), Attempt::Begun) {
+                    Attempt::Begun(Begun::Called(answer, false)) => Waits::Local(answer),
+                    attempt => Waits::boxed(attempts.clone().complete(attempt, now)),
+                },
             }
         };
         Delivery { waits, attempts, observed, _under_way: under_way }
@@ -79,7 +83,7 @@ impl Future for Delivery<'_> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { waits, attempts, observed, .. } = self.get_mut();
         // A task may make many calls at once. When it has used up its budget, tokio wakes its futures in the reverse
-        // order, and calls that wait for the same lookup or connection would be sent in that order: so unconstrained.
+        // order, and rejected calls would be retried in that order: so unconstrained.
         let reply = loop {
             let attempted = match waits {
                 Waits::ForNothing => break told(),
@@ -95,7 +99,10 @@ impl Future for Delivery<'_> {
             };
             match attempted {
                 Ok(reply) => break reply,
-                Err(stop) => *waits = Waits::boxed(attempts.clone().go_on(Some(Err(stop)))),
+                Err(stop) => {
+                    let begun = observed.begun.unwrap_or_else(Instant::now);
+                    *waits = Waits::boxed(attempts.clone().complete(Attempt::Failed(stop), begun));
+                }
             }
         };
         observed.succeeded();
@@ -124,22 +131,5 @@ impl Attempts<'_> {
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
         }
         Ok(())
-    }
-
-    /// Makes the call when the earlier turns of the calling grain are stored.
-    async fn after(mut self, earlier: watch::Receiver<Earlier>, traceparent: String) -> Result<Reply, RequestError> {
-        let stored = timeout_at(self.deadline, stored(earlier)).await;
-        stored.map_err(|_| self.error(Failure::DeadlinePassed { sent: false }, 0))??;
-        self.inherit(&traceparent)?;
-        let begun = self.begin(Instant::now());
-        self.go_on(begun).await
-    }
-
-    async fn go_on(mut self, begun: Option<Result<Begun, Stop>>) -> Result<Reply, RequestError> {
-        match self.finish(begun).await {
-            Ok(reply) => Ok(reply),
-            // Boxed, since this is rare, and would make the future of every first call larger.
-            Err(stop) => Box::pin(self.retry(stop)).await,
-        }
     }
 }

@@ -10,7 +10,7 @@ use crate::trace::{CallSpan, Side};
 pub(super) struct Observed<'a> {
     tally: Option<&'a Tally>,
     /// None for a one-way message.
-    begun: Option<Instant>,
+    pub(super) begun: Option<Instant>,
     outcome: Outcome,
     pub(super) span: Option<Box<CallSpan>>,
 }

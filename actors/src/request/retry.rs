@@ -3,66 +3,96 @@
 use std::time::Duration;
 
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::attempt::{Attempts, Expect, Stop};
+use super::attempt::{Attempt, Attempts, Expect, Stop};
+use super::send_queue::Reason;
 use super::{GrainRef, RequestError, Undelivered};
 use crate::call::{ErrorCode, KEYED, Reply};
+use crate::node::{Dequeued, Retries};
 use crate::sync::lock;
 
 impl Attempts<'_> {
-    /// Goes on after a first attempt without an answer.
-    pub(super) async fn retry(&mut self, mut stop: Stop) -> Result<Reply, RequestError> {
-        let node = &**self.grain.cluster.node();
-        let mut view = node.view_applied.subscribe();
-        let mut retries = Request::new(node.clock.at(self.deadline), node.config.timing.retry, self.idempotent);
+    /// Waits for the end of the first attempt, which was made at `begun`, and makes further ones.
+    pub(super) async fn complete(mut self, mut attempt: Attempt, begun: Instant) -> Result<Reply, RequestError> {
+        let (mut retries, mut view) = (self.retries(), None);
         loop {
-            // The node may have begun another life meanwhile.
-            let pids = &self.grain.cluster.node().pids;
-            let failure = match self.reconsider(stop) {
-                Stop::Failed(failure) => failure,
-                Stop::Final(RequestError::NotRunning) => {
-                    let maybe_ran = retries.maybe_ran();
-                    return Err(maybe_ran.map_or(RequestError::NotRunning, |ran| self.error(ran, 0)));
-                }
-                Stop::Final(RequestError::Rejected(error)) => {
-                    // An earlier attempt may have run on a member that has the method.
-                    let maybe_ran = retries.maybe_ran().filter(|_| error.is_unknown_call());
-                    return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, 0)));
-                }
-                Stop::Final(error) => return Err(error),
-            };
-            if let Some(kept) = &self.grain.kept {
-                kept.store(None);
-            }
-            if matches!(failure, Failure::Unresolved(_)) {
-                node.metrics.unresolved.add_one();
-                self.tried.take().into_iter().for_each(|activation| pids.remove(self.grain.hash, activation));
-            }
-            let now = node.clock.now();
-            // A one-way message waits for room, which adds no load.
-            let may_add_load = || {
-                matches!(self.expect, Expect::Nothing)
-                    || lock(&node.retry_budget).withdraw(now, node.metrics.requests.get())
-            };
-            match retries.handle(now, failure, rand::random(), may_add_load) {
-                Effect::GiveUp(failure) => return Err(self.error(failure, retries.attempts())),
-                Effect::Retry { after, refresh } => {
-                    node.metrics.retries.add_one();
-                    if let (true, Some(tried)) = (refresh, self.tried) {
-                        pids.remove(self.grain.hash, tried);
+            attempt = match attempt {
+                Attempt::Queued(mut ticket) => {
+                    let result = ticket.wait().await.map(|Dequeued { result, retries: so_far, tried }| {
+                        (retries, self.tried) = (so_far, tried);
+                        result
+                    });
+                    match result {
+                        Some(Ok(Ok(sent))) => Attempt::Begun(sent),
+                        Some(Ok(Err(failure))) => Attempt::Failed(failure.into()),
+                        // An earlier attempt may have run.
+                        Some(Err(RequestError::NotRunning)) | None => {
+                            Attempt::Failed(Stop::Final(RequestError::NotRunning))
+                        }
+                        Some(Err(error)) => return Err(error),
                     }
+                }
+                Attempt::Begun(sent) => match self.reply(sent).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(stop) => Attempt::Failed(stop),
+                },
+                Attempt::Failed(stop) => {
+                    let view = view.get_or_insert_with(|| self.grain.cluster.node().view_applied.subscribe());
+                    let after = self.backoff(&mut retries, stop)?;
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.
-                        drop(tokio::time::timeout(after, view.changed()).await);
+                        drop(timeout(after, view.changed()).await);
                     }
+                    Attempt::Queued(self.enqueue(Reason::Retry(retries.clone()), begun))
                 }
-            }
-            let begun = self.begin(Instant::now());
-            stop = match self.finish(begun).await {
-                Ok(reply) => return Ok(reply),
-                Err(stop) => stop,
             };
+        }
+    }
+
+    /// The retry state before the first failure.
+    pub(super) fn retries(&self) -> Retries {
+        let node = self.grain.cluster.node();
+        let request = Request::new(node.clock.at(self.deadline), node.config.timing.retry, self.idempotent);
+        Retries { request, clock: node.clock }
+    }
+
+    /// Handles a failed attempt. Returns the backoff before the next one, or the error of the call.
+    pub(super) fn backoff(&mut self, retries: &mut Retries, stop: Stop) -> Result<Duration, RequestError> {
+        let (node, Retries { request, clock }) = (self.grain.cluster.node(), retries);
+        let failure = match self.reconsider(stop) {
+            Stop::Failed(failure) => failure,
+            Stop::Final(RequestError::NotRunning) => {
+                return Err(request.maybe_ran().map_or(RequestError::NotRunning, |ran| self.error(ran, 0)));
+            }
+            Stop::Final(RequestError::Rejected(error)) => {
+                // An earlier attempt may have run on a member that has the method.
+                let maybe_ran = request.maybe_ran().filter(|_| error.is_unknown_call());
+                return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, 0)));
+            }
+            Stop::Final(error) => return Err(error),
+        };
+        if let Some(kept) = &self.grain.kept {
+            kept.store(None);
+        }
+        if matches!(failure, Failure::Unresolved(_)) {
+            node.metrics.unresolved.add_one();
+            self.tried.take().into_iter().for_each(|activation| node.pids.remove(self.grain.hash, activation));
+        }
+        // A one-way message waits for room, which adds no load.
+        let may_add_load = || {
+            matches!(self.expect, Expect::Nothing)
+                || lock(&node.retry_budget).withdraw(node.clock.now(), node.metrics.requests.get())
+        };
+        match request.handle(clock.now(), failure, rand::random(), may_add_load) {
+            Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
+            Effect::Retry { after, refresh } => {
+                node.metrics.retries.add_one();
+                if let (true, Some(tried)) = (refresh, self.tried) {
+                    node.pids.remove(self.grain.hash, tried);
+                }
+                Ok(after)
+            }
         }
     }
 

@@ -11,6 +11,7 @@ mod lifecycle;
 mod links;
 mod membership;
 mod operating;
+mod order;
 mod passing;
 mod placement;
 mod requests;

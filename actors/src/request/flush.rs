@@ -1,0 +1,138 @@
+//! Keeps messages behind earlier one-way messages that another member still has to forward.
+//!
+//! A member forwards one-way messages for an activation that has ended, whereas their sender soon learns of the next
+//! activation and sends there directly. Before it does, it flushes the old path:
+//!
+//! ```text
+//! sender ── one-way ──> former member ── one-way ──> new member
+//! sender ── flush ────> former member ── flush ────> new member     each behind the messages, on the data lane
+//! sender <─────────────────────────── answers ───────┘
+//! sender ── next message ──────────────────────────> new member
+//! ```
+//!
+//! A flush is a call to an activation id that is never assigned. Every version rejects such a call as soon as it has
+//! dispatched the frames before it. This version first waits for its backlog of the grain, and flushes the members to
+//! which it has sent one-way messages itself. Forwarding never waits for a flush, so flushes cannot deadlock.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, Payload};
+use gristmill_transport::{IncomingRequest, Lane, Request, Target};
+use prost::Message;
+use smol_str::SmolStr;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::{GrainRef, serve_backlog};
+use crate::call::{Envelope, Origin, ReplyTo};
+use crate::node::{Node, Pid, not_delivered};
+use crate::timer::deadline_in;
+
+/// The name of a [`Flush`], and of its marker in a backlog.
+pub(super) const FLUSH: &str = "+flush";
+
+const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
+
+/// The number of forwarding members through which a flush follows the messages. The limit ends cycles.
+const MAX_HOPS: u32 = 3;
+
+#[derive(Clone, PartialEq, Message)]
+struct Flush {
+    /// None flushes only the connection.
+    #[prost(message, optional, tag = "1")]
+    grain: Option<ClusterIdentity>,
+    /// The number of further members to which the flush may be passed on.
+    #[prost(uint32, tag = "2")]
+    hops: u32,
+}
+
+/// Waits until a message to `next` can no longer overtake this node's earlier one-way messages to the grain.
+pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
+    let GrainRef { cluster, hash, identity, .. } = grain;
+    let node = cluster.node();
+    // A message to a local activation joins the backlog instead.
+    if matches!(next, Pid::Remote { .. }) {
+        await_backlog(node, identity).await;
+    }
+    let former = node.pids.begin_flush(*hash, identity, next, || flush_deadline(node));
+    if former.is_empty() {
+        return;
+    }
+    if let Pid::Local { door, .. } = next {
+        // After an early answer the activation waits for its first message, and the former member waits for it.
+        door.begin();
+    }
+    let flush = Flush { grain: Some((**identity).clone()), hops: MAX_HOPS };
+    for recipient in &former {
+        send(node, recipient.member, &flush, recipient.flush_deadline.unwrap_or_else(Instant::now)).await;
+    }
+    node.pids.end_flush(*hash, identity, &former, next);
+    // The lookup could not cache the activation.
+    node.cache_pid(Arc::clone(identity), next.clone());
+}
+
+/// Waits until other members have read this node's one-way messages. A member does so before it leaves, since the
+/// senders of the messages that it has forwarded cannot flush it afterwards.
+pub(crate) async fn flush_connections(node: &Node) {
+    let (flush, deadline) = (Flush::default(), flush_deadline(node));
+    join_all(node.pids.all_recipients().into_iter().map(|member| send(node, member, &flush, deadline))).await;
+}
+
+/// Rejects a call to an activation that this node does not have. The rejection of a flush may be delayed.
+#[cold]
+pub(crate) fn reject_or_flush(node: &Arc<Node>, request: IncomingRequest) {
+    let IncomingRequest { target, message, data, timeout, responder, .. } = request;
+    let reject = || responder.respond(not_delivered(NotDeliveredReason::NoSuchActivation, ""));
+    let flush = (target == NO_ACTIVATION && message == FLUSH).then(|| data.decode::<Flush>());
+    let (Some(Ok(Flush { grain: Some(grain), hops })), Some(timeout)) = (flush, timeout) else { return reject() };
+    let deadline = deadline_in(timeout.min(node.config.request_timeout));
+    let (runtime, node, grain) = (&node.runtime, Arc::clone(node), Arc::new(grain));
+    runtime.spawn(async move {
+        drop(timeout_at(deadline, await_backlog(&node, &grain)).await);
+        if let Some(hops) = hops.min(MAX_HOPS).checked_sub(1) {
+            let flush = Flush { grain: Some((*grain).clone()), hops };
+            for member in node.pids.recipients(&grain) {
+                send(&node, member, &flush, deadline).await;
+            }
+        }
+        reject();
+    });
+}
+
+/// Half of the request timeout, so that a call still succeeds if the former member does not answer.
+fn flush_deadline(node: &Node) -> Instant {
+    deadline_in(node.config.request_timeout / 2)
+}
+
+/// Waits until the messages that are now in the grain's backlog have been delivered, forwarded or dropped.
+async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
+    if node.backlog.has(grain) {
+        let (marker, reached) = oneshot::channel();
+        let (message, reply) = (SmolStr::new_static(FLUSH), ReplyTo::local(marker));
+        node.backlog.add(grain, Envelope { message, data: Payload::default(), origin: Origin::default(), reply });
+        serve_backlog(node, grain);
+        drop(reached.await);
+    }
+}
+
+/// Sends a flush and waits for any outcome. It does not dial: order ends with the connection.
+async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
+    if let Some(connection) = node.remoting.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
+        let (message, data) = (SmolStr::new_static(FLUSH), Payload::encode(flush));
+        drop(connection.call(Request { target: NO_ACTIVATION, message, data, context: None }, deadline).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flush_keeps_its_bytes() {
+        let flush = Flush { grain: Some(ClusterIdentity::new("k", "a")), hops: 3 };
+        assert_eq!((FLUSH, &*flush.encode_to_vec()), ("+flush", &b"\x0a\x06\x0a\x01a\x12\x01k\x10\x03"[..]));
+    }
+}

@@ -1,0 +1,283 @@
+//! Sends the messages of a [send queue](crate::node::SendQueues) one after the other.
+//!
+//! A message is queued if it has to wait for anything: commits of the calling grain, a lookup, a [`flush`], a
+//! connection, room in a connection or a mailbox, or an earlier message of its task. If each future waited for itself,
+//! messages would be sent in the order in which their futures happen to be polled afterwards.
+//!
+//! A task of the node serves the queue, so a future that is no longer polled does not block later messages. That task
+//! also retries failed lookups and connection attempts, so that messages keep their positions during the backoff.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::request::Failure;
+use gristmill_messages::ActivationId;
+use gristmill_transport::{Lane, Request, Target};
+use tokio::sync::{oneshot, watch};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::attempt::{Attempts, Expect, Lookup, Stop, is_full_mailbox, not_reached};
+use super::message::Encoded;
+use super::{GrainRef, RequestError, flush, stored};
+use crate::call::Earlier;
+use crate::node::{Begun, Dequeued, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
+
+/// The longest time for which a retry blocks its queue if its future is not polled again.
+const HOLD_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The wait for a mailbox that the queue itself has just filled. A backoff would limit the throughput of a burst.
+const REFILL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The caller's handle to a queued message. Dropping it cancels the message.
+pub(super) struct Ticket {
+    node: Arc<Node>,
+    key: QueueKey,
+    position: Position,
+    deadline: Instant,
+    dequeued: oneshot::Receiver<Dequeued>,
+    hold: Option<oneshot::Sender<()>>,
+}
+
+/// The reason for which a message is queued.
+pub(super) enum Reason {
+    /// The message is behind another one, or there is no room for it.
+    Blocked,
+    /// The calling grain has commits in flight.
+    Commits(watch::Receiver<Earlier>),
+    /// The grain is not in the PID cache.
+    Lookup(Lookup),
+    /// An earlier attempt has failed.
+    Retry(Retries),
+}
+
+impl Attempts<'_> {
+    /// Adds the message to the queue of the current task. `begun` is the time of the first attempt.
+    pub(super) fn enqueue(&self, reason: Reason, begun: Instant) -> Ticket {
+        let (grain, node) = (self.grain, self.grain.cluster.node());
+        let (mut earlier, mut lookup, mut retries) = (None, None, None);
+        match reason {
+            Reason::Blocked => {}
+            Reason::Commits(commits) => earlier = Some(commits),
+            Reason::Lookup(begun) => lookup = Some(begun),
+            Reason::Retry(so_far) => retries = Some(so_far),
+        }
+        let (hold, released) = retries.is_some().then(oneshot::channel).unzip();
+        let message = Unsent {
+            name: self.name(),
+            data: self.encode(),
+            context: self.context.clone(),
+            is_call: matches!(self.expect, Expect::Reply),
+            timeout: self.timeout,
+            deadline: self.deadline,
+            earlier,
+            retries: retries.unwrap_or_else(|| self.retries()),
+            retry_at: None,
+        };
+        let (caller, dequeued) = oneshot::channel();
+        let queued = Queued { message, caller, hold: released.map(|it| (it, Instant::now() + HOLD_TIMEOUT)) };
+        let (key, position) = (QueueKey::current(grain.hash, &grain.identity), (begun, node.request_id()));
+        if node.send_queues.push(&key, position, queued) {
+            let sender = QueueSender {
+                node: Arc::clone(node),
+                key: Some(key.clone()),
+                grain: grain.without_options(),
+                lookup,
+                backoff: None,
+                tried: None,
+                has_sent: false,
+            };
+            node.runtime.spawn(sender.run());
+        }
+        Ticket { node: Arc::clone(node), key, position, deadline: self.deadline, dequeued, hold }
+    }
+}
+
+impl Ticket {
+    /// Waits until the message has left the queue. None if the runtime of the node has shut down.
+    pub(super) async fn wait(&mut self) -> Option<Dequeued> {
+        if let Some(_hold) = self.hold.take() {
+            // An activation that has ended rejects the calls of a burst in order, but their task may see a later
+            // rejection first. The hold lasts for one complete pass of the task over its futures, in which the earlier
+            // calls join the queue. That takes two yields, since `join!` starts each pass at another future.
+            yield_now().await;
+            yield_now().await;
+        }
+        if let Ok(dequeued) = timeout_at(self.deadline, &mut self.dequeued).await {
+            return dequeued.ok();
+        }
+        match self.withdraw() {
+            Some(Queued { message, .. }) => {
+                Some(Dequeued { result: Ok(Err(EXPIRED)), retries: message.retries, tried: None })
+            }
+            // Only the task of the queue knows whether the message was sent. It observes the same deadline.
+            None => (&mut self.dequeued).await.ok(),
+        }
+    }
+
+    fn withdraw(&self) -> Option<Queued> {
+        self.node.send_queues.update(&self.key, |queue| queue.remove(&self.position))?
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if !self.dequeued.is_terminated() {
+            self.withdraw();
+        }
+    }
+}
+
+const EXPIRED: Failure = Failure::DeadlinePassed { sent: false };
+
+/// The task of one queue.
+struct QueueSender {
+    /// The node instance that has the queue. After a rejoin, `grain` leads to the next one.
+    node: Arc<Node>,
+    /// None once the queue has been removed.
+    key: Option<QueueKey>,
+    grain: GrainRef,
+    /// The lookup in flight. It outlives a message that is cancelled or expires.
+    lookup: Option<Lookup>,
+    /// Set after a failure. A change of the topology ends the backoff early.
+    backoff: Option<watch::Receiver<()>>,
+    /// The activation of the last attempt.
+    tried: Option<ActivationId>,
+    /// Whether a message was sent since the last failure.
+    has_sent: bool,
+}
+
+impl QueueSender {
+    async fn run(mut self) {
+        while let Some(front) = self.key.as_ref().and_then(|key| self.node.send_queues.pop(key)) {
+            match front {
+                Front::Held(released, until) => drop(timeout_at(until, released).await),
+                Front::Ready(position, queued) => self.serve(position, queued).await,
+            }
+        }
+        self.key = None;
+    }
+
+    async fn serve(&mut self, position: Position, mut queued: Queued) {
+        let Unsent { deadline, is_call, .. } = queued.message;
+        let sent = tokio::select! {
+            biased;
+            () = queued.caller.closed() => return,
+            sent = timeout_at(deadline, self.send(&queued.message)) => sent.unwrap_or(Err(EXPIRED.into())),
+        };
+        let result = match sent {
+            Ok(begun) => Ok(Ok(begun)),
+            Err(Stop::Final(error)) => Err(error),
+            // A call to a full mailbox leaves the queue, so that an overloaded grain sheds calls without delay.
+            Err(Stop::Failed(failure)) if deadline <= Instant::now() || (is_call && is_full_mailbox(&failure)) => {
+                Ok(Err(failure))
+            }
+            Err(Stop::Failed(failure)) => return self.retry(position, queued, &failure),
+        };
+        self.finish(queued, result);
+    }
+
+    async fn send(&mut self, message: &Unsent) -> Result<Begun, Stop> {
+        self.tried = None;
+        if message.deadline <= Instant::now() {
+            return Err(EXPIRED.into());
+        }
+        if let Some(earlier) = &message.earlier {
+            stored(earlier.clone()).await.map_err(Stop::Final)?;
+        }
+        if let (Some(view), Some(retry_at)) = (&mut self.backoff, message.retry_at) {
+            drop(timeout_at(retry_at, view.changed()).await);
+            self.backoff = None;
+        }
+        let pid = self.locate(message.is_call).await?;
+        self.tried = Some(pid.activation());
+        flush::before_sending(&self.grain, &pid).await;
+        let mut sent = self.send_to(&pid, message).await;
+        if self.has_sent && !message.is_call && matches!(&sent, Err(Stop::Failed(why)) if is_full_mailbox(why)) {
+            sleep(REFILL_INTERVAL).await;
+            sent = self.send_to(&pid, message).await;
+        }
+        self.has_sent = sent.is_ok();
+        sent
+    }
+
+    async fn locate(&mut self, early: bool) -> Result<Pid, Stop> {
+        let GrainRef { cluster, hash, identity, .. } = &self.grain;
+        if self.lookup.is_none()
+            && let Some(place) = cluster.node().pids.get(*hash, identity)
+        {
+            return Ok(place.pid.clone());
+        }
+        let pid = self.lookup.get_or_insert_with(|| self.grain.look_up(early)).await;
+        self.lookup = None;
+        pid
+    }
+
+    async fn send_to(&mut self, pid: &Pid, message: &Unsent) -> Result<Begun, Stop> {
+        let (name, data, deadline) = (message.name.clone(), message.data.clone(), message.deadline);
+        let (endpoint, target) = match pid {
+            Pid::Local { door, .. } => {
+                return self.attempts(message, &Encoded(name, data)).send_here(&**door, Instant::now());
+            }
+            Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
+        };
+        let connection = endpoint.connection(Lane::Data, deadline).await.map_err(not_reached)?;
+        let request = Request { target, message: name, data, context: message.context.clone() };
+        if message.is_call {
+            return Ok(Begun::Sent(connection.begin_call(&request, deadline).await?));
+        }
+        connection.tell(request, self.grain.name(), deadline).await?;
+        self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
+        Ok(Begun::Told)
+    }
+
+    /// Returns a message to the queue, and applies its failure to all messages that would have failed in the same way.
+    fn retry(&mut self, position: Position, queued: Queued, failure: &Failure) {
+        self.backoff = Some(self.node.view_applied.subscribe());
+        let Some(key) = &self.key else { return };
+        let given_up = self.node.send_queues.update(key, |queue| {
+            // Decided under the lock, so that no message returns after its caller has tried to withdraw it.
+            queue.insert(position, queued);
+            // The mailbox may have room when it is the turn of the next message.
+            let last = if is_full_mailbox(failure) { Some(position) } else { queue.keys().next_back().copied() };
+            let mut errors = Vec::new();
+            for (position, Queued { message, .. }) in queue.range_mut(position..=last.unwrap_or(position)) {
+                let encoded = Encoded(message.name.clone(), message.data.clone());
+                match self.attempts(message, &encoded).backoff(&mut message.retries, failure.clone().into()) {
+                    Ok(after) => message.retry_at = Some(Instant::now() + after).filter(|_| !after.is_zero()),
+                    Err(error) => errors.push((*position, error)),
+                }
+            }
+            errors.into_iter().filter_map(|(at, error)| Some((queue.remove(&at)?, error))).collect::<Vec<_>>()
+        });
+        given_up.into_iter().flatten().for_each(|(queued, error)| self.finish(queued, Err(error)));
+    }
+
+    fn finish(&self, queued: Queued, result: Result<Result<Begun, Failure>, RequestError>) {
+        // If the caller has gone, dropping the result cancels the call.
+        drop(queued.caller.send(Dequeued { result, retries: queued.message.retries, tried: self.tried }));
+    }
+
+    fn attempts<'a>(&'a self, message: &Unsent, encoded: &'a Encoded) -> Attempts<'a> {
+        Attempts {
+            grain: &self.grain,
+            message: encoded,
+            expect: if message.is_call { Expect::Reply } else { Expect::Nothing },
+            context: message.context.clone(),
+            // Only used to create `Retries`, which a queued message already has.
+            idempotent: false,
+            timeout: message.timeout,
+            deadline: message.deadline,
+            tried: self.tried,
+        }
+    }
+}
+
+impl Drop for QueueSender {
+    /// Fails the remaining messages if the runtime drops the task.
+    fn drop(&mut self) {
+        if let Some(key) = &self.key {
+            self.node.send_queues.remove(key);
+        }
+    }
+}
