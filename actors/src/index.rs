@@ -25,7 +25,7 @@ use gristmill_core::{KindName, Member};
 use gristmill_messages::StableHasher;
 use prost::Message;
 
-pub(crate) use self::status::{Status, stored_indexes};
+pub(crate) use self::status::{Checkpoint, Status, stored_indexes};
 use crate::key::{Key, bytes_of};
 use crate::kinds::INDEXES;
 use crate::storage::{Record, RowChange, has_state};

@@ -9,7 +9,7 @@
 //! | none has it | one of them removes its entries |
 //!
 //! Each commit of a build names the version of the index's [`Status`]. So a build that was outdated or taken over
-//! writes nothing any more, and the next one begins from the start.
+//! writes nothing any more. The next one continues at the last checkpoint, unless the index was outdated.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::index::{self, AnyIndex, IndexId, Status, stored_indexes};
+use crate::index::{self, AnyIndex, Checkpoint, IndexId, Status, stored_indexes};
 use crate::node::Node;
 use crate::persistence::scan;
 use crate::storage::{GrainStorage, Order, RowChange, StorageError, has_state};
@@ -127,19 +127,28 @@ impl Indexer {
         if status.is_complete() {
             return Ok(());
         }
-        self.check_state_type(index).await?;
-        tracing::info!(index = %index.id, "an index is being built");
-        self.empty(&index.id, &mut status).await?;
-        let (mut last, mut grains) = (None, 0);
+        let Checkpoint { mut last, unverified } = match status.checkpoint() {
+            Some(checkpoint) => checkpoint,
+            None => {
+                self.check_state_type(index).await?;
+                self.empty(&index.id, &mut status).await?;
+                Checkpoint::default()
+            }
+        };
+        tracing::info!(index = %index.id, after = last, "an index is being built");
+        // Their page is added again.
+        for entries in unverified.chunks(TOGETHER) {
+            status.build(entries.iter().map(|entry| (entry.clone(), RowChange::Clear)).collect()).await?;
+        }
         while self.is_everywhere(&index.id) {
             let mut names = self.storage.names(&index.id.kind, last.as_deref(), Order::Ascending, TOGETHER).await?;
             if names.is_empty() {
                 status.complete().await?;
-                tracing::info!(index = %index.id, grains, "an index is complete");
+                tracing::info!(index = %index.id, "an index is complete");
                 break;
             }
-            self.add(index, &names, &mut status).await?;
-            (grains, last) = (grains + names.len(), names.pop());
+            self.add(index, last, &names, &mut status).await?;
+            last = names.pop();
         }
         Ok(())
     }
@@ -186,11 +195,17 @@ impl Indexer {
         }
     }
 
-    /// Adds the entries of these grains, and locks none of them.
+    /// Adds the entries of these grains, which follow `last`, and locks none of them.
     ///
     /// A grain may change between reading and writing. So each entry that was added or removed is compared with the
     /// state afterwards, and corrected. Once they agree it stays right, since the grain writes each later change.
-    async fn add(&self, index: &AnyIndex, names: &[String], status: &mut Status<'_>) -> Result<(), StorageError> {
+    async fn add(
+        &self,
+        index: &AnyIndex,
+        last: Option<String>,
+        names: &[String],
+        status: &mut Status<'_>,
+    ) -> Result<(), StorageError> {
         let read = || async {
             let records = self.storage.load_many(&index.id.kind, names).await?;
             let mut entries = BTreeSet::new();
@@ -200,11 +215,14 @@ impl Indexer {
             Ok::<_, StorageError>(entries)
         };
         let (mut written, mut exist) = (read().await?, true);
+        status
+            .set_checkpoint(&Checkpoint { last, unverified: written.iter().map(|(entry, _)| entry.clone()).collect() })
+            .await?;
         while !written.is_empty() {
             let rows: Vec<_> =
                 written.iter().map(|(entry, name)| (entry.clone(), index::change(name, exist))).collect();
             for rows in rows.chunks(TOGETHER) {
-                status.write(rows.into()).await?;
+                status.build(rows.into()).await?;
             }
             let right = read().await?;
             written.retain(|entry| right.contains(entry) != exist);

@@ -1,14 +1,29 @@
-//! Whether an index is complete, in a record of the kind `gristmill` that is named like the index's marker.
+//! Whether an index is complete, or how far its build has come, in a record of the kind `gristmill` that is named like the index's marker.
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
+use prost::Message;
 
 use super::IndexId;
-use crate::storage::{Commit, GrainStorage, Order, Record, RowChange, StorageError, version};
+use crate::storage::{Commit, GrainStorage, NewState, Order, Record, RowChange, StateChange, StorageError, version};
 
 const KIND: &str = "gristmill";
 
 const COMPLETE: &[u8] = b"complete";
+
+/// Precedes a [`Checkpoint`]. Version 0.1.1 takes all data but [`COMPLETE`] for an outdated index.
+const BUILDING: &[u8] = b"building";
+
+/// Where a build continues after a failure, or on another member.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Checkpoint {
+    /// The entries are right up to and including this grain.
+    #[prost(string, optional, tag = "1")]
+    pub(crate) last: Option<String>,
+    /// Entries of later grains that the build may have written for a state that has changed since.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(crate) unverified: Vec<Bytes>,
+}
 
 /// The record of an index, as it was loaded. Each change gives it a new version, and fails if another member has
 /// changed it meanwhile.
@@ -38,21 +53,39 @@ impl<'a> Status<'a> {
         self.record.as_ref().is_some_and(|record| record.data == COMPLETE)
     }
 
-    /// Changes entries, and leaves the index incomplete.
+    /// None if the build has to begin from the start.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        Checkpoint::decode(self.record.as_ref()?.data.strip_prefix(BUILDING)?).ok()
+    }
+
+    pub(crate) async fn set_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), StorageError> {
+        self.replace(Some([BUILDING, &checkpoint.encode_to_vec()].concat().into()), Vec::new()).await
+    }
+
+    /// Changes entries, and keeps the checkpoint.
+    pub(crate) async fn build(&mut self, entries: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
+        let (record, new) = (self.record.as_mut().ok_or(StorageError::StaleWriter)?, version());
+        let state = StateChange { grain: self.place.clone(), old: Some(record.version), new: NewState::Version(new) };
+        self.storage.commit(&Commit::new(Some(state), entries)).await?;
+        record.version = new;
+        Ok(())
+    }
+
+    /// Changes entries, and leaves the index outdated.
     pub(crate) async fn write(&mut self, entries: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
-        self.replace(Some(b""), entries).await
+        self.replace(Some(Bytes::new()), entries).await
     }
 
     pub(crate) async fn complete(mut self) -> Result<(), StorageError> {
-        self.replace(Some(COMPLETE), Vec::new()).await
+        self.replace(Some(COMPLETE.into()), Vec::new()).await
     }
 
     pub(crate) async fn remove(mut self) -> Result<(), StorageError> {
         self.replace(None, Vec::new()).await
     }
 
-    async fn replace(&mut self, by: Option<&'static [u8]>, rows: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
-        let new = by.map(|data| Record { version: version(), schema: 1, data: data.into() });
+    async fn replace(&mut self, by: Option<Bytes>, rows: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
+        let new = by.map(|data| Record { version: version(), schema: 1, data });
         let old = self.record.as_ref().map(|record| record.version);
         self.storage.commit(&Commit { rows, ..Commit::replace(&self.place, old, new.clone()) }).await?;
         self.record = new;

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill::{
@@ -92,6 +93,26 @@ async fn index_that_decodes_no_state_stays_incomplete() {
         assert!(matches!(count, Err(FindError::Incomplete(_))), "{states} states: {count:?}");
     }
     assert_eq!(count_indexed(0, 0..0).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn index_is_built_despite_frequent_restarts() {
+    let storage = Scripted::new();
+    let price = |price: u64| Some(Record { version: price, schema: 1, data: price.encode_to_vec().into() });
+    let item = |number| ClusterIdentity::new("item", format!("{number:04}"));
+    for number in 0..3_000 {
+        storage.replace(&item(number), None, price(1)).await.unwrap();
+    }
+    // No member lives long enough to write all entries.
+    storage.delay_commits(Duration::from_secs(1));
+    let mut cluster = start_with_index(&storage).await;
+    for _ in 0..30 {
+        sleep(Duration::from_secs(3)).await;
+        cluster.crash(0).await;
+        cluster.restart(0).await;
+    }
+    storage.fail_all(Fault::Unavailable, |commit| commit.rows.iter().any(|(key, _)| key.starts_with(b"I")));
+    assert_eq!(cluster.member(0).context().find(PRICES).count().await, Ok(3_000));
 }
 
 fn has_reported_panic(cluster: &TestCluster) -> bool {
