@@ -4,6 +4,9 @@
 //! repeated field, whose order matters, and prost has no reflection. So the type's decoder is asked: a field is a map
 //! if an entry that is sent twice is kept once.
 
+#[cfg(test)]
+mod tests;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
