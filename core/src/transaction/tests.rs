@@ -1,1 +1,333 @@
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
 
+use bytes::Bytes;
+use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId, StableHasher};
+
+use super::Effect::{Commit, Deactivate, Enqueue, Flush, Pause, Reload, Reply, RunTurn, WakeGrain};
+use super::Verdict::{Aborted, Confirmed, Failed};
+use super::format::encoded;
+use super::keys::Table;
+use super::*;
+use crate::Outbox;
+
+/// A caller, a statement or an error.
+type Text = &'static str;
+type Effects = Vec<Effect<Text, Text, Text>>;
+
+const NOW: u64 = 1_000_000;
+const MEMBER: MemberId = MemberId::new(1);
+
+/// The version of the record when the grain activates.
+const LOADED: u64 = 7;
+
+struct Activation(Machine<Text, Text, Text>);
+
+impl Activation {
+    fn loaded() -> Self {
+        let mut this = Self(Machine::new(Arc::new(grain("alice")), MEMBER, ActivationEpoch::new(1), 0));
+        assert_eq!(this.load(LOADED), []);
+        this
+    }
+
+    fn step(&mut self, input: Input<Text, Text, Text>) -> Effects {
+        let mut out = Outbox::new();
+        self.0.handle(Environment { now: NOW, is_alive: &|_| false }, input, &mut out);
+        out.drain_effects().collect()
+    }
+
+    fn load(&mut self, version: u64) -> Effects {
+        self.step(Input::Loaded(self.0.begin_load(), Ok(Some(version))))
+    }
+
+    fn turn(&mut self, caller: Text, change: impl FnOnce(&mut Transaction<Text>)) -> Effects {
+        let mut transaction = Box::default();
+        change(&mut transaction);
+        self.step(Input::TurnEnded(caller, returned(), Some(transaction)))
+    }
+
+    /// A turn that saves the name of its caller as the state.
+    fn write(&mut self, caller: Text) -> Effects {
+        self.turn(caller, |turn| turn.save(state(caller), vec![]))
+    }
+
+    fn read(&mut self, caller: Text) -> Effects {
+        self.step(Input::TurnEnded(caller, returned(), None))
+    }
+
+    fn flush(&mut self) -> Effects {
+        self.step(Input::Flush)
+    }
+
+    fn stored(&mut self) -> Effects {
+        self.step(Input::Committed(Ok(())))
+    }
+
+    fn not_confirmed(&mut self, error: CommitError<Text>) -> Effects {
+        self.step(Input::Committed(Err(error)))
+    }
+
+    /// Has a save in flight whose outcome is unknown.
+    fn unsure() -> Self {
+        let mut this = Self::loaded();
+        assert_eq!(this.step(Input::Save("a", state("a"), vec![])), [Flush]);
+        assert_eq!(this.flush(), [Commit(saves(LOADED, 1, "a"))]);
+        assert_eq!(this.not_confirmed(CommitError::Unknown("timeout")), [Effect::Load(Load::Resolve)]);
+        this
+    }
+
+    /// Has found this call in its inbox, and has a ticket in its mailbox.
+    fn with_call(call: &StoredCall) -> Self {
+        let mut this = Self::loaded();
+        let inbox = Table::Inbox.of_grain(&grain("alice"));
+        assert_eq!(this.step(Input::Wake(Due::default())), [Effect::Scan(Scan::Inbox, vec![inbox], 2)]);
+        assert_eq!(this.step(Input::Scanned(Scan::Inbox, Ok(vec![(inbox_key(0), encoded(call))]))), [Enqueue]);
+        this
+    }
+}
+
+fn grain(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new("account", name)
+}
+
+fn returned() -> Outcome {
+    Outcome::Returned { name: String::new(), data: Bytes::new().into() }
+}
+
+fn state(data: Text) -> NewData {
+    NewData::Saved { schema: 1, data: data.into() }
+}
+
+/// The version that the activation's commit with this number gives.
+fn version(number: u64) -> u64 {
+    StableHasher::mix(number) >> 1
+}
+
+fn saves(old: u64, number: u64, data: Text) -> Write<Text> {
+    replaces(old, NewState::Record(Record { version: version(number), schema: 1, data: data.into() }))
+}
+
+/// A commit that keeps the state.
+fn changes(old: u64, number: u64, rows: Vec<(Bytes, RowChange)>) -> Write<Text> {
+    Write { rows, ..replaces(old, NewState::Version(version(number))) }
+}
+
+fn replaces(old: u64, new: NewState) -> Write<Text> {
+    Write { state: Some(StateChange { grain: grain("alice"), old: Some(old), new }), rows: vec![], statements: vec![] }
+}
+
+fn call(to: &str, sent: u64) -> StoredCall {
+    StoredCall { sent, ..StoredCall::new(&grain(to), "pay", Bytes::new(), 1) }
+}
+
+/// The key of the first call in the inbox after it was rewritten so often.
+fn inbox_key(revision: usize) -> Bytes {
+    (0..revision).fold(Table::Inbox.key(&grain("alice"), &[&[0; 8]]), |key, _| keys::next_revision(&key))
+}
+
+fn rewrites(revision: usize, call: &StoredCall) -> Vec<(Bytes, RowChange)> {
+    vec![(inbox_key(revision), RowChange::Remove), (inbox_key(revision + 1), RowChange::Set(encoded(call)))]
+}
+
+#[test]
+fn turns_during_a_commit_share_the_next() {
+    let mut alice = Activation::loaded();
+    assert_eq!(alice.write("a"), [Flush]);
+    assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
+    assert_eq!([alice.write("b"), alice.write("c")], [[], []]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Flush]);
+    assert_eq!(alice.flush(), [Commit(saves(version(1), 2, "c"))]);
+    assert_eq!(alice.stored(), [Reply("b", Confirmed), Reply("c", Confirmed)]);
+}
+
+#[test]
+fn read_waits_for_earlier_turns_only() {
+    let mut alice = Activation::loaded();
+    assert_eq!(alice.read("first"), [Reply("first", Confirmed)]);
+    alice.write("a");
+    alice.flush();
+    assert_eq!([alice.read("second"), alice.write("b")], [[], []]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Reply("second", Confirmed), Flush]);
+}
+
+#[test]
+fn commit_without_state_gives_a_new_version() {
+    let (mut alice, call) = (Activation::loaded(), call("bob", NOW));
+    let sent = vec![(Table::Inbox.key(&grain("bob"), &[]), RowChange::Append(encoded(&call)))];
+    for (old, number) in [(LOADED, 1), (version(1), 2)] {
+        assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Flush]);
+        assert_eq!(alice.flush(), [Commit(changes(old, number, sent.clone()))]);
+        assert_eq!(alice.stored(), [Reply("a", Confirmed), WakeGrain(grain("bob"))]);
+    }
+}
+
+#[test]
+fn failed_turn_stores_nothing_and_reloads() {
+    let (mut alice, mut transaction) = (Activation::loaded(), Box::<Transaction<Text>>::default());
+    transaction.save(state("a"), vec![]);
+    let ended = Input::TurnEnded("a", Outcome::Failed("bug".into()), Some(transaction));
+    assert_eq!(alice.step(ended), [Reload, Reply("a", Confirmed)]);
+}
+
+#[test]
+fn turn_with_sql_commits_alone() {
+    let mut alice = Activation::loaded();
+    alice.write("a");
+    assert_eq!(alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap()), []);
+    assert_eq!(alice.flush(), [Commit(saves(LOADED, 1, "a"))]);
+    assert_eq!(alice.stored(), [Reply("a", Confirmed), Flush]);
+    assert_eq!(alice.flush(), [Commit(Write { statements: vec!["INSERT"], ..changes(version(1), 2, vec![]) })]);
+}
+
+#[test]
+fn rejected_sql_fails_only_its_own_turn() {
+    let mut alice = Activation::loaded();
+    alice.turn("sql", |turn| turn.execute("INSERT", 6).unwrap());
+    alice.flush();
+    let rejected = CommitError::Statement("unique", Outcome::Rejected(Rejection::default()));
+    assert_eq!(alice.not_confirmed(rejected), [Reply("sql", Failed("unique")), Reload]);
+    assert_eq!(alice.write("b"), [Flush]);
+    assert_eq!(alice.flush(), [Commit(saves(LOADED, 2, "b"))]);
+}
+
+#[test]
+fn nothing_is_stored_on_top_of_a_failure() {
+    for error in [CommitError::Conflict, CommitError::NotStored, CommitError::Unknown] {
+        let mut alice = Activation::loaded();
+        alice.write("a");
+        alice.flush();
+        alice.write("b");
+        assert_eq!(alice.not_confirmed(error("lost")), [Deactivate, Reply("a", Failed("lost")), Reply("b", Aborted)]);
+        assert_eq!([alice.write("c"), alice.read("d")], [[Reply("c", Aborted)], [Reply("d", Aborted)]]);
+    }
+}
+
+#[test]
+fn load_of_another_version_ends_the_activation() {
+    let mut alice = Activation::loaded();
+    assert_eq!(alice.load(LOADED), []);
+    assert_eq!(alice.load(LOADED + 1), [Deactivate]);
+    assert_eq!(alice.step(Input::Save("a", state("a"), vec![])), [Reply("a", Aborted)]);
+    assert_eq!(alice.read("b"), [Reply("b", Aborted)]);
+}
+
+#[test]
+fn load_may_overlap_an_own_commit() {
+    for found in [LOADED, version(1)] {
+        let mut alice = Activation::loaded();
+        alice.write("a");
+        alice.flush();
+        let load = alice.0.begin_load();
+        alice.stored();
+        assert_eq!(alice.step(Input::Loaded(load, Ok(Some(found)))), []);
+        assert_eq!(alice.load(LOADED), [Deactivate], "a load that began after the commit");
+    }
+}
+
+#[test]
+fn unknown_save_is_resolved_by_the_version() {
+    for (found, effects) in [
+        (Ok(Some(version(1))), vec![Reply("a", Confirmed)]),
+        (Ok(Some(LOADED)), vec![Reply("a", Failed("timeout"))]),
+        (Ok(Some(LOADED + 1)), vec![Deactivate, Reply("a", Failed("timeout"))]),
+        (Err("down"), vec![Deactivate, Reply("a", Failed("timeout"))]),
+    ] {
+        assert_eq!(Activation::unsure().step(Input::Loaded(Load::Resolve, found)), effects, "{found:?}");
+    }
+}
+
+#[test]
+fn save_that_lands_late_ends_the_activation() {
+    let mut alice = Activation::unsure();
+    alice.step(Input::Loaded(Load::Resolve, Ok(Some(LOADED))));
+    assert_eq!(alice.load(version(1)), [Deactivate]);
+}
+
+#[test]
+fn durable_call_is_removed_with_its_changes() {
+    let call = call("alice", NOW);
+    let mut alice = Activation::with_call(&call);
+    assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(call))]);
+    assert_eq!(alice.write("a"), [Flush]);
+    let rows = vec![(inbox_key(0), RowChange::Remove)];
+    assert_eq!(alice.flush(), [Commit(Write { rows, ..saves(LOADED, 1, "a") })]);
+}
+
+#[test]
+fn old_call_is_marked_and_released_on_close() {
+    let call = call("alice", NOW - 5_000);
+    let marked = StoredCall { running_on: MEMBER.to_bytes().to_vec().into(), ..call.clone() };
+    for (end, releases) in [(Input::Close, true), (Input::Abort, false)] {
+        let mut alice = Activation::with_call(&call);
+        assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);
+        assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &marked)))]);
+        assert_eq!(alice.stored(), []);
+        assert_eq!(alice.step(Input::Ticket), [RunTurn(Box::new(marked.clone()))]);
+        assert_eq!(alice.step(end), Vec::from_iter(releases.then_some(Flush)));
+        assert_eq!(alice.flush(), Vec::from_iter(releases.then(|| Commit(Write::of_rows(rewrites(1, &call))))));
+    }
+}
+
+#[test]
+fn marker_of_a_lost_member_counts_a_death() {
+    let on = |member: MemberId| StoredCall { running_on: member.to_bytes().to_vec().into(), ..call("alice", NOW) };
+    let mut alice = Activation::with_call(&on(MemberId::new(2)));
+    assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);
+    let last_error = "its process has ended while it was handled".into();
+    let charged = StoredCall { deaths: 1, last_error, ..on(MEMBER) };
+    assert_eq!(alice.flush(), [Commit(changes(LOADED, 1, rewrites(0, &charged)))]);
+}
+
+/// Runs one tick over sorted rows. Returns the number of rows that it has read, and the grains that it has woken.
+fn tick(sweeper: &mut Sweeper, rows: &[(Bytes, Bytes)]) -> (usize, Vec<ClusterIdentity>) {
+    let (mut read, mut woken, mut out) = (0, Vec::new(), Outbox::new());
+    let mut next = Some(Response::Tick);
+    while let Some(response) = next.take() {
+        sweeper.handle(NOW, response, &mut out);
+        for request in out.drain_effects() {
+            match request {
+                Request::Wake(grain, _) => woken.push(grain),
+                Request::Scan(ranges, limit) => {
+                    let scan = |Range { start, end }| {
+                        let first = rows.partition_point(|(key, _)| *key < start);
+                        rows.iter().skip(first).take_while(move |(key, _)| *key < end).take(limit).cloned()
+                    };
+                    let found: Rows = ranges.into_iter().flat_map(scan).collect();
+                    read += found.len();
+                    next = Some(Response::Scanned(found));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+    (read, woken)
+}
+
+#[test]
+fn sweeper_tick_is_bounded_and_starves_nobody() {
+    let names = (0..).map(|number: u32| grain(&alloc::format!("{number}")));
+    let grains: Vec<_> = names.filter(|grain| keys::slot(grain) == 0).take(1_000).collect();
+    let inbox = |grain, number: u64| (Table::Inbox.key(grain, &[&number.to_be_bytes()]), encoded(&call("any", 1)));
+    let due = |grain, time: u64| (keys::due(&Table::Schedule.key(grain, &[&[0; 16]]), time), Bytes::new());
+    let rows_of = |row: &dyn Fn(usize, u64) -> (Bytes, Bytes)| {
+        let mut rows: Rows = (0..20_000).map(|number| row(number / 20, number as u64)).collect();
+        rows.sort();
+        rows
+    };
+    let inboxes = rows_of(&|position, number| inbox(&grains[position], number));
+    let schedule = rows_of(&|position, number| due(&grains[position], number));
+
+    for (rows, max_read, ticks) in [(inboxes, 512, 8), (schedule, 128 + 16 * 512, 3)] {
+        let (mut sweeper, mut all) = (Sweeper::new(0), alloc::collections::BTreeSet::new());
+        for _ in 0..ticks {
+            let (read, woken) = tick(&mut sweeper, &rows);
+            assert!(read <= max_read, "{read} rows");
+            all.extend(woken.into_iter().map(|grain| grain.identity));
+        }
+        assert_eq!(all.len(), grains.len());
+    }
+}
