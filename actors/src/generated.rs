@@ -1,4 +1,4 @@
-//! What the code that `#[grain]` writes calls, and `gristmill-testkit`. Not for users.
+//! What the code that `#[grain]` writes calls, `gristmill-grpc` and `gristmill-testkit`. Not for users.
 //!
 //! A typed call is named after its method, and its reply has no name.
 
@@ -23,6 +23,8 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
     let activation = ActivationId::new(NonZeroU64::MAX);
     GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
 }
+
+pub use gristmill_core::transaction::sort_maps;
 
 pub use crate::timer::jump_clock;
 

@@ -9,6 +9,7 @@ use tonic::metadata::MetadataMap;
 use tonic::server::UnaryService;
 use tonic::{Request, Response, Status};
 
+use crate::maps::Maps;
 use crate::status::{failed, invalid};
 
 /// A call ends a tenth before the client's deadline, but at most this much, so that the client learns how it has ended.
@@ -19,6 +20,8 @@ pub(crate) struct Method {
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
     pub(crate) is_idempotent: bool,
+    /// None if the request has no map.
+    pub(crate) maps: Option<Maps>,
 }
 
 impl UnaryService<Bytes> for &Method {
@@ -27,8 +30,15 @@ impl UnaryService<Bytes> for &Method {
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
         let (grain, method, message) = (self.grain(request.metadata()), self.name, request.into_inner());
+        let has_key = matches!(grain, Ok((_, true)));
+        let message = match &self.maps {
+            // The grain compares calls with a key by their bytes.
+            Some(maps) if has_key => maps.sort(message),
+            _ => message,
+        };
+        let is_idempotent = self.is_idempotent;
         Box::pin(async move {
-            let (grain, may_run_again) = grain?;
+            let (grain, may_run_again) = (grain?.0, is_idempotent || has_key);
             let reply = grain.request_encoded(method, message).await.map_err(|error| failed(&error, may_run_again))?;
             Ok(Response::new(reply.data()))
         })
@@ -36,7 +46,7 @@ impl UnaryService<Bytes> for &Method {
 }
 
 impl Method {
-    /// The grain with the options of the call, and whether that may be repeated although it has run.
+    /// The grain with the options of the call, and whether the call has an idempotency key.
     fn grain(&self, metadata: &MetadataMap) -> Result<(GrainRef, bool), Status> {
         let name =
             text(metadata, "grain", "grain-bin")?.ok_or_else(|| invalid("name the grain in the metadata `grain`"))?;
@@ -54,7 +64,7 @@ impl Method {
         if let Some(traceparent) = header("traceparent").filter(|it| it.len() <= 256) {
             grain = grain.traceparent(traceparent);
         }
-        Ok((grain, self.is_idempotent || key.is_some()))
+        Ok((grain, key.is_some()))
     }
 }
 

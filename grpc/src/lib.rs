@@ -19,6 +19,7 @@
 mod call;
 mod codec;
 mod health;
+mod maps;
 mod status;
 
 use std::sync::Arc;
@@ -35,8 +36,12 @@ use tonic_reflection::server::Builder;
 use crate::call::Method;
 use crate::codec::Encoded;
 use crate::health::Health;
+use crate::maps::Schema;
 
 /// Passes gRPC calls on to grains, from a member or a client. It does not decode the messages.
+///
+/// Clients may encode a `map` in any order. In a call with a key the gateway sorts the entries, so that an equal
+/// message is recognized as a duplicate.
 #[derive(Debug)]
 #[must_use = "it does nothing until a server has its routes"]
 pub struct Gateway {
@@ -103,9 +108,11 @@ impl Gateway {
             .add_service(self.reflection().build_v1().map_err(malformed)?)
             .add_service(self.reflection().build_v1alpha().map_err(malformed)?)
             .into_axum_router();
-        for Service { name: service, kind, methods, .. } in self.services {
+        for Service { name: service, kind, methods, descriptors } in self.services {
+            let schema = Schema::decode(descriptors).map_err(|error| GatewayError::Descriptors(error.to_string()))?;
             for &(path, name, is_idempotent) in methods {
-                let method = Arc::new(Method { cluster: self.cluster.clone(), kind, name, is_idempotent });
+                let maps = schema.maps_of_request(service, path);
+                let method = Arc::new(Method { cluster: self.cluster.clone(), kind, name, is_idempotent, maps });
                 let handler = move |request: Request| async move {
                     Grpc::new(Encoded).max_decoding_message_size(self.message_limit).unary(&*method, request).await
                 };

@@ -1,6 +1,7 @@
 //! A client of tonic calls a member over TLS. The example `grpc` shows reflection, and a member that is killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use gristmill::prost::Message;
 use gristmill::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, ErrorCode, GrainContext, GrainError, MemoryStorage,
     ProtoService, Reply, Shutdown,
@@ -54,28 +55,87 @@ impl Counter for Sum {
     }
 }
 
+/// A `Basket` as it is sent: the entries of a map look like the elements of a repeated field.
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "gristmill::prost")]
+struct Basket {
+    #[prost(message, repeated, tag = "1")]
+    items: Vec<Line>,
+    #[prost(message, repeated, tag = "2")]
+    lines: Vec<Line>,
+    #[prost(message, repeated, tag = "3")]
+    gifts: Vec<Basket>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(prost_path = "gristmill::prost")]
+struct Line {
+    #[prost(string, tag = "1")]
+    key: String,
+    #[prost(uint64, tag = "2")]
+    value: u64,
+}
+
+#[gristmill::grain]
+trait Till {
+    /// Returns the basket as it has arrived.
+    async fn pay(&mut self, basket: Basket) -> Result<Basket, GrainError>;
+}
+
+impl ProtoService for TillClient {
+    const SERVICE: &str = "test.Till";
+    const METHODS: &[(&str, &str, bool)] = &[("Pay", "pay", true)];
+    // package test;
+    // message Basket { map<string, uint64> items = 1; repeated Line lines = 2; repeated Basket gifts = 3; }
+    // message Line { string key = 1; uint64 value = 2; }
+    // service Till { rpc Pay(Basket) returns (Basket); }
+    const DESCRIPTORS: &[u8] = b"\
+        \x0a\x82\x02\x0a\x0atill.proto\x12\x04test\x22\x96\x01\x0a\x06Basket\x12&\x0a\x05items\x18\x01\x20\x03(\
+        \x0b2\x17.test.Basket.ItemsEntry\x12\x19\x0a\x05lines\x18\x02\x20\x03(\x0b2\x0a.test.Line\x12\x1b\x0a\x05g\
+        ifts\x18\x03\x20\x03(\x0b2\x0c.test.Basket\x1a,\x0a\x0aItemsEntry\x12\x0b\x0a\x03key\x18\x01\x20\x01(\x09\
+        \x12\x0d\x0a\x05value\x18\x02\x20\x01(\x04:\x028\x01\x22\x22\x0a\x04Line\x12\x0b\x0a\x03key\x18\x01\x20\
+        \x01(\x09\x12\x0d\x0a\x05value\x18\x02\x20\x01(\x042)\x0a\x04Till\x12!\x0a\x03Pay\x12\x0c.test.Basket\x1a\
+        \x0c.test.Basketb\x06proto3";
+}
+
+struct Mirror;
+
+impl Till for Mirror {
+    async fn pay(&mut self, basket: Basket) -> Result<Basket, GrainError> {
+        Ok(basket)
+    }
+}
+
 async fn start() -> (Cluster, ClusterContext, Channel) {
     let config = ClusterConfig::builder("test").kind(Sum::kind(|| Sum(0))).storage(MemoryStorage::new());
-    let config = config.request_timeout(std::time::Duration::from_secs(2));
+    let config = config.kind(Mirror::kind(|| Mirror)).request_timeout(std::time::Duration::from_secs(2));
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let channel = Channel::from_shared(format!("https://{}", incoming.local_addr().unwrap())).unwrap();
     let tls = ServerTlsConfig::new()
         .identity(Identity::from_pem(include_str!("certificates/tls.crt"), include_str!("certificates/tls.key")));
-    let routes = Gateway::new(&context).service::<CounterClient>().routes().unwrap();
+    let routes = Gateway::new(&context).service::<CounterClient>().service::<TillClient>().routes().unwrap();
     tokio::spawn(Server::builder().tls_config(tls).unwrap().add_routes(routes).serve_with_incoming(incoming));
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(include_str!("certificates/ca.crt")));
     (cluster, context, channel.tls_config(tls.domain_name("shop.internal")).unwrap().connect().await.unwrap())
 }
 
 async fn call(channel: &Channel, method: &str, metadata: &[(&str, &str)]) -> Result<String, Status> {
-    let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(()));
+    send(channel, &format!("/test.Counter/{method}"), metadata, ()).await
+}
+
+async fn send<M: Message + 'static, R: Message + Default + 'static>(
+    channel: &Channel,
+    path: &str,
+    metadata: &[(&str, &str)],
+    message: M,
+) -> Result<R, Status> {
+    let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(message));
     *request.metadata_mut() = MetadataMap::from_headers(
         metadata.iter().map(|(key, value)| (key.parse().unwrap(), value.parse().unwrap())).collect(),
     );
     client.ready().await.unwrap();
-    let path = format!("/test.Counter/{method}").parse().unwrap();
-    Ok(client.unary(request, path, tonic_prost::ProstCodec::default()).await?.into_inner())
+    Ok(client.unary(request, path.parse().unwrap(), tonic_prost::ProstCodec::default()).await?.into_inner())
 }
 
 /// The code, whether the grain ran, and whether it is safe to repeat the call.
@@ -97,6 +157,25 @@ async fn metadata_gives_grain_key_deadline_and_trace() {
         let echo = call(&channel, "Echo", &[("grain", "a"), ("grpc-timeout", timeout), ("traceparent", "t")]).await;
         assert_eq!(echo.unwrap(), r#"59 min, Some("t")"#);
     }
+}
+
+#[tokio::test]
+async fn equal_maps_are_the_same_keyed_call() {
+    let (_cluster, _, channel) = start().await;
+    let pay = async |metadata, basket| send::<Basket, Basket>(&channel, "/test.Till/Pay", metadata, basket).await;
+    let entries = |keys: &str| keys.chars().map(|key| Line { key: key.into(), value: key.into() }).collect();
+    let basket = |items, lines| {
+        let gift = Basket { items: entries(items), lines: entries(lines), gifts: Vec::new() };
+        Basket { gifts: vec![gift.clone()], ..gift }
+    };
+    let keyed = [("grain", "a"), ("once", "order")];
+    for items in ["bca", "cba", "abc"] {
+        assert_eq!(pay(&keyed, basket(items, "yx")).await.unwrap(), basket("abc", "yx"));
+    }
+    for other in [basket("abd", "yx"), basket("abc", "xy")] {
+        assert_eq!(pay(&keyed, other).await.unwrap_err().code(), Code::InvalidArgument);
+    }
+    assert_eq!(pay(&keyed[..1], basket("cba", "yx")).await.unwrap(), basket("cba", "yx"), "a call without a key");
 }
 
 #[tokio::test]
