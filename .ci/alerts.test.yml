@@ -22,6 +22,24 @@ tests:
       - { series: 'gristmill_stored_calls_wait_seconds{job="ill"}', values: 0+60x40 }
       - { series: 'gristmill_stored_calls_wait_seconds{job="well"}', values: 1+0x20 70 130 1+0x17 }
 
+      - { series: 'gristmill_durable_calls_waiting{job="ill", instance="a"}', values: 6000+0x40 }
+      - { series: 'gristmill_durable_calls_waiting{job="ill", instance="b"}', values: 6000+0x40 }
+      - { series: 'gristmill_durable_calls_waiting{job="well", instance="a"}', values: 4000+0x20 50000+0x10 4000+0x8 }
+      - { series: 'gristmill_durable_calls_waiting{job="well", instance="b"}', values: 6000+0x40 }
+
+      - { series: 'gristmill_durable_calls_failing{job="ill", instance="a"}', values: 0+0x40 }
+      - { series: 'gristmill_durable_calls_failing{job="ill", instance="b"}', values: 1+0x40 }
+      - { series: 'gristmill_durable_calls_failing{job="well", instance="a"}', values: 0+0x20 3+0x10 0+0x8 }
+
+      - { series: 'gristmill_durable_calls_scheduled{job="ill", instance="a"}', values: 600000+0x40 }
+      - { series: 'gristmill_durable_calls_scheduled{job="ill", instance="b"}', values: 600000+0x40 }
+      - { series: 'gristmill_durable_calls_scheduled{job="well", instance="a"}', values: 500000+0x40 }
+      - { series: 'gristmill_durable_calls_scheduled{job="well", instance="b"}', values: 500000+0x40 }
+
+      - { series: 'gristmill_durable_calls_refused{job="ill", instance="a"}', values: 0+0x40 }
+      - { series: 'gristmill_durable_calls_refused{job="ill", instance="b"}', values: 0+0x20 1+0x19 }
+      - { series: 'gristmill_durable_calls_refused{job="well", instance="a"}', values: 0+0x20 1 1 0+0x17 }
+
       - { series: 'gristmill_ready{job="ill", instance="isolated"}', values: 1 0+0x39 }
       - { series: 'gristmill_ready{job="ill", instance="ended"}', values: 1 stale }
       - { series: 'up{job="ill", instance="ended"}', values: 1 0+0x39 }
@@ -48,6 +66,10 @@ tests:
           - { labels: '{job="ill", alertname="GristmillCallsFail"}', value: 1 }
           - { labels: '{job="ill", alertname="GristmillCallsAreSlow"}', value: 1 }
           - { labels: '{job="ill", alertname="GristmillStoredCallsWait"}', value: 1 }
+          - { labels: '{job="ill", alertname="GristmillDurableCallsBackUp"}', value: 1 }
+          - { labels: '{job="ill", alertname="GristmillDurableCallsFail"}', value: 1 }
+          - { labels: '{job="ill", alertname="GristmillTooManyScheduledCalls"}', value: 1 }
+          - { labels: '{job="ill", alertname="GristmillDurableCallsAreRefused"}', value: 1 }
           - { labels: '{job="ill", alertname="GristmillNodeDoesNotServe"}', value: 2 }
           - { labels: '{job="ill", alertname="GristmillTooFewMembers"}', value: 1 }
           - { labels: '{job="ill", alertname="GristmillMessagesAreLost"}', value: 1 }

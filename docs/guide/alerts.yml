@@ -26,6 +26,35 @@ groups:
         annotations:
           summary: "Stored calls have waited for {{ $value | humanizeDuration }}"
 
+      # Each of these gauges covers the slots of one member, so the sum covers the cluster.
+      - alert: GristmillDurableCallsBackUp
+        expr: sum by (job) (gristmill_durable_calls_waiting) > 10000
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value | humanize }} durable calls wait for their grains"
+
+      - alert: GristmillDurableCallsFail
+        expr: sum by (job) (gristmill_durable_calls_failing) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value | humanize }} durable calls have failed and are being retried"
+
+      - alert: GristmillTooManyScheduledCalls
+        expr: sum by (job) (gristmill_durable_calls_scheduled) > 1000000
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value | humanize }} calls are scheduled: check that obsolete ones are cancelled"
+
+      - alert: GristmillDurableCallsAreRefused
+        expr: sum by (job) (gristmill_durable_calls_refused) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value | humanize }} durable calls were refused, and stay until they are retried or removed"
+
       # A process that has ended exports nothing: the second line finds it, in a job that had Gristmill within a day.
       - alert: GristmillNodeDoesNotServe
         expr: |
