@@ -187,9 +187,11 @@ impl Turn {
     }
 
     /// Deletes this grain in the commit of this turn: its state, rows and index entries, the answers to its idempotency
-    /// keys, the calls that it has scheduled, and the calls to it that are waiting, failing or refused. Its reminders
-    /// are removed just before the commit. The activation then ends without `on_deactivate`.
+    /// keys, the calls that it has scheduled, and the calls to it that are waiting, failing or refused. The activation
+    /// then ends without `on_deactivate`.
     ///
+    /// - Its reminders are removed just before the commit, and put back if a statement is rejected. After a crash or a
+    ///   failure of the storage the grain may be left without them: delete it again.
     /// - Calls that it has sent to other grains are still delivered, including those of this turn. The statements of
     ///   this turn run too, so that it can delete from your tables. Its other changes are dropped.
     /// - A call to it that has a [fallback](Sent::or) counts as refused, so that the fallback is sent.

@@ -135,6 +135,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.status == Status::Open
     }
 
+    /// Whether the activation has deleted its grain, is stale, or has had a commit fail.
+    #[must_use]
+    pub fn is_broken(&self) -> bool {
+        self.status == Status::Broken
+    }
+
     /// Whether no commit is pending.
     #[must_use]
     pub fn is_settled(&self) -> bool {

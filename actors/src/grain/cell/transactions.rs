@@ -52,9 +52,14 @@ impl<G: Grain> Cell<G> {
     /// Ends a turn with SQL or a deletion, and returns when its commit has ended.
     pub(super) async fn end_exclusive_turn(&self, driver: &Arc<Driver>, answer: Result<Reply, GrainError>) {
         let ended = || async {
-            let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(()) };
-            self.end_turn(prepared.map_err(|error| error.of_reading().into()).and(answer));
+            let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(Vec::new()) };
+            let (reminders, answer) = match prepared {
+                Ok(reminders) => (reminders, answer),
+                Err(error) => (Vec::new(), Err(error.of_reading().into())),
+            };
+            self.end_turn(answer);
             driver.settled().await;
+            driver.restore_reminders(reminders).await;
         };
         // As the code of a turn, so that callers are told when their deadline passes meanwhile.
         if let Err(broken) = self.run(None, &mut self.running(false), ended).await {

@@ -4,7 +4,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Transaction};
+use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Transaction, keys};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -14,8 +14,8 @@ use super::io::Io;
 use super::{Caller, Driver, Input, Next, Waits};
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::index;
-use crate::persistence::store::scan_all;
-use crate::storage::{RowChange, Sql, StorageError, wall_clock};
+use crate::persistence::store::{scan, scan_all};
+use crate::storage::{Reminder, RowChange, Sql, StorageError, wall_clock};
 
 /// A transactional turn while it runs.
 #[derive(Default)]
@@ -149,26 +149,44 @@ impl Driver {
         self.turn(|turn| turn.transaction.is_exclusive()).unwrap_or(false)
     }
 
-    /// Loads what the commit of such a turn needs. For a deletion, also removes the reminders: they cannot be part of a
-    /// commit, and one that was left would bring the grain back.
-    pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<(), StorageError> {
+    /// Loads what the commit of such a turn needs. For a deletion, also removes and returns the reminders: they cannot
+    /// be part of a commit, and one that was left would bring the grain back.
+    pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
         if !self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false) {
-            return self.learn_version().await;
+            return self.learn_version().await.map(|()| Vec::new());
         }
+        // A storage without transactions fails here, before it has lost a reminder.
+        self.note(scan(&*self.storage, keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
         let indexes = self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let entries = index::entries(indexes, &self.grain.identity, record.as_ref());
         self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
+        let mut removed = Vec::new();
         loop {
             let reminders = match self.storage.reminders(&self.grain).await {
                 Err(StorageError::NoReminders) => Vec::new(),
                 reminders => self.note(reminders)?,
             };
-            let Some(reminder) = reminders.first() else { return Ok(()) };
+            let Some(reminder) = reminders.into_iter().next() else { return Ok(removed) };
             match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
                 // A periodic one was called meanwhile.
                 Err(StorageError::StaleWriter) => {}
-                removed => self.note(removed)?,
+                result => self.note(result).map(|()| removed.push(reminder))?,
+            }
+        }
+    }
+
+    /// Puts back the reminders of a deletion that was rejected. To be called when the driver has
+    /// [settled](Self::settled).
+    pub(crate) async fn restore_reminders(&self, reminders: Vec<Reminder>) {
+        // After a failed commit the grain may be deleted nevertheless.
+        if self.lock().machine.is_broken() {
+            return;
+        }
+        for reminder in reminders {
+            let method = reminder.method.clone();
+            if let Err(error) = self.storage.replace_reminder(&self.grain, &method, None, Some(reminder)).await {
+                tracing::warn!(identity = %self.grain, %method, %error, "a rejected deletion has lost a reminder");
             }
         }
     }
