@@ -33,8 +33,8 @@ impl ClusterContext {
     /// Lists the durable calls of the whole cluster that have a status, `limit` at most. For the next page, pass the
     /// last call as `after`. The calls of one grain are adjacent; there is no other order.
     ///
-    /// It reads the storage, so only a member can call it. Calls that are waiting, failing or scheduled are stored
-    /// together: finding few of one status may take reading all of them.
+    /// It reads the storage, so a client without one cannot call it. Calls that are waiting, failing or scheduled are
+    /// stored together: finding few of one status may take reading all of them.
     ///
     /// ```
     /// use gristmill::{CallStatus, ClusterContext, StorageError};

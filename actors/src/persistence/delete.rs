@@ -16,8 +16,8 @@ impl GrainRef {
     /// Deletes everything that is stored of this grain, as [`Turn::delete_grain`](crate::Turn::delete_grain) does. It
     /// takes its turn after the calls that the grain has received.
     ///
-    /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts. A client cannot. A
-    /// [ractor actor](crate::Kind::actor) refuses.
+    /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts. A client without a
+    /// storage cannot. A [ractor actor](crate::Kind::actor) refuses.
     ///
     /// # Errors
     /// See [`RequestError`]. Calling again does no harm.
