@@ -21,6 +21,7 @@ macro_rules! on_each_database {
 }
 
 mod backlog;
+mod delete;
 mod find;
 #[path = "../storage/folder.rs"]
 mod folder;
