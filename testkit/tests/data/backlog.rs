@@ -7,15 +7,18 @@ use gristmill::{GrainContext, GrainError, PostgresStorage, Sql, State, Timing, T
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
-use crate::PATIENCE;
 use crate::postgres::Server;
+use crate::{Database, PATIENCE, Storage};
 
-const CALLS: usize = 1_000;
+struct Backlog {
+    /// The slow statement of each call.
+    statement: &'static str,
+    calls: usize,
+    /// The test ends when so many calls are done.
+    observed: i64,
+}
 
-/// The test ends when so many calls of the backlog are done.
-const OBSERVED: i64 = 150;
-
-/// Calls of the backlog that may finish during one live save: three on each of the ten connections.
+/// Calls of the backlog that may finish during one live save: on PostgreSQL, three for each connection.
 const MAX_OVERTAKING: i64 = 30;
 
 #[gristmill::grain]
@@ -25,7 +28,7 @@ trait Export {
     async fn run(&mut self, turn: &Turn) -> Result<(), GrainError>;
 }
 
-struct SlowExport;
+struct SlowExport(&'static str);
 
 impl Export for SlowExport {
     async fn plan(&mut self, time: u64, turn: &Turn) -> Result<(), GrainError> {
@@ -35,7 +38,7 @@ impl Export for SlowExport {
     }
 
     async fn run(&mut self, turn: &Turn) -> Result<(), GrainError> {
-        turn.execute(Sql::new("INSERT INTO exports SELECT 1 FROM pg_sleep(0.2)"));
+        turn.execute(Sql::new(self.0));
         Ok(())
     }
 }
@@ -60,17 +63,32 @@ impl Cart for Items {
 }
 
 #[tokio::test]
-async fn live_saves_do_not_wait_behind_a_backlog() {
+async fn live_saves_pass_a_backlog_on_postgres() {
     let Some(server) = Server::shared().await else { return };
     // No pooler: the storage's own connections are the limit.
     let storage = PostgresStorage::connect(&server.create("backlog", "").await).await.unwrap();
     storage.execute_batch("CREATE TABLE exports (one INT)").await.unwrap();
     let session = server.session("backlog").await;
     let done = async || session.query_one("SELECT count(*) FROM exports", &[]).await.unwrap().get::<_, i64>(0);
+    let backlog = Backlog { statement: "INSERT INTO exports SELECT 1 FROM pg_sleep(0.2)", calls: 1_000, observed: 150 };
+    save_during(backlog, Storage::Postgres(storage), done).await;
+}
+
+#[tokio::test]
+async fn live_saves_pass_a_backlog_on_sqlite() {
+    let database = Database::sqlite("backlog");
+    database.run("CREATE TABLE exports (one INT)").await;
+    let statement = "WITH RECURSIVE slow (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM slow WHERE n < 30000) \
+        INSERT INTO exports SELECT count(*) FROM slow";
+    let done = async || database.number("SELECT count(*) FROM exports").await;
+    save_during(Backlog { statement, calls: 140, observed: 120 }, database.storage.clone(), done).await;
+}
+
+async fn save_during(Backlog { statement, calls, observed }: Backlog, storage: Storage, done: impl AsyncFn() -> i64) {
     let cluster = TestCluster::builder()
         .timing(Timing { membership: Timing::lan().membership, ..Timing::test() })
-        .configure(move |config| config.storage(storage.clone()).request_timeout(PATIENCE))
-        .kind(SlowExport::kind(|| SlowExport))
+        .configure(move |config| storage.add_to(config).request_timeout(PATIENCE))
+        .kind(SlowExport::kind(move || SlowExport(statement)))
         .kind(Items::kind(Items::default))
         .start()
         .await;
@@ -81,7 +99,7 @@ async fn live_saves_do_not_wait_behind_a_backlog() {
     let hour = Duration::from_secs(60 * 60);
     let due = (SystemTime::now() + hour).duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let plan = async |name: usize| ExportClient::new(context, name.to_string()).plan(due).await;
-    try_join_all((0..CALLS).map(plan)).await.unwrap();
+    try_join_all((0..calls).map(plan)).await.unwrap();
     cluster.jump(hour);
 
     let deadline = Instant::now() + PATIENCE;
@@ -90,7 +108,7 @@ async fn live_saves_do_not_wait_behind_a_backlog() {
         cart.add().await.unwrap();
         let after = done().await;
         assert!(after - before <= MAX_OVERTAKING, "a save waited for {} calls of the backlog", after - before);
-        if after >= OBSERVED {
+        if after >= observed {
             break;
         }
         assert!(Instant::now() < deadline, "the backlog is starved: {after} calls are done");

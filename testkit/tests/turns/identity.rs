@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use futures_util::future::join_all;
-use gristmill::{ErrorCode, GrainContext, GrainError, RequestError, State, Turn};
+use gristmill::{Call, ErrorCode, GrainContext, GrainError, Reply, RequestError, State, Turn};
 use gristmill_testkit::TestCluster;
 
 use crate::journal::{SECOND, becomes};
@@ -15,6 +15,11 @@ struct Basket {
     items: HashMap<String, u64>,
     #[prost(message, repeated, tag = "2")]
     gifts: Vec<Basket>,
+}
+
+impl prost::Name for Basket {
+    const NAME: &str = "Basket";
+    const PACKAGE: &str = "test";
 }
 
 /// Each `HashMap` has its own iteration order, so equal baskets are encoded differently.
@@ -57,6 +62,12 @@ impl Checkout for Till {
 
     async fn payments(&self) -> Result<u64, GrainError> {
         Ok(*self.0)
+    }
+
+    /// Counts as a payment, and returns the basket.
+    async fn receive(&mut self, call: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        self.0.save(|payments| *payments += 1).await?;
+        Reply::message(&call.decode::<Basket>()?)
     }
 }
 
@@ -126,4 +137,20 @@ async fn scheduled_call_is_cancelled_by_equal_map() {
         checkout.cancel(basket()).await.unwrap();
     }
     assert_eq!(payments_once_idle(&storage, &checkout).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn untyped_request_with_equal_map_runs_once() {
+    let (_cluster, _, checkout) = start().await;
+    let keyed = checkout.grain().clone().once("key");
+    let order = || Basket { gifts: vec![basket(), Basket::default()], ..basket() };
+    for _ in 0..20 {
+        assert_eq!(keyed.request(order()).await, Ok(order()));
+        keyed.notify(order()).await.unwrap();
+    }
+    let mut other = order();
+    other.gifts.reverse();
+    let answer = keyed.request::<_, Basket>(other).await;
+    assert!(matches!(&answer, Err(RequestError::Rejected(it)) if it.code == ErrorCode::InvalidArgument), "{answer:?}");
+    assert_eq!(checkout.payments().await, Ok(1));
 }

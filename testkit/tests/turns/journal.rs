@@ -72,6 +72,7 @@ pub(crate) enum Trouble {
     ActivationPanics,
     AppendFails,
     AppendHangs,
+    AppendRejects,
 }
 
 /// Shared by a test and all its journals.
@@ -111,6 +112,7 @@ impl Journal for Notebook {
         self.controls.lock().unwrap().attempts += 1;
         match self.trouble() {
             Some(Trouble::AppendFails) => return Err(GrainError::internal("on purpose")),
+            Some(Trouble::AppendRejects) => return Err(GrainError::new(ErrorCode::NotFound, "no such page")),
             Some(Trouble::AppendHangs) => std::future::pending().await,
             _ => self.numbers.save(|numbers| numbers.all.push(number)).await?,
         }

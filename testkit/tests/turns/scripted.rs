@@ -51,6 +51,8 @@ struct Script {
     held: Option<(Commit, Fault)>,
     commit_latency: Duration,
     scan_latency: Option<ScanLatency>,
+    /// Scans of the keys with this tag are reported as `Unavailable`.
+    unreadable: Option<u8>,
     /// Listing this kind panics.
     panics_on_list: Option<&'static str>,
     reads: Reads,
@@ -104,6 +106,11 @@ impl Scripted {
     /// Delays the result of each scan, by its first key. The rows are read before the delay.
     pub(crate) fn delay_scans(&self, latency: impl FnMut(&[u8]) -> Duration + Send + 'static) {
         self.script().scan_latency = Some(Box::new(latency));
+    }
+
+    /// Fails the scans of the keys that begin with this tag, or no scans.
+    pub(crate) fn fail_scans(&self, tag: Option<u8>) {
+        self.script().unreadable = tag;
     }
 
     pub(crate) fn panic_on_list(&self, kind: &'static str) {
@@ -182,6 +189,9 @@ impl GrainStorage for Scripted {
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         Box::pin(async move {
+            if self.script().unreadable.is_some_and(|tag| keys.start.starts_with(&[tag])) {
+                return Err(StorageError::Unavailable("no connection".into()));
+            }
             let rows = self.backend.scan(keys.clone(), order, limit).await?;
             let latency = {
                 let mut script = self.script();
