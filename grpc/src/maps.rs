@@ -69,7 +69,7 @@ impl Maps {
     /// A malformed message stays as it is, for the grain to reject.
     pub(crate) fn sort(&self, message: Bytes) -> Bytes {
         let mut message = Vec::from(message);
-        sort_maps(&mut message, &mut |path, _| self.type_at(path).is_some_and(|field| field.is_map_entry));
+        sort_maps(&mut message, |path, _| self.type_at(path).is_some_and(|field| field.is_map_entry));
         message.into()
     }
 

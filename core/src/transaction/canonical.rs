@@ -24,7 +24,7 @@ const ORDER_PROBES: usize = 64;
 pub fn encode_canonical<M: Message + Default>(message: &M) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     let recode = |probe: &[u8]| M::decode(probe).ok().map(|message| message.encode_to_vec());
-    sort_maps(&mut bytes, &mut |path, [first, second]| {
+    sort_maps(&mut bytes, |path, [first, second]| {
         // The order of a `BTreeMap` stays, since stored ids depend on it.
         let pair = nest(path, &[first, second]);
         let once = recode(&pair);
@@ -40,7 +40,7 @@ pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
         message.clear();
         message.merge(probe).ok().map(|()| message.encode_to_vec())
     };
-    sort_maps(&mut bytes, &mut |path, [first, _]| is_map(path, first, &mut recode));
+    sort_maps(&mut bytes, |path, [first, _]| is_map(path, first, &mut recode));
     bytes
 }
 
@@ -48,13 +48,12 @@ pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
 ///
 /// `is_map` gets the field numbers that lead to a field which looks like an unsorted map, and two of its entries. It is
 /// asked once for each path.
-pub fn sort_maps(message: &mut [u8], is_map: &mut dyn FnMut(&[u32], [&[u8]; 2]) -> bool) {
+pub fn sort_maps(message: &mut [u8], is_map: impl FnMut(&[u32], [&[u8]; 2]) -> bool) {
     Sorter { is_map, path: Vec::new(), known: BTreeMap::new() }.sort(message);
 }
 
-struct Sorter<'a> {
-    #[allow(clippy::type_complexity)] // as in `sort_maps`
-    is_map: &'a mut dyn FnMut(&[u32], [&[u8]; 2]) -> bool,
+struct Sorter<F> {
+    is_map: F,
     path: Vec<u32>,
     known: BTreeMap<Vec<u32>, bool>,
 }
@@ -76,7 +75,7 @@ enum Value {
 /// Sorts as a `BTreeMap` does for the usual types of keys. A key that is missing is the default.
 type MapKey<'a> = (i64, &'a [u8]);
 
-impl Sorter<'_> {
+impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
     fn sort(&mut self, message: &mut [u8]) {
         // Most text and bytes are no message. If they look like one, `is_map` denies that they have maps.
         let Some(fields) = fields(message).filter(|_| self.path.len() < MAX_DEPTH) else { return };

@@ -45,6 +45,7 @@ pub enum CallStatus {
 }
 
 /// A row of an inbox, a schedule or the dead letters.
+#[expect(clippy::large_enum_variant, reason = "nearly all rows are calls")]
 pub(super) enum Row {
     Call(Entry),
     /// An attempt marker without its call, or a row that belongs to no grain.
@@ -250,7 +251,7 @@ impl Changes {
             MapEntry::Vacant(place) => drop(place.insert(change)),
             MapEntry::Occupied(first) => {
                 let first = first.into_mut();
-                (first.new, first.cancels) = (change.new, None);
+                (first.new, first.cancels) = (change.new, first.cancels.take().and(change.cancels));
             }
         }
     }

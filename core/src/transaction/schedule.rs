@@ -35,7 +35,9 @@ const MAX_AGENDA: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pub(super) reader: Reader,
-    /// The `D` rows of the last wake, by time and `S` key. They reveal rows whose call is gone.
+    /// A wake has come since the last listing began.
+    is_woken: bool,
+    /// The `D` rows of that wake, by time and `S` key. They reveal rows whose call is gone.
     hints: BTreeSet<(u64, Bytes)>,
     /// Due calls that have not been read.
     agenda: BTreeSet<Position>,
@@ -74,6 +76,7 @@ struct Listing {
 impl Schedule {
     pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
         if !due.is_empty() {
+            self.is_woken = true;
             self.hints = due.into_iter().map(|call| (call.time, Table::Schedule.key(grain, &[&call.id]))).collect();
         }
     }
@@ -86,6 +89,8 @@ impl Schedule {
         now: u64,
         pipeline: &Pipeline<W, S>,
     ) -> Option<(Vec<Range<Bytes>>, usize)> {
+        // If calls are being handled, the rows of the wake will be gone by the next listing.
+        let hints = take(&mut self.hints);
         if matches!(self.step, Step::Idle) && self.reader.is_done(pipeline) {
             let is_changed = |key| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
             let mut page = Vec::new();
@@ -102,11 +107,11 @@ impl Schedule {
                 self.step = Step::Reading(unchanged);
                 return Some((ranges.collect(), 2));
             }
-            if !self.hints.is_empty() {
+            if take(&mut self.is_woken) {
                 let changes = pipeline.batches().flat_map(|batch| batch.changes.schedule.values());
                 let unstored = changes.filter_map(|change| change.new.as_ref()?.sequence);
                 let unstored = unstored.filter(|other| other.epoch == next.epoch).min().unwrap_or(next);
-                self.step = Step::Listing(Box::new(Listing::new(grain, now, unstored, take(&mut self.hints))));
+                self.step = Step::Listing(Box::new(Listing::new(grain, now, unstored, hints)));
             }
         }
         let Step::Listing(listing) = &mut self.step else { return None };

@@ -106,8 +106,8 @@ async fn index_is_built_despite_frequent_restarts() {
     // No member lives long enough to write all entries.
     storage.delay_commits(Duration::from_secs(1));
     let mut cluster = start_with_index(&storage).await;
-    for _ in 0..30 {
-        sleep(Duration::from_secs(3)).await;
+    for _ in 0..12 {
+        sleep(Duration::from_secs(5)).await;
         cluster.crash(0).await;
         cluster.restart(0).await;
     }

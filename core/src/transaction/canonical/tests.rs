@@ -135,7 +135,7 @@ fn ordered_maps_keep_the_bytes_of_prost() {
 fn deep_nesting_does_not_overflow_the_stack() {
     let mut bytes = nest(&[1; 5_000], &[b"\x08\x02", b"\x08\x01"]);
     let before = bytes.clone();
-    sort_maps(&mut bytes, &mut |_, _| true);
+    sort_maps(&mut bytes, |_, _| true);
     assert_eq!(bytes, before);
 }
 
@@ -151,9 +151,9 @@ proptest! {
     #[test]
     fn junk_is_at_most_permuted(junk in junk()) {
         let mut bytes = junk.clone();
-        sort_maps(&mut bytes, &mut |_, _| false);
+        sort_maps(&mut bytes, |_, _| false);
         prop_assert_eq!(&bytes, &junk);
-        sort_maps(&mut bytes, &mut |_, _| true);
+        sort_maps(&mut bytes, |_, _| true);
         let sorted = |mut bytes: Vec<u8>| {
             bytes.sort_unstable();
             bytes

@@ -96,8 +96,13 @@ struct Sweep {
     job: Option<Job>,
     process: usize,
     /// None until its next tick, after its process has ended.
-    machine: Option<Result<Sweeper, Upkeep>>,
+    machine: Option<SweepMachine>,
     is_waiting: bool,
+}
+
+enum SweepMachine {
+    Sweeper(Sweeper),
+    Upkeep(Box<Upkeep>),
 }
 
 pub(super) enum Event {
@@ -412,8 +417,9 @@ impl World {
                 continue;
             }
             if self.sweeps[number].machine.is_none() {
-                let upkeep = job.map(|job| Upkeep::new(job, slot, self.random.random()));
-                self.sweeps[number].machine = Some(upkeep.map_or_else(|| Ok(Sweeper::new(slot)), Err));
+                let upkeep = job.map(|job| Box::new(Upkeep::new(job, slot, self.random.random())));
+                self.sweeps[number].machine =
+                    Some(upkeep.map_or_else(|| SweepMachine::Sweeper(Sweeper::new(slot)), SweepMachine::Upkeep));
                 self.sweeps[number].process = self.random.random_range(0..self.processes.len());
             }
             self.sweep(number, Response::Tick);
@@ -426,8 +432,8 @@ impl World {
         let sweep = &mut self.sweeps[number];
         sweep.is_waiting = false;
         match &mut sweep.machine {
-            Some(Ok(sweeper)) => sweeper.handle(now, response, &mut out),
-            Some(Err(upkeep)) => upkeep.handle(now + ahead, response, &mut out),
+            Some(SweepMachine::Sweeper(sweeper)) => sweeper.handle(now, response, &mut out),
+            Some(SweepMachine::Upkeep(upkeep)) => upkeep.handle(now + ahead, response, &mut out),
             None => {}
         }
         for request in out.drain_effects() {
