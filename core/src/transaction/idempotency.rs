@@ -33,8 +33,10 @@ pub struct IdempotencyKey {
 /// The results of the last lookup that no call has used yet.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
-    asked: Vec<Bytes>,
-    found: BTreeMap<Bytes, Option<Bytes>>,
+    /// The number of calls that have each key.
+    asked: BTreeMap<Bytes, usize>,
+    /// The answer, and the number of calls that may still use this result.
+    found: BTreeMap<Bytes, (Option<Bytes>, usize)>,
 }
 
 impl IdempotencyKey {
@@ -91,22 +93,29 @@ impl Lookups {
 
     /// Forgets the last results, and returns the ranges to scan.
     pub(super) fn begin(&mut self, keys: impl Iterator<Item = IdempotencyKey>) -> Vec<Range<Bytes>> {
-        *self = Self { asked: keys.map(|key| key.row).collect(), found: BTreeMap::new() };
-        self.asked.iter().cloned().map(keys::only).collect()
+        *self = Self::default();
+        keys.for_each(|key| *self.asked.entry(key.row).or_default() += 1);
+        self.asked.keys().cloned().map(keys::only).collect()
     }
 
     pub(super) fn scanned(&mut self, rows: Rows) {
-        self.found.extend(take(&mut self.asked).into_iter().map(|row| (row, None)));
-        self.found.extend(rows.into_iter().map(|(row, answer)| (row, Some(answer))));
+        let mut answers = BTreeMap::from_iter(rows);
+        for (row, calls) in take(&mut self.asked) {
+            let answer = answers.remove(&row);
+            self.found.insert(row, (answer, calls));
+        }
     }
 
-    /// The stored answer, or that there is none. Each result is used once, since the call then adds an answer.
+    /// The stored answer, or that there is none. The latter is used once, since the call then adds an answer.
     pub(super) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
-        let answer = self.found.remove(&key.row);
+        let (answer, calls) = self.found.remove(&key.row)?;
+        if answer.is_some() && calls > 1 {
+            self.found.insert(key.row.clone(), (answer.clone(), calls - 1));
+        }
         if self.found.is_empty() {
             // Frees the last node.
             self.found = BTreeMap::new();
         }
-        answer
+        Some(answer)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::journal::{Batch, Fixture, MINUTE, SECOND, poll};
@@ -58,4 +59,17 @@ async fn reads_stop_when_the_backlog_is_gone() {
     drain(&fixture, "alice", 2_000).await;
     let after = scans_in_ten_seconds().await;
     assert!(after <= idle * 3 / 2 + 50, "{after} scans after the backlog, {idle} before it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_duplicates_share_one_lookup() {
+    let fixture = Fixture::start().await;
+    let alice = fixture.journal("alice").once("key");
+    assert_eq!(alice.append(7).await, Ok(1));
+    fixture.storage.delay_scans(|key| if key.starts_with(b"A") { SECOND / 20 } else { Duration::ZERO });
+    let before = fixture.storage.reads().rows;
+    let answers = join_all((0..200).map(|_| alice.append(7))).await;
+    let (failed, rows) =
+        (answers.iter().filter(|answer| **answer != Ok(1)).count(), fixture.storage.reads().rows - before);
+    assert!(failed == 0 && rows < 10, "{failed} calls have failed, and {rows} rows were read");
 }
