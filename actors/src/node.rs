@@ -114,6 +114,8 @@ pub(crate) struct Node {
     /// Why no member is reached; written by the member list alone.
     isolated: ArcSwapOption<String>,
     stopping: AtomicBool,
+    /// It hands over its grains before it stops, as in a graceful shutdown.
+    pub(crate) drains: AtomicBool,
     /// It is being drained, or is to host again: another life follows this one.
     pub(crate) returns: AtomicBool,
     /// The next life of this node, with another id.
@@ -220,6 +222,7 @@ impl Node {
             storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),
             stopping: AtomicBool::new(false),
+            drains: AtomicBool::new(false),
             successor: OnceLock::new(),
         }
     }

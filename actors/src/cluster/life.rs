@@ -232,6 +232,7 @@ impl Life {
     /// rest to [`stop`](Self::stop).
     pub(super) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
         let (node, deadline) = (Arc::clone(&self.node), deadline_in(grace));
+        node.drains.store(true, Ordering::SeqCst);
         node.stops();
         let Some(parts) = node.parts() else { return Ok(()) };
         parts.member_list.send(MemberListMessage::Leave);

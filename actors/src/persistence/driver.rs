@@ -145,7 +145,9 @@ impl Driver {
     /// The activation has ended. Callers that still wait learn that the outcome is unknown.
     pub(crate) fn abort(self: &Arc<Self>) {
         let node = self.cluster.life();
-        let input = if node.is_stopping() && node.fenced().is_none() { Input::Abort } else { Input::Close };
+        // Only an immediate shutdown is like the death of the process.
+        let dies = node.is_stopping() && !node.drains.load(Ordering::SeqCst) && node.fenced().is_none();
+        let input = if dies { Input::Abort } else { Input::Close };
         self.submit(self.lock(), input);
         let left = {
             let mut inner = self.lock();

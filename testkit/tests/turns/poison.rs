@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use gristmill::CallStatus;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::journal::{Batch, Fixture, MINUTE, SECOND, poll};
+use crate::journal::{Batch, Fixture, MINUTE, SECOND, Trouble, becomes, poll};
 use crate::scripted::{Fault, saves};
 use crate::stored::Call;
 
@@ -67,4 +68,17 @@ async fn deactivation_does_not_count_as_a_crash() {
     let numbers = fixture.received("bob", 5).await;
     assert_eq!(fixture.context().metrics().unwrap().failed_stored_calls, 0);
     assert_eq!(numbers, [0, 1, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn graceful_shutdown_that_cuts_off_a_call_does_not_count_as_a_crash() {
+    let mut fixture = Fixture::start().await;
+    fixture.controls().trouble = Some(("bob", Trouble::AppendHangs));
+    fixture.storage.insert([Call::append("bob", 0, fixture.now() - MINUTE).queued()]).await;
+    becomes("attempts", 1, async || fixture.controls().attempts).await;
+    fixture.cluster.shutdown(0).await.unwrap_err();
+    fixture.cluster.restart(0).await;
+    becomes("attempts", 2, async || fixture.controls().attempts).await;
+    let failing = fixture.context().durable_calls(CallStatus::Failing, None, 1).await.unwrap();
+    assert_eq!(failing.first().and_then(|call| call.last_error()), None);
 }
