@@ -116,16 +116,11 @@ impl Driver {
         self.submit(self.lock(), Input::Wake(due));
     }
 
-    /// The commits that must finish before a turn that begins now sends anything. Waits while too many are pending.
-    pub(crate) async fn earlier(&self) -> Option<watch::Receiver<Earlier>> {
-        let (earlier, is_full) = {
-            let inner = self.lock();
-            (inner.earlier.as_ref()?.subscribe(), inner.machine.is_full())
-        };
-        if is_full {
-            self.settled().await;
-        }
-        Some(earlier)
+    /// The commits that must finish before a turn that begins now sends anything, and whether so much is pending that
+    /// the turn has to wait until they are [settled](Self::settled).
+    pub(crate) fn earlier(&self) -> Option<(watch::Receiver<Earlier>, bool)> {
+        let inner = self.lock();
+        Some((inner.earlier.as_ref()?.subscribe(), inner.machine.is_full()))
     }
 
     /// Waits until all turns that have ended are stored, or never will be.

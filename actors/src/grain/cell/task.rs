@@ -122,7 +122,10 @@ impl<G: Grain> Cell<G> {
                 self.await_lease().await;
             }
             let driver = self.context.known_driver();
-            let earlier = if let Some(driver) = driver { driver.earlier().await } else { None };
+            let (earlier, is_full) = driver.and_then(|driver| driver.earlier()).unzip();
+            if let (Some(driver), Some(true)) = (driver, is_full) {
+                Box::pin(self.await_commits(driver)).await;
+            }
             if let Some(running) = &mut running {
                 if let Some(driver) = driver {
                     running.background = is_durable.then(|| Arc::clone(driver.priority()));

@@ -67,13 +67,18 @@ impl<G: Grain> Cell<G> {
         }
     }
 
+    /// Waits until no commit is pending. Callers whose deadline passes meanwhile are told.
+    pub(super) async fn await_commits(&self, driver: &Driver) {
+        let _ = self.run(None, &mut self.running(false), || driver.settled()).await;
+    }
+
     /// Creates the grain again if its memory has changes that were rolled back.
     ///
     /// The activation stays. Rejections may be frequent, and after each the calls in the mailbox would be retried, out
     /// of order, and durable calls would be read again.
     pub(super) async fn reload(&self, grain: &mut Option<Box<G>>) -> ControlFlow<DeactivationReason> {
         let Some(driver) = self.context.known_driver() else { return Continue(()) };
-        let _ = self.run(None, &mut self.running(false), || driver.settled()).await;
+        self.await_commits(driver).await;
         if !driver.take_reload() {
             return Continue(());
         }
