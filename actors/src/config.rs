@@ -367,6 +367,7 @@ impl ClusterConfigBuilder {
                 check("index", &index.id, index.id.kind == name, "add it to the kind of its client")?;
             }
         }
+        check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
         check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
         let intervals = [timing.sweep, timing.rediscovery];
         check("timing", "0", !intervals.contains(&Duration::ZERO), "sweep and rediscovery must be more than zero")?;

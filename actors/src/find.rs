@@ -2,7 +2,7 @@
 
 mod question;
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Range, RangeBounds};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::call::{ErrorCode, GrainError, Running};
 use crate::index::{Index, first_bytes, value_bytes};
 use crate::key::{Key, TupleKey, span};
 use crate::request::{GrainClient, RequestError, stored};
-use crate::storage::from_hex;
+use crate::storage::{from_hex, hex};
 use crate::timer::deadline_in;
 
 /// Grains on a page, at most.
@@ -190,13 +190,6 @@ impl<C: GrainClient, K> Find<C, K> {
         };
         timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(FindError::Failed("no answer in time".into())))
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    text
 }
 
 impl<C, K> Clone for Find<C, K> {

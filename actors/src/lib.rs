@@ -138,7 +138,7 @@ pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
 #[doc(inline)]
 pub use gristmill_core::topology::{InvalidTopology, Topology, TopologyUpdated};
 #[doc(inline)]
-pub use gristmill_core::transaction::CallStatus;
+pub use gristmill_core::transaction::DurableCallStatus;
 #[doc(inline)]
 pub use gristmill_core::{Address, KindName, Member, MemberStatus, Timestamp};
 pub use gristmill_macros::grain;
@@ -154,7 +154,7 @@ pub use key::{Key, TupleKey};
 pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 pub use node::MemberInfo;
 pub use operator::{DrainPlan, Operator, OperatorError, Returned};
-pub use persistence::{DurableCall, RefusedCall};
+pub use persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
 pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
 pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
 pub use rows::Rows;

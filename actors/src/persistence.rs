@@ -8,7 +8,7 @@ mod golden;
 mod store;
 mod sweeper;
 
-pub use self::calls::{DurableCall, RefusedCall};
-pub(crate) use self::driver::{Driver, OpenTurn, TurnEnd};
+pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
+pub(crate) use self::driver::{Driver, Keyed, OpenTurn, TurnEnd};
 pub(crate) use self::store::{caught, scan};
 pub(crate) use self::sweeper::sweep;

@@ -126,7 +126,13 @@ impl GrainContext {
     /// See [`StorageError`].
     pub async fn reminders(&self) -> Result<Vec<Reminder>, StorageError> {
         let storage = self.cluster.storage().ok_or(StorageError::NoStorage)?;
-        storage.reminders(&self.identity).await.map_err(StorageError::after_activation)
+        self.stored(storage.reminders(&self.identity).await)
+    }
+
+    /// A failure of the storage does not count against the durable call that is running.
+    fn stored<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        let result = if let Some(driver) = self.known_driver() { driver.record_failure(result) } else { result };
+        result.map_err(StorageError::after_activation)
     }
 
     async fn replace_reminder(&self, method: &str, new: Option<Reminder>) -> Result<(), StorageError> {
@@ -144,7 +150,7 @@ impl GrainContext {
             match storage.replace_reminder(&self.identity, method, old.map(|old| old.version), new.clone()).await {
                 // A periodic one was called meanwhile.
                 Err(StorageError::StaleWriter) => {}
-                replaced => return replaced.map_err(StorageError::after_activation),
+                replaced => return self.stored(replaced),
             }
         }
     }

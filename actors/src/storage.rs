@@ -35,8 +35,8 @@ pub use self::memory::MemoryStorage;
 pub use self::postgres::{PostgresBuilder, PostgresStorage};
 #[cfg(feature = "redb")]
 pub use self::redb::{RedbBuilder, RedbStorage};
-pub(crate) use self::sql::from_hex;
 pub use self::sql::{FromSqlValue, Sql, SqlRow, SqlValue};
+pub(crate) use self::sql::{from_hex, hex};
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::SqliteStorage;
 use crate::call::{ErrorCode, GrainError, Running};
@@ -274,7 +274,8 @@ pub enum StorageError {
         known: u32,
     },
     /// The encoded state would exceed [`max_state_size`](crate::ClusterConfigBuilder::max_state_size). Nothing was
-    /// saved.
+    /// saved. As a [`GrainError`] it is [`ErrorCode::Internal`] with the detail `max_state_size`, so a durable call is
+    /// retried, and succeeds once the limit is raised.
     #[error("the state has {bytes} bytes, {limit} at most: keep long lists in Rows, or raise max_state_size")]
     #[non_exhaustive]
     StateTooLarge {
@@ -361,6 +362,9 @@ impl From<StorageError> for GrainError {
         let code = match &error {
             StorageError::Constraint { name, .. } => {
                 return Self::new(ErrorCode::FailedPrecondition, error.to_string()).with("constraint", name);
+            }
+            StorageError::StateTooLarge { limit, .. } => {
+                return Self::internal(&error).with("max_state_size", limit.to_string());
             }
             // Not `ErrorCode::Unavailable`, with which the call would be repeated: the grain may have called others.
             StorageError::StaleWriter | StorageError::NotSaved(_) => ErrorCode::Aborted,

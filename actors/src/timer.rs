@@ -28,11 +28,18 @@ pub(crate) fn deadline_after(start: Instant, timeout: Duration) -> Instant {
 
 /// The wall clock. Where a test has paused the time of tokio, it stands still, too.
 pub(crate) fn since_1970() -> Duration {
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
+    let wall = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let jumped = || lock(JUMPS.get()?).get(&Handle::try_current().ok()?.id()).copied();
-    let since_1970 = since_1970 + jumped().unwrap_or_default();
-    let (tokio, system) = (Instant::now().into_std(), std::time::Instant::now());
-    (since_1970 + tokio.saturating_duration_since(system)).saturating_sub(system.saturating_duration_since(tokio))
+    let (before, tokio, after) = (std::time::Instant::now(), Instant::now().into_std(), std::time::Instant::now());
+    // Adding the difference between two clocks would step back whenever the thread is preempted between reading them.
+    let since_1970 = if (before..=after).contains(&tokio) {
+        wall()
+    } else {
+        let (wall, anchor) = *ANCHOR.get_or_init(|| (wall(), after));
+        (wall + tokio.saturating_duration_since(anchor)).saturating_sub(anchor.saturating_duration_since(tokio))
+    };
+    since_1970 + jumped().unwrap_or_default()
 }
 
 /// Moves the wall clock of all nodes on the current runtime ahead.

@@ -194,7 +194,8 @@ impl Turn {
     ///   failure of the storage the grain may be left without them: delete it again.
     /// - Calls that it has sent to other grains are still delivered, including those of this turn. The statements of
     ///   this turn run too, so that it can delete from your tables. Its other changes are dropped.
-    /// - A call to it that has a [fallback](Sent::or) counts as refused, so that the fallback is sent.
+    /// - A call to it that has a [fallback](Sent::or) counts as refused, so that the fallback is sent, unless
+    ///   that is a call to this grain too.
     /// - A later call finds a new grain, which knows none of the old keys. That includes the key of this call.
     pub fn delete_grain(&self) {
         self.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
@@ -215,7 +216,7 @@ impl Turn {
         });
     }
 
-    /// Changes what is stored beside the state. After an error the turn fails.
+    /// Changes rows or statements of the transaction. After an error the turn fails.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
         self.driver.turn(|turn| {
             // Fields of the grain may mirror it.

@@ -1,4 +1,6 @@
-//! Transactional turns and durable calls. This module is shared by the crates of Gristmill and is not a stable API.
+//! Transactional turns and durable calls. This module is shared by the crates of Gristmill and is not a stable API,
+//! except for the types that `gristmill` re-exports: [`Record`], [`StateChange`], [`NewState`], [`RowChange`], [`Order`]
+//! and [`DurableCallStatus`].
 //!
 //! # Guarantees
 //! - Everything that a transactional turn changes and sends is stored in one commit. No reply leaves before the commits
@@ -48,7 +50,7 @@ mod upkeep;
 mod version;
 
 pub use self::canonical::{encode_canonical, into_canonical, sort_maps};
-pub use self::changes::{CallStatus, Entry};
+pub use self::changes::{DurableCallStatus, Entry};
 pub use self::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
 pub use self::format::{Due, DueCall, StoredAnswer, StoredCall};
 pub use self::idempotency::{IdempotencyKey, MAX_KEY_BYTES};

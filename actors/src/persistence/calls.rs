@@ -1,26 +1,45 @@
 //! Lists durable calls for operators, and retries or removes them.
 
+use std::fmt;
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys::{self, Table};
-use gristmill_core::transaction::{CallStatus, Due, Entry, MAX_DEATHS};
+use gristmill_core::transaction::{Due, DurableCallStatus, Entry, MAX_DEATHS};
 use gristmill_messages::ClusterIdentity;
 
 use super::store::{scan, wake};
 use crate::ClusterContext;
-use crate::storage::{Commit, RowChange, StorageError, wall_clock};
+use crate::storage::{Commit, RowChange, StorageError, from_hex, hex, wall_clock};
 
 /// The number of rows that are read at a time, and of calls that `refused_calls` returns.
 const PAGE: usize = 1_000;
 
-/// A call that a [`Turn`](crate::Turn) has sent and that has not been handled: see
-/// [`ClusterContext::durable_calls`]. It shows the call as it was when it was listed.
+/// A query for the durable calls that have a status: see [`ClusterContext::durable_calls`].
 #[derive(Debug, Clone)]
+#[must_use = "it reads nothing until `page` is awaited"]
+pub struct DurableCalls {
+    cluster: ClusterContext,
+    status: DurableCallStatus,
+    cursor: String,
+}
+
+/// Some of the calls of a [`DurableCalls`] query.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DurableCallPage {
+    /// In no particular order.
+    pub calls: Vec<DurableCall>,
+    /// The cursor for [`DurableCalls::after`]; `None` on the last page. It fits into a URL and is valid on any member.
+    pub next: Option<String>,
+}
+
+/// A call that a [`Turn`](crate::Turn) has sent and that has not been handled, as it was when it was listed.
+#[derive(Clone)]
 pub struct DurableCall {
     entry: Entry,
-    status: CallStatus,
+    status: DurableCallStatus,
     cluster: ClusterContext,
 }
 
@@ -30,56 +49,27 @@ pub struct DurableCall {
 pub struct RefusedCall(DurableCall);
 
 impl ClusterContext {
-    /// Lists the durable calls of the whole cluster that have a status, `limit` at most. For the next page, pass the
-    /// last call as `after`. The calls of one grain are adjacent; there is no other order.
-    ///
-    /// It reads the storage, so a client without one cannot call it. Calls that are waiting, failing or scheduled are
-    /// stored together: finding few of one status may take reading all of them.
+    /// Lists the durable calls of the whole cluster that have a status, to inspect, retry or remove them. It reads the
+    /// storage, so it needs a node that has one.
     ///
     /// ```
-    /// use gristmill::{CallStatus, ClusterContext, StorageError};
+    /// use gristmill::{ClusterContext, DurableCallStatus, StorageError};
     ///
     /// async fn retry_payments(cluster: &ClusterContext) -> Result<(), StorageError> {
-    ///     let mut last = None;
-    ///     loop {
-    ///         let mut calls = cluster.durable_calls(CallStatus::Failing, last.as_ref(), 100).await?;
-    ///         for call in calls.iter().filter(|call| call.method() == "pay") {
-    ///             println!("{} after {} attempts: {:?}", call.grain(), call.attempts(), call.last_error());
-    ///             call.retry().await?;
+    ///     let mut next = Some(String::new());
+    ///     while let Some(cursor) = next {
+    ///         let page = cluster.durable_calls(DurableCallStatus::Failing).after(cursor).page(100).await?;
+    ///         for call in page.calls.iter().filter(|call| call.method() == "pay") {
+    ///             println!("{} after {} attempts: {:?}", call.target(), call.attempts(), call.last_error());
+    ///             call.run_now().await?;
     ///         }
-    ///         last = calls.pop();
-    ///         if last.is_none() {
-    ///             return Ok(());
-    ///         }
+    ///         next = page.next;
     ///     }
+    ///     Ok(())
     /// }
     /// ```
-    ///
-    /// # Errors
-    /// See [`StorageError`].
-    pub async fn durable_calls(
-        &self,
-        status: CallStatus,
-        after: Option<&DurableCall>,
-        limit: usize,
-    ) -> Result<Vec<DurableCall>, StorageError> {
-        let (storage, now) = (self.storage().ok_or(StorageError::NoStorage)?, wall_clock());
-        let tables: &[_] = match status {
-            CallStatus::Refused => &[Table::DeadLetters],
-            CallStatus::Scheduled => &[Table::Schedule],
-            _ => &[Table::Inbox, Table::Schedule],
-        };
-        let (first, mut calls) = (after.map(|call| keys::after(&call.entry.key)).unwrap_or_default(), Vec::new());
-        for Range { start, end } in tables.iter().map(|table| table.all()) {
-            let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
-            while let Some(start) = next.filter(|_| calls.len() < limit) {
-                let rows = scan(&*storage, start..end.clone(), PAGE).await?;
-                next = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
-                let found = Entry::all(rows).filter(|entry| entry.status(now) == status).take(limit - calls.len());
-                calls.extend(found.map(|entry| DurableCall { entry, status, cluster: self.clone() }));
-            }
-        }
-        Ok(calls)
+    pub fn durable_calls(&self, status: DurableCallStatus) -> DurableCalls {
+        DurableCalls { cluster: self.clone(), status, cursor: String::new() }
     }
 
     /// The dead letters of the whole cluster: the calls of [turns](crate::Turn) that were refused and had no
@@ -88,20 +78,66 @@ impl ClusterContext {
     /// # Errors
     /// See [`StorageError`].
     pub async fn refused_calls(&self) -> Result<Vec<RefusedCall>, StorageError> {
-        Ok(self.durable_calls(CallStatus::Refused, None, PAGE).await?.into_iter().map(RefusedCall).collect())
+        let page = self.durable_calls(DurableCallStatus::Refused).page(PAGE).await?;
+        Ok(page.calls.into_iter().map(RefusedCall).collect())
+    }
+}
+
+impl DurableCalls {
+    /// Continues after the page that had this [`next`](DurableCallPage::next). An empty text stands for the first page.
+    pub fn after(mut self, cursor: impl Into<String>) -> Self {
+        self.cursor = cursor.into();
+        self
+    }
+
+    /// The first calls, up to `limit`, which is taken as at least 1. Calls that are waiting, failing or scheduled are
+    /// stored together, so finding few of one status may take reading all of them.
+    ///
+    /// # Errors
+    /// [`StorageError::Invalid`] if the cursor is none; else see [`StorageError`].
+    pub async fn page(&self, limit: usize) -> Result<DurableCallPage, StorageError> {
+        let (Self { cluster, status, cursor }, limit, now) = (self, limit.max(1), wall_clock());
+        let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+        let first = from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not that of a page".into()))?;
+        let tables: &[_] = match status {
+            DurableCallStatus::Refused => &[Table::DeadLetters],
+            DurableCallStatus::Scheduled => &[Table::Schedule],
+            _ => &[Table::Inbox, Table::Schedule],
+        };
+        let (first, mut calls) = (Bytes::from(first), Vec::new());
+        for Range { start, end } in tables.iter().map(|table| table.all()) {
+            let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
+            while let Some(start) = next {
+                let rows = scan(&*storage, start..end.clone(), PAGE).await?;
+                next = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
+                for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
+                    if calls.len() == limit {
+                        return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
+                    }
+                    calls.push(DurableCall { entry, status: *status, cluster: cluster.clone() });
+                }
+            }
+        }
+        Ok(DurableCallPage { calls, next: None })
     }
 }
 
 impl DurableCall {
     /// What it is waiting for.
     #[must_use]
-    pub const fn status(&self) -> CallStatus {
+    pub const fn status(&self) -> DurableCallStatus {
         self.status
+    }
+
+    /// The id of the call, which is [`Turn::id`](crate::Turn::id) in each of its attempts.
+    #[must_use]
+    pub fn id(&self) -> String {
+        hex(&self.entry.call.id)
     }
 
     /// The grain that is called.
     #[must_use]
-    pub fn grain(&self) -> ClusterIdentity {
+    pub fn target(&self) -> ClusterIdentity {
         self.entry.call.target()
     }
 
@@ -125,8 +161,14 @@ impl DurableCall {
 
     /// When it was sent, by the clock of its sender. Failed attempts do not change this.
     #[must_use]
-    pub fn sent(&self) -> SystemTime {
+    pub fn sent_at(&self) -> SystemTime {
         time(self.entry.call.sent)
+    }
+
+    /// When it became a dead letter.
+    #[must_use]
+    pub fn refused_at(&self) -> Option<SystemTime> {
+        (self.status == DurableCallStatus::Refused).then(|| time(self.entry.call.refused))
     }
 
     /// The time for which it is scheduled, or of its next retry. None if it waits for no time.
@@ -141,7 +183,7 @@ impl DurableCall {
     #[must_use]
     pub const fn attempts(&self) -> u32 {
         let call = &self.entry.call;
-        let was_rejected = matches!(self.status, CallStatus::Refused) && call.deaths < MAX_DEATHS;
+        let was_rejected = matches!(self.status, DurableCallStatus::Refused) && call.deaths < MAX_DEATHS;
         call.failures.saturating_add(call.deaths).saturating_add(was_rejected as u32)
     }
 
@@ -154,21 +196,23 @@ impl DurableCall {
             .find(|it| !it.is_empty())
     }
 
-    /// Lets it run now instead of at its time or after its backoff. A refused call is sent again, behind the calls that
-    /// wait for its grain.
+    /// Retries a failing call without waiting for its backoff, or sends a refused one again, behind the calls that wait
+    /// for its grain. A scheduled call runs before its time, which [`Turn::due`](crate::Turn::due) still returns.
     ///
     /// # Errors
-    /// [`StorageError::StaleWriter`] if it was handled or has changed since it was listed; else see [`StorageError`].
-    pub async fn retry(&self) -> Result<(), StorageError> {
+    /// [`StorageError::StaleWriter`] if it was handled or has changed since it was listed: list it again. Else see [`StorageError`].
+    #[doc(alias = "retry")]
+    pub async fn run_now(&self) -> Result<(), StorageError> {
         self.change(|entry| entry.retry(wall_clock())).await?;
-        wake(self.cluster.clone(), self.grain(), &Due::default()).await;
+        wake(self.cluster.clone(), self.target(), &Due::default()).await;
         Ok(())
     }
 
-    /// Discards it, without sending its [fallback](crate::Sent::or). If it is running, that turn is not stored.
+    /// Discards it, without sending its [fallback](crate::Sent::or). If its grain has already read it, that
+    /// commit fails: the activation ends, and the other callers of the commit get `ABORTED`.
     ///
     /// # Errors
-    /// As [`retry`](Self::retry).
+    /// As [`run_now`](Self::run_now).
     pub async fn remove(&self) -> Result<(), StorageError> {
         self.change(Entry::discard).await
     }
@@ -176,10 +220,19 @@ impl DurableCall {
     async fn change(&self, rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let (storage, key) = (self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry.key);
         // A commit only checks keys, and the key of a call that was refused or scheduled again may be the same.
-        let stored = scan(&*storage, key.clone()..keys::after(&keys::marker(key)), 2).await?;
+        let stored = scan(&*storage, keys::with_marker(key), 2).await?;
         let entry = Entry::all(stored).find(|entry| entry.call == self.entry.call).ok_or(StorageError::StaleWriter)?;
         let rows = rows(&entry);
         if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(None, rows)).await }
+    }
+}
+
+/// Leaves out the message, which may be confidential.
+impl fmt::Debug for DurableCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut call = f.debug_struct("DurableCall");
+        call.field("id", &self.id()).field("status", &self.status).field("target", &self.target());
+        call.field("method", &self.method()).field("attempts", &self.attempts()).finish_non_exhaustive()
     }
 }
 
@@ -187,7 +240,7 @@ impl RefusedCall {
     /// The grain that has refused it.
     #[must_use]
     pub fn grain(&self) -> ClusterIdentity {
-        self.0.grain()
+        self.0.target()
     }
 
     /// The method that was called.
@@ -219,7 +272,7 @@ impl RefusedCall {
     /// # Errors
     /// [`StorageError::StaleWriter`] if it was sent or removed meanwhile; else see [`StorageError`].
     pub async fn send_again(self) -> Result<(), StorageError> {
-        self.0.retry().await
+        self.0.run_now().await
     }
 
     /// Forgets it.

@@ -4,16 +4,19 @@ mod io;
 mod read;
 mod turns;
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
-use gristmill_core::transaction::{self, Due, Environment, Event, Machine, StoredAnswer, StoredCall, Verdict};
+use bytes::Bytes;
+use gristmill_core::transaction::{self, Due, Environment, Event, Machine, Scan, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
-pub(crate) use self::turns::{OpenTurn, TurnEnd};
+pub(crate) use self::turns::{Keyed, OpenTurn, TurnEnd};
 use super::store::{report, wake};
 use crate::ClusterContext;
 use crate::call::{Earlier, Envelope, ErrorCode, GrainError, Priority, Reply, ReplyTo};
@@ -24,7 +27,7 @@ use crate::sync::lock;
 type Input = transaction::Input<Caller, Sql, StorageError>;
 type Effect = transaction::Effect<Caller, Sql, StorageError>;
 
-/// The way of one activation to its storage.
+/// Connects the machine of an activation to the storage backend.
 pub(crate) struct Driver {
     storage: Arc<dyn GrainStorage>,
     cluster: ClusterContext,
@@ -69,6 +72,8 @@ struct Next {
     io: Option<Io>,
     durable: Option<Box<StoredCall>>,
     keyed: Option<Caller>,
+    /// The rows of the answers to look up.
+    lookup: Vec<Range<Bytes>>,
     pauses: bool,
 }
 
@@ -170,7 +175,9 @@ impl Driver {
     /// As [`handle`](Self::handle), with all I/O in other tasks.
     fn submit(self: &Arc<Self>, inner: MutexGuard<'_, Inner>, input: Input) -> Next {
         let mut next = self.handle(inner, input);
-        next.io.take().into_iter().for_each(|io| self.spawn(io));
+        if let Some(io) = next.io.take() {
+            self.spawn(io);
+        }
         next
     }
 
@@ -193,8 +200,13 @@ impl Driver {
             let io = match effect {
                 Effect::Flush => Some(Io::Flush),
                 Effect::Commit(write) => Some(Io::Commit(write)),
+                Effect::Scan(Scan::Answers, ranges, _) => {
+                    next.lookup = ranges;
+                    None
+                }
                 Effect::Scan(purpose, ranges, limit) => Some(Io::Scan(purpose, ranges, limit)),
                 Effect::Load(purpose) => Some(Io::Load(purpose)),
+                Effect::SetTimer(delay) => Some(Io::Sleep(Duration::from_millis(delay))),
                 Effect::RunTurn(call) => {
                     next.durable = Some(call);
                     None
@@ -228,7 +240,9 @@ impl Driver {
                 // The cell has to see it together with the settled machine.
                 Effect::Reload => None,
             };
-            io.and_then(|io| next.io.replace(io)).into_iter().for_each(|other| self.spawn(other));
+            if let Some(other) = io.and_then(|io| next.io.replace(io)) {
+                self.spawn(other);
+            }
         }
         next
     }

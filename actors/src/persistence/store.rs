@@ -1,4 +1,4 @@
-//! The operations that all machines ask for. A storage that panics counts as one that has failed.
+//! The operations that all machines ask for. A storage that panics in one of them counts as one that has failed.
 
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
@@ -54,13 +54,14 @@ pub(super) fn report(metrics: &Metrics, event: CallEvent) {
             metrics.refused_stored_calls.add_one();
             tracing::debug!(%target, method, error, "a durable call was refused, and its fallback is sent");
         }
-        CallEvent::DeadLettered { target, method, error } => {
+        CallEvent::DeadLettered { target, sender, method, error } => {
+            let sender = sender.as_ref().map(tracing::field::display);
             metrics.refused_stored_calls.add_one();
-            tracing::error!(%target, method, error, "a durable call was refused, and is kept as a dead letter");
+            tracing::error!(%target, sender, method, error, "a durable call was refused, and is kept as a dead letter");
         }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
-            tracing::info!(%grain, call, "nothing was cancelled: the call has run, or no equal call was scheduled");
+            tracing::info!(%grain, call, "nothing was cancelled: no call with this name, or no equal call without a name, is scheduled");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::mem::replace;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response
 use gristmill_messages::ClusterIdentity;
 use rand::RngExt as _;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 
 use super::store::{caught, report, scan_all, wake};
@@ -116,18 +117,27 @@ impl<'a> Lane<'a> {
         Some(())
     }
 
+    fn finish(&mut self, woken: Result<(ClusterIdentity, bool), JoinError>) {
+        match woken.map_err(JoinError::try_into_panic) {
+            Ok(woken) => drop(self.woken.remove(&woken)),
+            Err(Ok(panic)) => resume_unwind(panic),
+            // The runtime shuts down.
+            Err(Err(_)) => {}
+        }
+    }
+
     async fn wake(&mut self, grain: ClusterIdentity, due: Due) {
         while let Some(woken) = self.wakes.try_join_next() {
-            woken.iter().for_each(|woken| _ = self.woken.remove(woken));
+            self.finish(woken);
         }
         let key = (grain, due.calls.is_empty());
         if !self.woken.insert(key.clone()) {
             return;
         }
         if self.wakes.len() >= MAX_WAKES
-            && let Some(Ok(woken)) = self.wakes.join_next().await
+            && let Some(woken) = self.wakes.join_next().await
         {
-            self.woken.remove(&woken);
+            self.finish(woken);
         }
         let cluster = self.cluster.clone();
         self.wakes.spawn(async move {

@@ -2,7 +2,8 @@
 //!
 //! A change that depends on a call that was read must fail if anyone else has changed that call since. A storage can
 //! only check that a key exists, so each change of a call removes a key: the call's own in an inbox, and its `D` key in
-//! the schedule. A call that is rewritten moves to another such key.
+//! the schedule. A call that is rewritten moves to another such key. A turn that cancels or replaces a scheduled call does
+//! so whatever is stored, and is fenced only by the version of the grain's record.
 
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry as MapEntry;
@@ -33,7 +34,7 @@ pub struct Entry {
 /// What a durable call is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum CallStatus {
+pub enum DurableCallStatus {
     /// It can run as soon as its grain gets to it.
     Waiting,
     /// Its method has failed, or a process has died while running it. It will be retried.
@@ -93,15 +94,15 @@ impl Entry {
 
     /// What it is waiting for.
     #[must_use]
-    pub fn status(&self, now: u64) -> CallStatus {
+    pub fn status(&self, now: u64) -> DurableCallStatus {
         if Table::DeadLetters.has(&self.key) {
-            CallStatus::Refused
+            DurableCallStatus::Refused
         } else if self.call.failures > 0 || self.call.deaths > 0 {
-            CallStatus::Failing
+            DurableCallStatus::Failing
         } else if self.is_scheduled() && self.call.next > now {
-            CallStatus::Scheduled
+            DurableCallStatus::Scheduled
         } else {
-            CallStatus::Waiting
+            DurableCallStatus::Waiting
         }
     }
 

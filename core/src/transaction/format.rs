@@ -108,7 +108,7 @@ pub struct StoredAnswer {
     pub details: BTreeMap<String, String>,
 }
 
-/// A wake: the grain scans its inbox, and also its schedule if calls are listed.
+/// A wake. The grain scans its schedule if calls are listed, and otherwise its inbox.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Due {
     /// Some of the grain's `D` rows that are due.

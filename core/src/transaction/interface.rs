@@ -32,6 +32,8 @@ pub struct Environment<'a> {
 pub enum Input<C, S, E> {
     /// The grain has been told to look for durable calls.
     Wake(Due),
+    /// The time of [`Effect::SetTimer`] has passed.
+    Timer,
     /// The ticket of [`Effect::Enqueue`] is first in the mailbox. It stays there as long as the answer is
     /// [`Effect::RunTurn`] or [`Effect::Pause`].
     Ticket,
@@ -146,6 +148,8 @@ pub enum Effect<C, S, E> {
     RunKeyed(C),
     /// Answers a caller.
     Reply(C, Verdict<E>),
+    /// Answers with [`Input::Timer`] after so many milliseconds.
+    SetTimer(u64),
     /// Tells a grain to scan its inbox. The message may be lost.
     WakeGrain(ClusterIdentity),
     /// Before the next turn, waits until the machine is [settled](super::Machine::is_settled) and creates the grain
@@ -192,14 +196,14 @@ pub enum CallEvent {
     /// It was rejected or has expired, and its fallback is sent.
     FellBack { target: ClusterIdentity, method: String, error: String },
     /// It was rejected, and has no fallback.
-    DeadLettered { target: ClusterIdentity, method: String, error: String },
+    DeadLettered { target: ClusterIdentity, sender: Option<ClusterIdentity>, method: String, error: String },
     /// A turn has cancelled a call, given by its method or name, that was not scheduled.
     CancelMissed { grain: ClusterIdentity, call: String },
 }
 
 impl CallEvent {
     pub(super) fn quarantined(call: StoredCall) -> Self {
-        Self::DeadLettered { target: call.target(), method: call.method, error: call.refusal }
+        Self::DeadLettered { target: call.target(), sender: None, method: call.method, error: call.refusal }
     }
 }
 

@@ -141,6 +141,12 @@ pub fn marker(call: &[u8]) -> Bytes {
     [call, &[1]].concat().into()
 }
 
+/// The range of a call and its marker.
+#[must_use]
+pub fn with_marker(call: &Bytes) -> Range<Bytes> {
+    call.clone()..after(&marker(call))
+}
+
 /// The first key after this one.
 #[must_use]
 pub fn after(key: &[u8]) -> Bytes {

@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::{replace, take};
+use core::mem::replace;
 
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
@@ -46,13 +46,13 @@ pub struct Machine<C, S, E> {
     unresolved: Option<Box<E>>,
     /// What has begun the running turn.
     running: Option<Box<Cause>>,
-    /// The running turn knows the outcome of a save, so that its reply depends on no earlier turn.
+    /// A save of the running turn has finished, so that earlier commits have too.
     has_saved: bool,
     /// The memory of the grain is not what is stored.
     is_void: bool,
     lookups: Lookups,
-    /// Duplicates that wait for the check in flight, and for the next one.
-    checks: Vec<Vec<Waiter<C, E>>>,
+    /// None unless a check of the version is in flight.
+    checks: Option<Box<Checks<C, E>>>,
     /// For the next call that the grain schedules.
     sequence: Sequence,
     /// None until the first wake.
@@ -67,6 +67,14 @@ enum Status {
     Closed,
     /// Only attempt markers are still removed.
     Broken,
+}
+
+/// Duplicates that wait for a check of the version.
+#[derive(Debug)]
+struct Checks<C, E> {
+    in_flight: Vec<Waiter<C, E>>,
+    /// These have found their answer after that check began.
+    next: Vec<Waiter<C, E>>,
 }
 
 /// The durable calls that the grain has to run.
@@ -94,7 +102,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             has_saved: false,
             is_void: false,
             lookups: Lookups::default(),
-            checks: Vec::new(),
+            checks: None,
             sequence: Sequence { epoch: epoch.get(), number: 1 },
             calls: None,
         }
@@ -111,6 +119,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 calls.schedule.wake(&self.grain, due.calls);
             }
             Input::Wake(_) => {}
+            Input::Timer => self.calls.iter_mut().for_each(|calls| calls.schedule.timer_expired()),
             Input::Ticket => self.take_ticket(now, out),
             Input::LookUp(keys) => {
                 let unanswered = keys.into_iter().filter(|key| self.pipeline.row(&key.row).is_none());
@@ -204,7 +213,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// All callers that wait, so that the driver can enforce their deadlines.
     pub fn callers(&mut self) -> impl Iterator<Item = &mut C> {
-        self.pipeline.waiters().chain(self.checks.iter_mut().flatten()).map(|(caller, _)| caller)
+        let duplicates = self.checks.iter_mut().flat_map(|checks| checks.in_flight.iter_mut().chain(&mut checks.next));
+        self.pipeline.waiters().chain(duplicates).map(|(caller, _)| caller)
     }
 
     /// Starts whatever can start.
@@ -279,8 +289,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             self.is_void = true;
             self.shut(out);
         }
-        if matches!(load, Load::Check(_)) && !self.checks.is_empty() {
-            for (caller, verdict) in self.checks.remove(0) {
+        if let Some(checks) = self.checks.take_if(|_| matches!(load, Load::Check(_))) {
+            for (caller, verdict) in checks.in_flight {
                 let verdict = match &result {
                     Ok(_) if is_stale => Verdict::Aborted,
                     Ok(_) => verdict,
@@ -288,20 +298,20 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 };
                 out.effect(Effect::Reply(caller, verdict));
             }
-            if let Some(waiters) = take(&mut self.checks).pop() {
-                self.check(waiters, out);
+            if !checks.next.is_empty() {
+                self.check(checks.next, out);
             }
         }
     }
 
     /// Answers these callers after a load, which begins after this call, has shown that the activation is not stale.
     fn check(&mut self, waiters: Vec<Waiter<C, E>>, out: &mut Out<C, S, E>) {
-        if self.checks.is_empty() {
-            out.effect(Effect::Load(Load::Check(self.version.commits())));
-        }
-        match self.checks.get_mut(1) {
-            Some(next) => next.extend(waiters),
-            None => self.checks.push(waiters),
+        match &mut self.checks {
+            Some(checks) => checks.next.extend(waiters),
+            None => {
+                self.checks = Some(Box::new(Checks { in_flight: waiters, next: Vec::new() }));
+                out.effect(Effect::Load(Load::Check(self.version.commits())));
+            }
         }
     }
 

@@ -18,7 +18,7 @@ use super::interface::CallEvent;
 /// The number of turns that may wait for a commit.
 pub const MAX_TURNS: usize = 10_000;
 
-/// The bytes of rows that may wait for a commit. One turn may add as many again.
+/// The size of a batch at which the next turn waits. The turn that fills the batch may exceed it.
 pub const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// `W` waits for a batch, and `S` is an SQL statement.
@@ -67,7 +67,7 @@ pub(super) enum Kind {
     Shared,
     /// One turn with SQL or a deletion, and what has begun it. The database may reject it without failing others.
     Exclusive(Option<Box<Cause>>),
-    /// A save outside of a transaction. The activation survives its failure.
+    /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
     /// Removes an attempt marker of an activation that ends. It does not depend on the state.
     Release,

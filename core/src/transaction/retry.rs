@@ -8,7 +8,7 @@ use super::format::{Sequence, StoredCall, encoded};
 use super::interface::CallEvent;
 use super::keys::Table;
 
-/// The number of processes that a call may kill before it becomes a dead letter.
+/// The number of recorded deaths after which a call is rejected. Attempts without a marker are not recorded.
 pub const MAX_DEATHS: u32 = 8;
 
 /// The backoff after the first failure. It doubles with each one.
@@ -59,5 +59,5 @@ pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u
     }
     (call.refusal, call.refused, call.running_on) = (error.clone(), now, Default::default());
     changes.put(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
-    CallEvent::DeadLettered { target, method, error }
+    CallEvent::DeadLettered { target, sender: call.sender, method, error }
 }

@@ -11,7 +11,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::take;
+use core::mem::{replace, take};
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -26,8 +26,16 @@ use super::keys::{self, Table};
 use super::pipeline::Pipeline;
 use super::reader::Reader;
 
-/// The sizes of the first and the largest page of a listing.
-const PAGES: [usize; 2] = [32, 1_024];
+/// The size of the first page of a listing. It doubles with each round.
+const FIRST_PAGE: usize = 32;
+
+const MAX_PAGE: usize = 1_024;
+
+/// The sweeper may have passed a time that is closer than this when its call is stored.
+const TIMER_HORIZON: u64 = 1_000;
+
+/// Keeps a call that schedules itself for now from spinning.
+const MIN_TIMER: u64 = 100;
 
 /// The number of due calls that an activation remembers. Later ones are listed again.
 const MAX_AGENDA: usize = 100_000;
@@ -37,6 +45,7 @@ pub(super) struct Schedule {
     pub(super) reader: Reader,
     /// A wake has come since the last listing began.
     is_woken: bool,
+    has_timer: bool,
     /// The `D` rows of that wake, by time and `S` key. They reveal rows whose call is gone.
     hints: BTreeSet<(u64, Bytes)>,
     /// Due calls that have not been read.
@@ -68,12 +77,27 @@ struct Listing {
     pages: usize,
     is_scanning: bool,
     until: u64,
-    /// Calls from here on were not stored when the listing began, so that it may find only some of them.
+    /// The first sequence that was not committed when the listing began. The listing skips it and later ones.
     unstored: Sequence,
     hints: BTreeSet<(u64, Bytes)>,
 }
 
+/// The delay after which a grain looks for a call that it has just stored. None if the sweeper finds it in time.
+pub(super) fn timer_for(time: u64, now: u64) -> Option<u64> {
+    let delay = time.saturating_sub(now);
+    (delay < TIMER_HORIZON).then(|| (delay + 1).max(MIN_TIMER))
+}
+
 impl Schedule {
+    /// False if the timer is set already.
+    pub(super) const fn set_timer(&mut self) -> bool {
+        !replace(&mut self.has_timer, true)
+    }
+
+    pub(super) const fn timer_expired(&mut self) {
+        (self.has_timer, self.is_woken) = (false, true);
+    }
+
     pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
         if !due.is_empty() {
             self.is_woken = true;
@@ -101,9 +125,9 @@ impl Schedule {
             }
             let unchanged: Vec<_> = page.iter().filter(|position| !is_changed(&position.key)).cloned().collect();
             if !page.is_empty() {
-                let ranges = page.iter().flat_map(|Position { time, key, .. }| {
-                    [keys::only(keys::due(key, *time)), key.clone()..keys::after(&keys::marker(key))]
-                });
+                let ranges = page
+                    .iter()
+                    .flat_map(|Position { time, key, .. }| [keys::only(keys::due(key, *time)), keys::with_marker(key)]);
                 self.step = Step::Reading(unchanged);
                 return Some((ranges.collect(), 2));
             }
@@ -182,14 +206,18 @@ impl Schedule {
     ) -> Vec<Entry> {
         let mut rows = BTreeMap::from_iter(rows);
         let mut page = Vec::new();
-        for Position { time, sequence, key } in positions {
+        let mut positions = positions.into_iter();
+        while let Some(Position { time, sequence, key }) = positions.next() {
             let due = keys::due(&key, time);
-            // The upkeep restores a missing `D` row.
-            if rows.remove(&due).is_none() {
-                continue;
-            }
+            let is_listed = rows.remove(&due).is_some();
             let found = [keys::marker(&key), key].into_iter().rev().filter_map(|key| rows.get_key_value(&key));
             match Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next() {
+                // An earlier activation has removed its marker meanwhile. No later call may pass it.
+                Some(Row::Call(entry)) if !is_listed && sequence.is_some() && entry.call.next < time => {
+                    self.agenda.extend([Position::from(entry)].into_iter().chain(&mut positions));
+                }
+                // The upkeep restores a missing `D` row.
+                _ if !is_listed => {}
                 Some(Row::Call(entry)) if entry.call.next == time => {
                     let is_newer = entry.call.sequence.is_some_and(|own| own.epoch == epoch && Some(own) > sequence);
                     page.extend((sequence.is_some() && !is_newer).then_some(entry));
@@ -223,8 +251,7 @@ impl Listing {
     }
 
     fn limit(&self) -> usize {
-        let [first, largest] = PAGES;
-        (first << (self.pages / 2).min(16)).min(largest)
+        (FIRST_PAGE << (self.pages / 2).min(16)).min(MAX_PAGE)
     }
 
     fn scan(&mut self) -> Option<(Vec<Range<Bytes>>, usize)> {

@@ -26,8 +26,11 @@ const PAGE: usize = 128;
 /// The number of inbox rows that a tick reads first. The limit then follows the number of grains that a scan finds.
 const FIRST_INBOX_PAGE: usize = 16;
 
-/// The size and the number of the pages of rows that have become due, in a tick.
-const NEW_PAGES: (usize, usize) = (512, 16);
+/// The size of a page of rows that have become due.
+const NEW_PAGE: usize = 512;
+
+/// The number of such pages in a tick.
+const MAX_NEW_PAGES: usize = 16;
 
 /// A younger call is left to the wake that its sender has sent.
 const WAKE_TIMEOUT: u64 = 500;
@@ -122,18 +125,13 @@ impl Sweeper {
                 self.step = Step::Overdue { end };
             }
             (Response::Scanned(rows), Step::Overdue { end }) => {
-                self.overdue = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
+                self.overdue = rows.get(PAGE - 1).map(behind_grain);
                 self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
                 self.wake_due(rows, out);
                 self.scan_new(end, 0, out);
             }
             (Response::Scanned(rows), Step::New { end, pages }) => {
-                // The last grain lists its other calls of that time itself.
-                let behind_grain = |(last, _): &(Bytes, _)| {
-                    let grain = last.get(..last.len().saturating_sub(16)).filter(|key| key.ends_with(&[0]));
-                    grain.map_or_else(|| keys::after(last), keys::behind)
-                };
-                self.seen = rows.get(NEW_PAGES.0 - 1).map_or_else(|| end.clone(), behind_grain);
+                self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), behind_grain);
                 self.wake_due(rows, out);
                 self.scan_new(end, pages + 1, out);
             }
@@ -148,8 +146,8 @@ impl Sweeper {
     }
 
     fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut Out) {
-        if self.seen < end && pages < NEW_PAGES.1 {
-            out.effect(Request::Scan(vec![self.seen.clone()..end.clone()], NEW_PAGES.0));
+        if self.seen < end && pages < MAX_NEW_PAGES {
+            out.effect(Request::Scan(vec![self.seen.clone()..end.clone()], NEW_PAGE));
             self.step = Step::New { end, pages };
         } else if !self.orphans.is_empty() {
             out.effect(Request::Commit(Write::of_rows(core::mem::take(&mut self.orphans))));
@@ -198,4 +196,10 @@ impl Sweeper {
         }
         grains.into_values().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));
     }
+}
+
+/// The first key after the `D` rows that have the time and the grain of this one. The grain lists the others itself.
+fn behind_grain((key, _): &(Bytes, Bytes)) -> Bytes {
+    let prefix = key.get(..key.len().saturating_sub(16)).filter(|prefix| prefix.ends_with(&[0]));
+    prefix.map_or_else(|| keys::after(key), keys::behind)
 }

@@ -1,6 +1,6 @@
 //! Periodic passes over the rows of a slot, for the work that needs no activation.
 //!
-//! A pass that takes more than a page keeps its cursor in a record, so that the next owner of the slot continues it.
+//! A long pass keeps its cursor in a record, so that the next owner of the slot continues it.
 //! Each commit has the version of that record as a condition, which fences a former owner and its late commits.
 
 use alloc::boxed::Box;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
 
-use super::changes::{CallStatus, Changes, Entry, Row, due_row};
+use super::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
 use super::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
 use super::format::{StoredAnswer, encoded};
 use super::interface::CallEvent;
@@ -23,6 +23,9 @@ use super::retry;
 use super::sweeper::{Out, Request, Response};
 
 const PAGE: usize = 500;
+
+/// A pass that has taken less than this is cheap to repeat, and stores its cursor only together with other changes.
+const LONG_PASS: u64 = 5_000;
 
 /// How long the answer to a call with an idempotency key is kept.
 const ANSWER_RETENTION: u64 = 24 * 60 * 60 * 1_000;
@@ -39,7 +42,7 @@ pub enum Job {
 
 /// The durable calls of a slot, by status.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-#[allow(missing_docs)] // as in `CallStatus`
+#[allow(missing_docs)] // as in `DurableCallStatus`
 pub struct Census {
     #[prost(uint64, tag = "1")]
     pub waiting: u64,
@@ -76,7 +79,8 @@ struct Progress {
     cursor: Bytes,
     #[prost(uint64, tag = "2")]
     started: u64,
-    /// The start of the pass before. Only what was late then is late now, so that grains get a chance after an outage.
+    /// The start of the previous pass. Only calls that had expired by then get their fallback, so that grains can
+    /// recover after an outage.
     #[prost(uint64, tag = "3")]
     previous: u64,
     #[prost(message, required, tag = "4")]
@@ -267,8 +271,8 @@ impl Upkeep {
     }
 
     fn commit(&mut self, page: Box<Page>, now: u64, out: &mut Out) {
-        // An idle cluster writes nothing.
-        if page.changes.is_empty() && !page.is_full && !(self.has_stored_cursor && page.progress.cursor.is_empty()) {
+        let is_long = page.is_full && now.abs_diff(page.progress.started) >= LONG_PASS;
+        if page.changes.is_empty() && !is_long && !(self.has_stored_cursor && page.progress.cursor.is_empty()) {
             return self.finish(*page, now, out);
         }
         self.random = self.random.wrapping_add(1);
@@ -307,12 +311,12 @@ impl Page {
         };
         let (census, status) = (&mut self.progress.counting, entry.status(now));
         *match status {
-            CallStatus::Waiting => &mut census.waiting,
-            CallStatus::Failing => &mut census.failing,
-            CallStatus::Scheduled => &mut census.scheduled,
-            CallStatus::Refused => &mut census.refused,
+            DurableCallStatus::Waiting => &mut census.waiting,
+            DurableCallStatus::Failing => &mut census.failing,
+            DurableCallStatus::Scheduled => &mut census.scheduled,
+            DurableCallStatus::Refused => &mut census.refused,
         } += 1;
-        if matches!(status, CallStatus::Scheduled | CallStatus::Refused) {
+        if matches!(status, DurableCallStatus::Scheduled | DurableCallStatus::Refused) {
             return;
         }
         census.oldest = census.oldest.into_iter().chain([entry.call.waits_since()]).min();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill::{
-    CallStatus, ClusterContext, Commit, ErrorCode, GrainContext, GrainError, GrainStorage as _, Index, Kind,
+    ClusterContext, Commit, DurableCallStatus, ErrorCode, GrainContext, GrainError, GrainStorage as _, Index, Kind,
     RedbStorage, RowChange, Rows, Sql, State, Turn,
 };
 use gristmill_core::transaction::keys::{self, Table};
@@ -197,10 +197,10 @@ impl<'a> Shop<'a> {
         self.customer(name).texts().await.unwrap().all
     }
 
-    async fn await_calls(&self, name: &str, status: CallStatus, count: usize) {
+    async fn await_calls(&self, name: &str, status: DurableCallStatus, count: usize) {
         eventually(&format!("{count} calls of {name} are {status:?}"), async || {
-            let calls = self.context().durable_calls(status, None, 100).await.unwrap();
-            calls.iter().filter(|call| call.grain().identity == name).count() == count
+            let calls = self.context().durable_calls(status).page(100).await.unwrap().calls;
+            calls.iter().filter(|call| call.target().identity == name).count() == count
         })
         .await;
     }
@@ -213,7 +213,7 @@ impl<'a> Shop<'a> {
         customer.unplan().await.unwrap();
         customer.once("key").read("keyed".into()).await.unwrap();
         self.post("office", name, "refuse", false).await;
-        self.await_calls(name, CallStatus::Refused, 1).await;
+        self.await_calls(name, DurableCallStatus::Refused, 1).await;
         // Version 0.1.1 leaves the `D` row of a cancelled call until its time, here in the year 2286.
         let stale = keys::due(&Table::Schedule.key(customer.grain().identity(), &[&[7; 16]]), 9_999_999_999_999);
         self.database.storage().commit(&Commit::new(None, vec![(stale, RowChange::Set(Bytes::new()))])).await.unwrap();
@@ -288,7 +288,7 @@ async fn deletion_leaves_nothing_and_spares_others(database: &Database) {
     let (customer, _) = (shop.fill(NAME).await, shop.fill(NEIGHBOR).await);
     shop.post("office", NAME, "fail", false).await;
     shop.post("office", NAME, "fail", true).await;
-    shop.await_calls(NAME, CallStatus::Failing, 2).await;
+    shop.await_calls(NAME, DurableCallStatus::Failing, 2).await;
     let neighbor = shop.search(NEIGHBOR).await;
     assert!(neighbor.len() > 1_100 && shop.search(NAME).await.len() > 2 * neighbor.len());
 
@@ -340,7 +340,7 @@ async fn every_kind_of_caller_can_delete(database: &Database) {
     shop.fill(NAME).await;
     shop.post("office", NAME, "close", true).await;
     eventually("a durable call deletes it", async || shop.search(NAME).await.is_empty()).await;
-    shop.await_calls("office", CallStatus::Waiting, 0).await;
+    shop.await_calls("office", DurableCallStatus::Waiting, 0).await;
     assert_eq!(shop.texts("office").await, Vec::<String>::new());
 
     shop.fill(NAME).await.grain().deactivate().await.unwrap();

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use gristmill::{ClusterIdentity, RowChange};
+use gristmill_core::transaction::keys::{self, Table};
 use tokio::time::sleep;
 
 use crate::journal::{Batch, Fixture, MINUTE, SECOND, poll};
@@ -72,4 +75,18 @@ async fn concurrent_duplicates_share_one_lookup() {
     let (failed, rows) =
         (answers.iter().filter(|answer| **answer != Ok(1)).count(), fixture.storage.reads().rows - before);
     assert!(failed == 0 && rows < 10, "{failed} calls have failed, and {rows} rows were read");
+}
+
+#[tokio::test(start_paused = true)]
+async fn overdue_backlog_delays_no_call_that_is_due_at_once() {
+    let fixture = Fixture::start().await;
+    let alice = fixture.journal("alice").grain().identity().clone();
+    // Rows of a grain in the same slot that no member hosts, each with a time of its own.
+    let names = (0..).map(|name: u32| ClusterIdentity::new("unhosted", name.to_string()));
+    let stuck = names.into_iter().find(|grain| keys::slot(grain) == keys::slot(&alice)).unwrap();
+    let due = |time| (keys::due(&Table::Schedule.key(&stuck, &[&[0; 16]]), time), RowChange::Set(Bytes::new()));
+    fixture.storage.insert((1..20_000).map(due)).await;
+    sleep(10 * SECOND).await;
+    fixture.journal("alice").post(Batch::new("alice", 0..1).at(fixture.now() - MINUTE)).await.unwrap();
+    assert_eq!(poll(2 * SECOND, async || fixture.controls().attempts, |handled| *handled > 0).await, 1);
 }

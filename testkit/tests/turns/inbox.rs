@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use gristmill::{CallStatus, ClusterContext, GrainContext, GrainError, Rows, State, Turn};
+use gristmill::{ClusterContext, DurableCallStatus, GrainContext, GrainError, Rows, State, Turn};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
@@ -68,8 +68,8 @@ async fn start(storage: &Scripted) -> (TestCluster, [WorkerClient; 2], Arc<Atomi
 }
 
 /// The attempts of each call with this status.
-async fn attempts(context: &ClusterContext, status: CallStatus) -> Vec<u32> {
-    context.durable_calls(status, None, 100).await.unwrap().iter().map(|call| call.attempts()).collect()
+async fn attempts(context: &ClusterContext, status: DurableCallStatus) -> Vec<u32> {
+    context.durable_calls(status).page(100).await.unwrap().calls.iter().map(|call| call.attempts()).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,7 +94,7 @@ async fn failed_read_costs_no_attempt_or_position() {
     storage.fail_scans(Some(b'C'));
     alice.assign(3).await.unwrap();
     becomes("repeated attempts", true, async || begun.load(Ordering::SeqCst) >= 12).await;
-    assert_eq!(attempts(context, CallStatus::Waiting).await, [0, 0, 0]);
+    assert_eq!(attempts(context, DurableCallStatus::Waiting).await, [0, 0, 0]);
     assert_eq!(context.metrics().unwrap().failed_stored_calls, 0);
     storage.fail_scans(None);
     becomes("jobs", vec![0, 1, 2], async || bob.done().await.unwrap().all).await;
@@ -113,7 +113,7 @@ async fn only_the_running_call_is_charged_a_death() {
     sleep(3 * SECOND).await;
     assert!(!direct.is_finished() && fixture.controls().attempts == 1);
 
-    for (begun, status, deaths) in [(2, CallStatus::Waiting, 0), (3, CallStatus::Failing, 1)] {
+    for (begun, status, deaths) in [(2, DurableCallStatus::Waiting, 0), (3, DurableCallStatus::Failing, 1)] {
         fixture.cluster.crash(0).await;
         fixture.cluster.restart(0).await;
         becomes("the durable call begins", begun, async || fixture.controls().attempts).await;

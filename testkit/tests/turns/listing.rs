@@ -1,17 +1,17 @@
 //! Operators list, count, retry and remove durable calls.
 
-use gristmill::CallStatus::{self, Failing, Refused, Scheduled, Waiting};
+use gristmill::DurableCallStatus::{self, Failing, Refused, Scheduled, Waiting};
 use gristmill::{DurableCall, StorageError};
 use prost::Message as _;
 
 use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, SECOND, Trouble, becomes, poll};
 
-async fn list(fixture: &Fixture, status: CallStatus) -> Vec<DurableCall> {
-    fixture.context().durable_calls(status, None, usize::MAX).await.unwrap()
+async fn list(fixture: &Fixture, status: DurableCallStatus) -> Vec<DurableCall> {
+    fixture.context().durable_calls(status).page(usize::MAX).await.unwrap().calls
 }
 
 /// The only call with this status, once it has had so many attempts.
-async fn only(fixture: &Fixture, status: CallStatus, attempts: u32) -> DurableCall {
+async fn only(fixture: &Fixture, status: DurableCallStatus, attempts: u32) -> DurableCall {
     let is_found = |calls: &Vec<DurableCall>| matches!(&calls[..], [call] if call.attempts() == attempts);
     let mut calls = poll(MINUTE, async || list(fixture, status).await, is_found).await;
     assert!(is_found(&calls), "{status:?} with {attempts} attempts: {calls:?}");
@@ -45,10 +45,10 @@ async fn each_status_lists_its_calls_with_details() {
         (Waiting, "log", 4, 0, None),
     ] {
         let call = only(&fixture, status, attempts).await;
-        assert_eq!((call.status(), &*call.grain().identity, call.method()), (status, grain, "append"));
+        assert_eq!((call.status(), &*call.target().identity, call.method()), (status, grain, "append"));
         assert_eq!((number(&call), call.last_error()), (message, error));
         assert_eq!(call.sender(), Some(fixture.journal("alice").grain().identity()));
-        assert!((begin - SECOND..begin + SECOND).contains(&call.sent()), "{call:?}");
+        assert!((begin - SECOND..begin + SECOND).contains(&call.sent_at()), "{call:?}");
         let next = call.next_attempt().map(|next| next.duration_since(fixture.now()).unwrap());
         match status {
             Failing => assert!((3 * SECOND..=4 * SECOND).contains(&next.unwrap()), "{next:?}"),
@@ -72,20 +72,19 @@ async fn pages_have_each_call_once() {
 
     for (status, limit, count) in [(Scheduled, 1_050, 1_100), (Scheduled, 100, 1_100), (Waiting, 2, 5), (Failing, 1, 7)]
     {
-        let mut calls = Vec::new();
-        loop {
-            let page = fixture.context().durable_calls(status, calls.last(), limit).await.unwrap();
-            assert_eq!(page.len(), limit.min(count - calls.len()), "{status:?} after {}", calls.len());
-            if page.is_empty() {
-                break;
-            }
-            calls.extend(page);
+        let (mut calls, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(cursor) = next {
+            let page = fixture.context().durable_calls(status).after(cursor).page(limit).await.unwrap();
+            assert_eq!(page.calls.len(), limit.min(count - calls.len()), "{status:?} after {}", calls.len());
+            calls.extend(page.calls);
+            next = page.next;
         }
         let mut numbers = Vec::from_iter(calls.iter().map(number));
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(0..count as u64), "{status:?}");
     }
-    assert!(fixture.context().durable_calls(Scheduled, None, 0).await.unwrap().is_empty());
+    let invalid = fixture.context().durable_calls(Scheduled).after("page 2").page(1).await;
+    assert!(matches!(invalid, Err(StorageError::Invalid(_))), "{invalid:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,9 +101,9 @@ async fn retry_runs_a_call_now_and_once() {
     fixture.controls().trouble = None;
 
     for (call, numbers) in [(failing, &[2][..]), (refused, &[2, 1]), (only(&fixture, Scheduled, 0).await, &[2, 1, 0])] {
-        call.retry().await.unwrap();
+        call.run_now().await.unwrap();
         assert_eq!(poll(3 * SECOND, async || fixture.numbers("bob").await, |all| all == numbers).await, numbers);
-        assert_eq!(call.retry().await, Err(StorageError::StaleWriter));
+        assert_eq!(call.run_now().await, Err(StorageError::StaleWriter));
         assert_eq!(call.remove().await, Err(StorageError::StaleWriter));
     }
     assert_eq!(fixture.storage.keys(b"DQRS").await.len(), 0);
@@ -141,7 +140,7 @@ async fn outdated_listing_changes_nothing() {
 
     let before = fixture.storage.keys(b"DQRS").await;
     for call in [failed_once, replaced] {
-        assert_eq!(call.retry().await, Err(StorageError::StaleWriter));
+        assert_eq!(call.run_now().await, Err(StorageError::StaleWriter));
         assert_eq!(call.remove().await, Err(StorageError::StaleWriter));
     }
     assert_eq!(fixture.storage.keys(b"DQRS").await, before);
@@ -151,7 +150,7 @@ async fn outdated_listing_changes_nothing() {
 async fn client_without_a_storage_cannot_list_calls() {
     let mut cluster = crate::start(1).await;
     let client = cluster.add_client().await;
-    let listed = cluster.member(client).context().durable_calls(Waiting, None, 1).await;
+    let listed = cluster.member(client).context().durable_calls(Waiting).page(1).await;
     assert_eq!(listed.unwrap_err(), StorageError::NoStorage);
 }
 

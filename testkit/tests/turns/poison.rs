@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill::CallStatus;
+use gristmill::DurableCallStatus;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -79,6 +79,6 @@ async fn graceful_shutdown_that_cuts_off_a_call_does_not_count_as_a_crash() {
     fixture.cluster.shutdown(0).await.unwrap_err();
     fixture.cluster.restart(0).await;
     becomes("attempts", 2, async || fixture.controls().attempts).await;
-    let failing = fixture.context().durable_calls(CallStatus::Failing, None, 1).await.unwrap();
+    let failing = fixture.context().durable_calls(DurableCallStatus::Failing).page(1).await.unwrap().calls;
     assert_eq!(failing.first().and_then(|call| call.last_error()), None);
 }

@@ -73,7 +73,7 @@ async fn oversized_save_fails_its_whole_turn() {
     assert!(matches!(&answer, Err(RequestError::Rejected(error)) if is_too_large(error)), "{answer:?}");
     assert_eq!(sizes(&blob).await, [40, 40]);
     let context = cluster.member(0).context();
-    assert!(context.durable_calls(gristmill::CallStatus::Waiting, None, 1).await.unwrap().is_empty());
+    assert!(context.durable_calls(gristmill::DurableCallStatus::Waiting).page(1).await.unwrap().calls.is_empty());
     assert_eq!(BlobClient::new(context, "copy").size().await, Ok(HEADER));
 
     blob.resize_in_turn(50).await.unwrap();

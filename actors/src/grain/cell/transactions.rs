@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Cell;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
-use crate::persistence::Driver;
+use crate::persistence::{Driver, Keyed};
 use crate::storage::StorageError;
 use crate::sync::lock;
 
@@ -116,17 +116,17 @@ impl<G: Grain> Cell<G> {
             let runs = driver.begin_keyed(&key, &mut caller, deadline);
             lock(&self.work).get_or_insert_default().caller = caller;
             match runs {
-                Some(true) => {
+                Keyed::Runs => {
                     let (name, data) = (SmolStr::new(call.method), Payload::from(call.message));
                     let call =
                         Envelope { message: name, data, origin: message.origin.clone(), reply: ReplyTo::default() };
                     return Ok(Own::Call(Box::new(call), false));
                 }
-                Some(false) => {
+                Keyed::Duplicate => {
                     self.expire_at(&mut self.lock(), local);
                     return Ok(Own::Done);
                 }
-                None => self.look_up(driver, message, key.clone()).await?,
+                Keyed::NeedsLookup => self.look_up(driver, message, key.clone()).await?,
             }
             self.await_lease().await;
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());

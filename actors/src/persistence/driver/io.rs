@@ -4,9 +4,12 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use gristmill_core::transaction::{CommitError, Load, NewState, Scan, StateChange, Write};
+use tokio::time::sleep;
 
 use super::turns::outcome_of_error;
 use super::{Caller, Driver, Input, Waits};
@@ -17,6 +20,7 @@ use crate::storage::{Commit, Sql, StorageError};
 
 pub(super) enum Io {
     Flush,
+    Sleep(Duration),
     Commit(Write<Sql>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
     Load(Load),
@@ -38,6 +42,7 @@ impl Driver {
     async fn perform(&self, io: Io) -> Input {
         let running = match &io {
             Io::Flush => return Input::Flush,
+            Io::Sleep(delay) => return sleep(*delay).map(|()| Input::Timer).await,
             Io::Commit(_) | Io::Scan(Scan::Commit, ..) | Io::Load(Load::Resolve) => self.budget_of_commit(),
             Io::Scan(..) => Running { background: Some(Arc::clone(self.priority())), ..self.budget(None) },
             // It is repeated, so it does not wait for the end of an outage.
@@ -47,6 +52,7 @@ impl Driver {
         let mut performed = pin!(async {
             match io {
                 Io::Flush => Input::Flush,
+                Io::Sleep(_) => Input::Timer,
                 Io::Commit(write) => Input::Committed(self.commit(write).await),
                 Io::Scan(purpose, ranges, limit) => {
                     Input::Scanned(purpose, scan_all(&*self.storage, ranges, limit).await.map_err(changed_nothing))
@@ -102,7 +108,7 @@ impl Driver {
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();
         let is_live = |caller: &Caller| caller.deadline.is_some() || matches!(caller.waits, Waits::Save(..));
-        let background = (!callers().any(is_live)).then(|| Arc::clone(self.priority()));
+        let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
         let activates = is_release || callers().any(|caller| matches!(caller.waits, Waits::Save(_, true)));

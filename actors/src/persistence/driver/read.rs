@@ -15,7 +15,7 @@ impl Driver {
     pub(crate) async fn load(self: &Arc<Self>) -> Result<Option<Record>, StorageError> {
         self.settled().await;
         let purpose = self.lock().machine.begin_load();
-        let record = self.note(self.storage.load(&self.grain).await)?;
+        let record = self.record_failure(self.storage.load(&self.grain).await)?;
         self.submit(self.lock(), Input::Loaded(purpose, Ok(record.as_ref().map(|record| record.version))));
         if self.lock().machine.is_void() { Err(StorageError::StaleWriter) } else { Ok(record) }
     }
@@ -52,7 +52,7 @@ impl Driver {
         };
         let removed = changed.values().filter(|change| **change == RowChange::Clear).count();
         let stored = self.storage.scan(&keys.start..&keys.end, order, limit.saturating_add(removed)).await;
-        let mut rows = BTreeMap::from_iter(self.note(stored)?);
+        let mut rows = BTreeMap::from_iter(self.record_failure(stored)?);
         for (key, change) in changed {
             match change {
                 RowChange::Set(value) => rows.insert(key, value),
@@ -69,7 +69,7 @@ impl Driver {
     pub(crate) async fn select(self: &Arc<Self>, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.learn_version().await?;
         self.settled().await;
-        self.note(self.storage.select(sql).await)
+        self.record_failure(self.storage.select(sql).await)
     }
 
     /// Loads the version of the record, unless it is known. From then on nothing is stored once another activation has
@@ -82,7 +82,7 @@ impl Driver {
     }
 
     /// Records in the running turn that the storage has failed, so that this does not count against a durable call.
-    pub(super) fn note<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
+    pub(crate) fn record_failure<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
         if matches!(read, Err(StorageError::Failed(_) | StorageError::Unavailable(_))) {
             self.turn(|turn| turn.is_interrupted = true);
         }

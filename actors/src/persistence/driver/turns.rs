@@ -4,13 +4,14 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_core::transaction::{IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Transaction, keys};
+use gristmill_core::transaction::{
+    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, Transaction, keys,
+};
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::io::Io;
 use super::{Caller, Driver, Input, Next, Waits};
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::index;
@@ -38,6 +39,15 @@ pub(crate) struct TurnEnd {
     pub(crate) is_pending: bool,
     /// See [`Driver::take_reload`].
     pub(crate) must_reload: bool,
+}
+
+/// What has become of a call with a key.
+pub(crate) enum Keyed {
+    Runs,
+    /// It gets its answer from the driver.
+    Duplicate,
+    /// See [`Driver::look_up`].
+    NeedsLookup,
 }
 
 impl OpenTurn {
@@ -96,36 +106,31 @@ impl Driver {
 
     /// Looks up the answers for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
-        let mut next = self.handle(self.lock(), Input::LookUp(keys));
-        match next.io.take() {
-            Some(Io::Scan(purpose, ranges, limit)) => {
-                let rows = scan_all(&*self.storage, ranges, limit).await.map_err(StorageError::of_reading)?;
-                self.submit(self.lock(), Input::Scanned(purpose, Ok(rows)));
-            }
-            other => other.into_iter().for_each(|io| self.spawn(io)),
-        }
-        Ok(())
+        let ranges = self.submit(self.lock(), Input::LookUp(keys)).lookup;
+        let rows = scan_all(&*self.storage, ranges, 1).await.map_err(StorageError::of_reading);
+        let result = rows.as_ref().map(drop).map_err(Clone::clone);
+        self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
+        result
     }
 
     /// Begins the turn of a call with a key, and leaves its caller in place. A duplicate's caller is taken instead.
-    /// None if the key has to be [looked up](Self::look_up) first.
     pub(crate) fn begin_keyed(
         self: &Arc<Self>,
         key: &IdempotencyKey,
         caller: &mut ReplyTo,
         deadline: Option<Instant>,
-    ) -> Option<bool> {
+    ) -> Keyed {
         let inner = self.lock();
         if inner.machine.needs_lookup(key) {
-            return None;
+            return Keyed::NeedsLookup;
         }
         let waits = Waits::Call(caller.take(), Reply::empty());
         let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), Caller { deadline, waits })).keyed else {
-            return Some(false);
+            return Keyed::Duplicate;
         };
         *caller = runs.take_reply();
         self.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
-        Some(true)
+        Keyed::Runs
     }
 
     /// Stores a state outside of a transactional turn, after all turns that have ended.
@@ -137,9 +142,9 @@ impl Driver {
         let (done, saved) = oneshot::channel();
         let caller = Caller { deadline: Running::deadline(), waits: Waits::Save(done, !Running::has_activated()) };
         self.submit(self.lock(), Input::Save(caller, state, entries));
-        let mut unsure = Unsure(Some(self));
+        let mut guard = SaveGuard(Some(self));
         let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has ended".into())));
-        unsure.0 = None;
+        guard.0 = None;
         saved
     }
 
@@ -156,7 +161,7 @@ impl Driver {
             return self.learn_version().await.map(|()| Vec::new());
         }
         // A storage without transactions fails here, before it has lost a reminder.
-        self.note(scan(&*self.storage, keys::collections(&self.grain), 1).await)?;
+        self.record_failure(scan(&*self.storage, keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
         let indexes = self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let entries = index::entries(indexes, &self.grain.identity, record.as_ref());
@@ -165,13 +170,13 @@ impl Driver {
         loop {
             let reminders = match self.storage.reminders(&self.grain).await {
                 Err(StorageError::NoReminders) => Vec::new(),
-                reminders => self.note(reminders)?,
+                reminders => self.record_failure(reminders)?,
             };
             let Some(reminder) = reminders.into_iter().next() else { return Ok(removed) };
             match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
                 // A periodic one was called meanwhile.
                 Err(StorageError::StaleWriter) => {}
-                result => self.note(result).map(|()| removed.push(reminder))?,
+                result => self.record_failure(result).map(|()| removed.push(reminder))?,
             }
         }
     }
@@ -210,7 +215,10 @@ impl Driver {
         let answer = problem.map_or(answer, Err);
         let outcome = match &answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
-            Err(error) if is_interrupted && !error.is_final() => Outcome::Interrupted,
+            Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
+                tracing::warn!(identity = %self.grain, %error, "a turn has failed since the storage could not be read");
+                Outcome::Interrupted
+            }
             Err(error) => outcome_of_error(error),
         };
         let has_failed = answer.is_err();
@@ -239,9 +247,9 @@ pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {
 }
 
 /// Ends an activation whose save was dropped: its memory may not be what is stored.
-struct Unsure<'a>(Option<&'a Arc<Driver>>);
+struct SaveGuard<'a>(Option<&'a Arc<Driver>>);
 
-impl Drop for Unsure<'_> {
+impl Drop for SaveGuard<'_> {
     fn drop(&mut self) {
         if let Some(driver) = self.0 {
             driver.close();

@@ -11,7 +11,7 @@ use crate::transaction::changes::{Entry, Stored};
 use crate::transaction::commit::{RowChange, Rows, Write};
 use crate::transaction::interface::{CallEvent, CommitError, Effect, Event, Load, Scan, Verdict};
 use crate::transaction::pipeline::{Batch, Kind, Phase};
-use crate::transaction::{deletion, keys};
+use crate::transaction::{deletion, keys, schedule};
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     /// Reads what the first batch replaces, or else commits it.
@@ -20,7 +20,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.discard_batches(out);
         let Some(batch) = self.pipeline.first() else { return };
         let unknown = batch.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
-        let scheduled: Vec<_> = unknown.map(|(key, _)| key.clone()..keys::after(&keys::marker(key))).collect();
+        let scheduled: Vec<_> = unknown.map(|(key, _)| keys::with_marker(key)).collect();
         let (effect, phase) = match &batch.deletion {
             Some(deletion) if !deletion.ranges.is_empty() => {
                 (Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE), Phase::Preparing)
@@ -52,7 +52,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn committed(&mut self, result: Result<(), CommitError<E>>, now: u64, out: &mut Out<C, S, E>) {
         let Some(batch) = self.pipeline.first() else { return };
         match (result, &mut batch.kind) {
-            (Ok(()), _) => self.confirm(out),
+            (Ok(()), _) => self.confirm(now, out),
             (Err(CommitError::Unknown(error)), Kind::Save) => {
                 self.unresolved = Some(Box::new(error));
                 out.effect(Effect::Load(Load::Resolve));
@@ -90,7 +90,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     pub(super) fn resolved(&mut self, found: Option<Option<u64>>, now: u64, out: &mut Out<C, S, E>) {
         let Some(error) = self.unresolved.take() else { return };
         match found {
-            Some(found) if self.version.is_pending(found) => self.confirm(out),
+            Some(found) if self.version.is_pending(found) => self.confirm(now, out),
             Some(found) if self.version.give_up(found, now) => self.reject_batch(*error, out),
             _ => {
                 self.is_void = true;
@@ -111,13 +111,22 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn confirm(&mut self, out: &mut Out<C, S, E>) {
+    fn confirm(&mut self, now: u64, out: &mut Out<C, S, E>) {
         self.version.confirm();
         let Some(batch) = self.pipeline.finish(true) else { return };
         self.has_saved |= batch.kind == Kind::Save;
         if batch.deletion.is_some() {
             self.calls = None;
             self.shut(out);
+        }
+        let scheduled = batch.changes.schedule.values().filter_map(|change| change.new.as_ref());
+        if batch.has_turn
+            && self.is_open()
+            && let Some(first) = scheduled.filter(|call| call.running_on.is_empty()).map(|call| call.next).min()
+            && let Some(delay) = schedule::timer_for(first, now)
+            && self.calls.get_or_insert_default().schedule.set_timer()
+        {
+            out.effect(Effect::SetTimer(delay));
         }
         batch.events.into_iter().for_each(|event| out.event(Event::Call(event)));
         batch.waiters.into_iter().for_each(|(caller, verdict)| out.effect(Effect::Reply(caller, verdict)));

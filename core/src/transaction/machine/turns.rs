@@ -81,7 +81,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
         let transaction = transaction.filter(|transaction| has_succeeded && !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
-            if self.is_open() && self.checks.is_empty() && self.version.needs_check(|| now) {
+            if self.is_open() && self.checks.is_none() && self.version.needs_check(|| now) {
                 self.version.checked(now);
                 self.check(Vec::new(), out);
             }
@@ -108,18 +108,21 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     ) {
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive());
         let kind = if is_exclusive { Kind::Exclusive(None) } else { Kind::Shared };
-        let batch = match cause.as_deref() {
+        match cause.as_deref() {
+            Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => return self.interrupt(entry),
             Some(Cause::Durable(entry)) => self.record_call(entry, outcome, kind, now),
-            Some(Cause::Keyed(key)) => key.answer(outcome, now).map(|answer| {
+            Some(Cause::Keyed(key)) => {
+                let Some(answer) = key.answer(outcome, now) else { return };
                 let batch = self.pipeline.open(kind);
                 // An answer would keep the name of a grain that is deleted.
                 if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
                     batch.changes.put(key.row.clone(), RowChange::Add(answer));
                 }
-            }),
-            None => transaction.as_ref().map(|_| _ = self.pipeline.open(kind)),
-        };
-        let Some(batch) = batch.and(self.pipeline.last()) else { return };
+            }
+            None if transaction.is_none() => return,
+            None => _ = self.pipeline.open(kind),
+        }
+        let Some(batch) = self.pipeline.last() else { return };
         batch.has_turn = true;
         if is_exclusive {
             batch.kind = Kind::Exclusive(cause);
@@ -137,18 +140,18 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// None if the call stays where it is.
-    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: Kind, now: u64) -> Option<()> {
-        let calls = self.calls.as_deref_mut()?;
-        if matches!(outcome, Outcome::Interrupted) {
-            if entry.is_scheduled() {
-                calls.schedule.abandon(&mut self.pipeline);
-            } else {
-                calls.inbox.reader.abandon(&mut self.pipeline);
-                calls.inbox.has_more = false;
-            }
-            return None;
+    /// Leaves a durable call where it is. It is read again at the next wake.
+    fn interrupt(&mut self, entry: &Entry) {
+        let Some(calls) = self.calls.as_deref_mut() else { return };
+        if entry.is_scheduled() {
+            calls.schedule.abandon(&mut self.pipeline);
+        } else {
+            calls.inbox.reader.abandon(&mut self.pipeline);
+            calls.inbox.has_more = false;
         }
+    }
+
+    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: Kind, now: u64) {
         let Batch { number, changes, events, .. } = self.pipeline.open(kind);
         match outcome {
             Outcome::Rejected(rejection) => {
@@ -157,9 +160,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Outcome::Failed(error) => events.push(retry::fail(changes, entry, error, now, next(&mut self.sequence))),
             Outcome::Returned { .. } | Outcome::Interrupted => changes.remove(entry),
         }
-        let reader = if entry.is_scheduled() { &mut calls.schedule.reader } else { &mut calls.inbox.reader };
-        reader.ended(*number);
-        Some(())
+        if let Some(calls) = &mut self.calls {
+            let reader = if entry.is_scheduled() { &mut calls.schedule.reader } else { &mut calls.inbox.reader };
+            reader.ended(*number);
+        }
     }
 
     /// Adds to the last batch.

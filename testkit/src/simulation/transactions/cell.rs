@@ -300,6 +300,7 @@ impl World {
             }
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
+            Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
             Effect::WakeGrain(grain) => self.wake(&grain, Due::default()),
             Effect::Reload if self.defect == Some(Defect::NoReload) => {}
             Effect::Reload => (cell.must_reload, cell.phase) = (true, Phase::Paused),

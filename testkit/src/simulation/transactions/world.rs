@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use gristmill_core::transaction::keys::Table;
 use gristmill_core::transaction::{
-    CallStatus, Due, Entry, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys,
+    Due, DurableCallStatus, Entry, Job, Request as SweepRequest, Response, Sweeper, Upkeep, Write, keys,
 };
 use gristmill_core::{Outbox, Timestamp};
 use gristmill_messages::{ClusterIdentity, MemberId};
@@ -388,7 +388,7 @@ impl World {
     /// An operator lets a failing call run now, on the strength of a listing that may be out of date.
     fn retry_failing_call(&mut self) {
         let rows = [Table::Inbox, Table::Schedule].map(|table| self.storage.scan(&table.all(), usize::MAX)).concat();
-        let is_failing = |entry: &Entry| entry.status(self.now) == CallStatus::Failing;
+        let is_failing = |entry: &Entry| entry.status(self.now) == DurableCallStatus::Failing;
         if let Some(entry) = Entry::all(rows).find(is_failing) {
             let write = Write { state: None, rows: entry.retry(self.now), statements: Vec::new() };
             let latency = self.random.random_range(0..2_000);
