@@ -50,6 +50,8 @@
 //! | call grains without a trait | [`ClusterContext::request`] and [`notify`](ClusterContext::notify); [`ClusterContext::grain`] for a deadline, or calls that may run twice |
 //! | host grains | the `kind` of such a trait; [`Kind::new`] for a [`Grain`]; [`Kind::actor`] for an existing ractor actor; [`ClusterConfig::builder`] |
 //! | keep the state of grains | [`State`] in the grain, and [`ClusterConfigBuilder::storage`] |
+//! | change state and call other grains exactly once | [`Turn`], [`GrainRef::once`]; [`ClusterContext::durable_calls`] lists what is pending |
+//! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
 //! | keep long lists; write your own tables | [`Rows`]; [`Turn::execute`] and [`GrainContext::query`] |
 //! | find grains by their values | [`Index`] and [`ClusterContext::find`] |
 //! | act later, or again and again | [`GrainContext::timer`], and [`remind`](GrainContext::remind), which outlives the activation |

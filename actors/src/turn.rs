@@ -269,8 +269,8 @@ impl Sent<'_> {
 }
 
 impl<'a> Later<'a> {
-    /// Identifies the call by a name instead of by its contents. It replaces the call that this grain has scheduled with
-    /// that name, and [`Turn::cancel_named`] cancels it.
+    /// Identifies the call by a name instead of by its contents. It replaces the call that this grain has scheduled
+    /// with that name, and [`Turn::cancel_named`] cancels it.
     ///
     /// Use a name if the message differs each time, if its type will change, or if equal values of it can have
     /// different bytes, as JSON of a `HashSet` in a field has.

@@ -1,6 +1,6 @@
 //! Transactional turns and durable calls. This module is shared by the crates of Gristmill and is not a stable API,
-//! except for the types that `gristmill` re-exports: [`Record`], [`StateChange`], [`NewState`], [`RowChange`], [`Order`]
-//! and [`DurableCallStatus`].
+//! except for the types that `gristmill` re-exports: [`Record`], [`StateChange`], [`NewState`], [`RowChange`],
+//! [`Order`] and [`DurableCallStatus`].
 //!
 //! # Guarantees
 //! - Everything that a transactional turn changes and sends is stored in one commit. No reply leaves before the commits

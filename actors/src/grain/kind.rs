@@ -72,8 +72,8 @@ impl Kind {
     /// [`on_activate`](Grain::on_activate), if they are a [`GrainError`](crate::GrainError), or become one with `?`.
     ///
     /// It gets each message that is taken in, also when the caller has given up meanwhile: see
-    /// [`Call::time_left`](crate::Call::time_left). An idle ractor actor takes about 7 KB, an idle [`Grain`] a tenth of
-    /// that.
+    /// [`Call::time_left`](crate::Call::time_left). An idle ractor actor takes about 7 KB, an idle [`Grain`] less than
+    /// 1 KB.
     #[must_use]
     pub fn actor<A>(name: impl Into<KindName>, factory: impl Fn() -> A + Send + Sync + 'static) -> Self
     where

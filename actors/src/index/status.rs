@@ -1,4 +1,5 @@
-//! Whether an index is complete, or how far its build has come, in a record of the kind `gristmill` that is named like the index's marker.
+//! Whether an index is complete, or how far its build has come, in a record of the kind `gristmill` that is named like
+//! the index's marker.
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;

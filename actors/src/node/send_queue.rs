@@ -101,6 +101,7 @@ pub(crate) enum Begun {
 }
 
 /// The front of a queue.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and nearly always ready")]
 pub(crate) enum Front {
     Ready(Position, Queued),
     /// The [hold](Queued::hold) of the first message, which stays in the queue.

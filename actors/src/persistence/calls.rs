@@ -200,7 +200,8 @@ impl DurableCall {
     /// for its grain. A scheduled call runs before its time, which [`Turn::due`](crate::Turn::due) still returns.
     ///
     /// # Errors
-    /// [`StorageError::StaleWriter`] if it was handled or has changed since it was listed: list it again. Else see [`StorageError`].
+    /// [`StorageError::StaleWriter`] if it was handled or has changed since it was listed: list it again. Else see
+    /// [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
         self.change(|entry| entry.retry(wall_clock())).await?;

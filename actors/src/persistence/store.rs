@@ -48,7 +48,7 @@ pub(super) fn report(metrics: &Metrics, event: CallEvent) {
     match event {
         CallEvent::Retried { target, method, error, backoff } => {
             metrics.failed_stored_calls.add_one();
-            tracing::warn!(%target, method, error, backoff_ms = backoff, "a durable call has failed, and will be retried");
+            tracing::warn!(%target, method, error, backoff_ms = backoff, "a durable call has failed, and is retried");
         }
         CallEvent::FellBack { target, method, error } => {
             metrics.refused_stored_calls.add_one();
@@ -61,7 +61,7 @@ pub(super) fn report(metrics: &Metrics, event: CallEvent) {
         }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
-            tracing::info!(%grain, call, "nothing was cancelled: no call with this name, or no equal call without a name, is scheduled");
+            tracing::info!(%grain, call, "nothing was cancelled: no such call is scheduled, by name or by value");
         }
     }
 }

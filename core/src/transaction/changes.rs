@@ -2,8 +2,8 @@
 //!
 //! A change that depends on a call that was read must fail if anyone else has changed that call since. A storage can
 //! only check that a key exists, so each change of a call removes a key: the call's own in an inbox, and its `D` key in
-//! the schedule. A call that is rewritten moves to another such key. A turn that cancels or replaces a scheduled call does
-//! so whatever is stored, and is fenced only by the version of the grain's record.
+//! the schedule. A call that is rewritten moves to another such key. A turn that cancels or replaces a scheduled call
+//! does so whatever is stored, and is fenced only by the version of the grain's record.
 
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry as MapEntry;

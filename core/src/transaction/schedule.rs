@@ -1,8 +1,8 @@
 //! Reads the scheduled calls of a grain that are due, by time and then in the order in which they were scheduled.
 //!
-//! A wake names only some of them, so the grain lists all itself. They are both among its own `S` rows and among the due
-//! `D` rows of its slot, and either range may be long. The two are scanned in turn until one ends, which costs at most
-//! a small multiple of the shorter one. The calls are then read by key, a page at a time.
+//! A wake names only some of them, so the grain lists all itself. They are both among its own `S` rows and among the
+//! due `D` rows of its slot, and either range may be long. The two are scanned in turn until one ends, which costs at
+//! most a small multiple of the shorter one. The calls are then read by key, a page at a time.
 //!
 //! A call to the grain itself runs from the schedule, so that it can be cancelled until its turn begins. A call to
 //! another grain moves to the inbox of its target.

@@ -331,3 +331,17 @@ fn sweeper_tick_is_bounded_and_starves_nobody() {
         assert_eq!(all.len(), grains.len());
     }
 }
+
+/// Otherwise a late commit could move the call to a `D` row that the deletion has not read.
+#[test]
+fn deletion_depends_on_the_calls_that_it_has_read() {
+    let mut alice = Activation::loaded();
+    assert_eq!(alice.turn("a", |turn| turn.delete_grain(vec![])), [Flush]);
+    assert!(matches!(alice.flush()[..], [Effect::Scan(Scan::Commit, ..)]));
+    let (scheduled, stored) = (Table::Schedule.key(&grain("alice"), &[&[1; 16]]), encoded(&call("alice", NOW)));
+    let due = keys::due(&scheduled, NOW);
+    let found = vec![(due.clone(), Bytes::new()), (inbox_key(0), stored.clone()), (scheduled.clone(), stored)];
+    let rows = vec![(due, RowChange::Remove), (inbox_key(0), RowChange::Remove), (scheduled, RowChange::Clear)];
+    let deletes = Write { rows, ..replaces(LOADED, NewState::Nothing) };
+    assert_eq!(alice.step(Input::Scanned(Scan::Commit, Ok(found))), [Commit(deletes)]);
+}

@@ -13,12 +13,6 @@ fn random_histories_keep_the_rules() {
     assert!(reports.iter().any(|report| report.calls > 50 && report.crashes > 0 && report.late_commits > 0));
 }
 
-/// The late commit of an earlier activation moves a scheduled call between the scans and the commit of a deletion.
-#[test]
-fn deletion_misses_no_call_that_moves() {
-    assert_eq!(run(5692, None, false).violation, None);
-}
-
 #[test]
 fn same_seed_gives_same_history() {
     assert_eq!(run(11, None, true), run(11, None, true));

@@ -223,7 +223,8 @@ impl<G: Grain> Cell<G> {
         work.as_mut().map(|work| work.take_caller()).unwrap_or_default()
     }
 
-    /// Answers the caller, as soon as what the turn has changed is stored. Returns whether the grain has to be reloaded.
+    /// Answers the caller, as soon as what the turn has changed is stored. Returns whether the grain has to be
+    /// reloaded.
     #[inline(always)]
     pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
         let (caller, deadline) = self.take_caller();

@@ -148,8 +148,8 @@ impl Driver {
         saved
     }
 
-    /// Whether the running turn has to end with [`prepare_exclusive`](Self::prepare_exclusive), and be stored before the
-    /// next one begins.
+    /// Whether the running turn has to end with [`prepare_exclusive`](Self::prepare_exclusive), and be stored before
+    /// the next one begins.
     pub(crate) fn is_exclusive(&self) -> bool {
         self.turn(|turn| turn.transaction.is_exclusive()).unwrap_or(false)
     }

@@ -1,3 +1,5 @@
+#![allow(clippy::disallowed_types, reason = "the random order of a HashMap is what is tested")]
+
 use alloc::boxed::Box;
 use alloc::string::{String, ToString as _};
 use alloc::vec;
