@@ -23,7 +23,7 @@ use super::commit::{RowChange, Rows};
 use super::format::{DueCall, Sequence, StoredCall};
 use super::interface::{CallEvent, Environment};
 use super::keys::{self, Table};
-use super::pipeline::Pipeline;
+use super::pipeline::{Kind, Pipeline};
 use super::reader::Reader;
 
 /// The size of the first page of a listing. It doubles with each round.
@@ -115,7 +115,7 @@ impl Schedule {
     ) -> Option<(Vec<Range<Bytes>>, usize)> {
         // If calls are being handled, the rows of the wake will be gone by the next listing.
         let hints = take(&mut self.hints);
-        if matches!(self.step, Step::Idle) && self.reader.is_done(pipeline) {
+        if matches!(self.step, Step::Idle) && self.reader.is_done(pipeline) && !may_be_rejected(pipeline) {
             let is_changed = |key| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
             let mut page = Vec::new();
             while page.len() < self.reader.window()
@@ -156,6 +156,7 @@ impl Schedule {
                 Some(agenda) => self.agenda = agenda,
                 None => self.step = Step::Listing(listing),
             },
+            Step::Reading(_) if may_be_rejected(pipeline) => (self.agenda, self.is_woken) = (BTreeSet::new(), true),
             Step::Reading(positions) => {
                 let page = self.check(positions, rows, epoch, environment.now, pipeline);
                 let (own, others): (Vec<_>, _) = page.into_iter().partition(|entry| entry.call.is_for(grain));
@@ -233,6 +234,11 @@ impl Schedule {
         }
         page
     }
+}
+
+/// Whether a turn has changed the schedule whose SQL may be rejected. No call may pass those that it has cancelled.
+fn may_be_rejected<W, S>(pipeline: &Pipeline<W, S>) -> bool {
+    pipeline.batches().any(|batch| matches!(batch.kind, Kind::Exclusive(_)) && !batch.changes.schedule.is_empty())
 }
 
 impl Listing {

@@ -15,6 +15,9 @@ pub(super) const JOURNAL: u8 = b'J';
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1_000;
 
+/// The longest time that an operation takes to the storage, or its answer back.
+pub(super) const MAX_LATENCY: u64 = 300;
+
 /// Grains are numbered. Those before this one have a state, and this one has none.
 pub(super) const RELAY: usize = 2;
 
@@ -60,7 +63,7 @@ pub(super) struct Call {
     pub(super) kills: u32,
     /// The deaths that may be charged to it.
     pub(super) excuses: u32,
-    /// Its method has returned an error, so that others may pass it.
+    /// Its method has returned an error, or an operator has retried it, so that it has lost its time and position.
     pub(super) has_failed: bool,
     pub(super) was_rejected: bool,
     /// Its rank among all calls that were sent, and when that was stored.
@@ -85,6 +88,8 @@ pub(super) struct Oracle {
     keys: BTreeMap<(usize, usize), usize>,
     /// The scheduled calls, by grain and name.
     schedule: BTreeMap<(usize, u64), usize>,
+    /// The names that the commit which is being checked cancels or replaces.
+    changing: Vec<(usize, u64)>,
     pub(super) sent: usize,
 }
 
@@ -116,6 +121,7 @@ impl Oracle {
             skew,
             keys: BTreeMap::new(),
             schedule: BTreeMap::new(),
+            changing: Vec::new(),
             sent: 0,
         }
     }
@@ -132,6 +138,14 @@ impl Oracle {
         turns.extend(write.statements.iter().map(|(turn, _)| *turn));
         turns.dedup();
         let deleted = turns.iter().map(|turn| &self.turns[*turn]).find(|turn| turn.deletes).map(|turn| turn.grain);
+        let names = |turn: &Turn| {
+            let name = |action: &Action| match *action {
+                Action::Schedule(name, _) | Action::Cancel(name) => Some((turn.grain, name)),
+                Action::Send(_) => None,
+            };
+            turn.actions.iter().filter_map(name).collect::<Vec<_>>()
+        };
+        self.changing = turns.iter().flat_map(|turn| names(&self.turns[*turn])).collect();
         for (key, change) in &write.rows {
             let (RowChange::Set(value) | RowChange::Append(value)) = change else { continue };
             let Some((number, stored)) = call_in(key, value) else { continue };
@@ -287,10 +301,10 @@ impl Oracle {
         let name = self.schedule.iter().find(|(_, other)| **other == number).map(|(name, _)| *name);
         let name = name.ok_or_else(|| ("S1", format!("call {number} has come, but is not scheduled")))?;
         self.schedule.remove(&name);
-        rule(now + self.skew >= due, "S2", || format!("call {number} has come at {now}: {call:?}"))?;
-        // Calls that were scheduled when this one was already due have no order.
+        rule(call.has_failed || now + self.skew >= due, "S2", || format!("call {number} has come at {now}: {call:?}"))?;
+        // A call has no order if its commit was not confirmed when this one became due.
         let is_before = |other: &Call| {
-            let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew < due);
+            let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew + MAX_LATENCY < due);
             let is_same_way = (other.sender, other.target) == (call.sender, call.target);
             is_same_way
                 && was_known
@@ -298,7 +312,12 @@ impl Oracle {
                 && !other.was_rejected
                 && (other.due, other.sent) < (call.due, call.sent)
         };
-        let passed = self.schedule.values().find(|other| call.sender != RELAY && is_before(&self.calls[**other]));
+        let passed = self
+            .schedule
+            .iter()
+            .filter(|(name, _)| !self.changing.contains(name))
+            .map(|(_, other)| other)
+            .find(|other| call.sender != RELAY && is_before(&self.calls[**other]));
         rule(passed.is_none() || call.has_failed, "S3", || format!("scheduled call {number} has passed {passed:?}"))
     }
 

@@ -16,7 +16,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 pub(super) use self::io::{Owner, Query};
 use super::cell::{Caller, Cell, Input, Mail, Request};
-use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY};
+use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY, number_of};
 use super::storage::{Statement, Storage};
 use super::{Defect, Report};
 use crate::simulation::Violation;
@@ -391,6 +391,9 @@ impl World {
         let is_failing = |entry: &Entry| entry.status(self.now) == DurableCallStatus::Failing;
         if let Some(entry) = Entry::all(rows).find(is_failing) {
             let write = Write { state: None, rows: entry.retry(self.now), statements: Vec::new() };
+            if let Some(call) = number_of(&entry.call).filter(|_| entry.call.next > self.now) {
+                self.oracle.calls[call].has_failed = true;
+            }
             let latency = self.random.random_range(0..2_000);
             self.schedule(latency, Event::Operator(write));
         }

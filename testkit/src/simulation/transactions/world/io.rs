@@ -11,6 +11,7 @@ use rand::RngExt as _;
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Input, IsUnknown, Phase};
+use crate::simulation::transactions::oracle::MAX_LATENCY;
 use crate::simulation::transactions::storage::{Refusal, Statement};
 use crate::simulation::transactions::turn::rejection;
 
@@ -178,7 +179,7 @@ impl World {
     }
 
     fn latency(&mut self) -> u64 {
-        let longest = if self.happens(0.05) { 300 } else { 8 };
+        let longest = if self.happens(0.05) { MAX_LATENCY } else { 8 };
         self.random.random_range(0..longest)
     }
 }
