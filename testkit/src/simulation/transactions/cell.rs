@@ -187,7 +187,9 @@ impl World {
         let (Cell { grain, count, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
         let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
         let turn = Turn { grain: *grain, count: *count, call, key, ..Turn::default() };
+        let known = self.oracle.calls.len();
         let Ended { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
+        self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
         let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
         (caller.turn, caller.is_final) =
             (has_succeeded.then_some(turn), !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted));

@@ -55,6 +55,8 @@ pub(super) struct Call {
     pub(super) sender: usize,
     pub(super) target: usize,
     pub(super) due: Option<u64>,
+    /// The activation that has sent it. They are numbered in the order of their starts.
+    pub(super) cell: usize,
     pub(super) fallback: Option<usize>,
     /// The call whose fallback it is.
     pub(super) replaces: Option<usize>,
@@ -304,6 +306,10 @@ impl Oracle {
         rule(call.has_failed || now + self.skew >= due, "S2", || format!("call {number} has come at {now}: {call:?}"))?;
         // A call has no order if its commit was not confirmed when this one became due.
         let is_before = |other: &Call| {
+            // At equal times the calls of an older activation come first, also if it has overlapped with a newer one.
+            if other.due == call.due && other.cell > call.cell {
+                return false;
+            }
             let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew + MAX_LATENCY < due);
             let is_same_way = (other.sender, other.target) == (call.sender, call.target);
             is_same_way
