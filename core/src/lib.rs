@@ -10,9 +10,6 @@
 #![no_std]
 
 extern crate alloc;
-// prost derives code with `::std` paths for a `HashMap`.
-#[cfg(test)]
-extern crate std;
 
 pub mod alarm;
 pub mod gossip;

@@ -1,5 +1,7 @@
 #![allow(clippy::disallowed_types, reason = "the random order of a HashMap is what is tested")]
 
+extern crate std;
+
 use alloc::boxed::Box;
 use alloc::string::{String, ToString as _};
 use alloc::vec;
@@ -10,7 +12,9 @@ use proptest::prelude::*;
 
 use super::*;
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Debug, Clone, PartialEq, Message)]
+// The `Debug` of prost names `::std`, which this crate does not have.
+#[prost(skip_debug)]
 struct Tree {
     #[prost(map = "string, uint64", tag = "1")]
     by_text: HashMap<String, u64>,
