@@ -44,7 +44,7 @@ struct Flush {
     /// None flushes only the connection.
     #[prost(message, optional, tag = "1")]
     grain: Option<ClusterIdentity>,
-    /// The number of further members to which the flush may be passed on.
+    /// The number of further members to which the flush may be forwarded.
     #[prost(uint32, tag = "2")]
     hops: u32,
 }

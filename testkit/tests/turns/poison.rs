@@ -71,7 +71,7 @@ async fn deactivation_does_not_count_as_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn graceful_shutdown_that_cuts_off_a_call_does_not_count_as_a_crash() {
+async fn call_cut_off_by_shutdown_does_not_count_as_a_crash() {
     let mut fixture = Fixture::start().await;
     fixture.controls().trouble = Some(("bob", Trouble::AppendHangs));
     fixture.storage.insert([Call::append("bob", 0, fixture.now() - MINUTE).queued()]).await;
