@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
-use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
@@ -52,14 +52,21 @@ struct Mail {
     waiting: AtomicUsize,
     /// Messages that it ever got.
     taken: AtomicU64,
-    ending: Ending,
+    ending: Arc<Ending>,
     left: Left,
     context: Arc<GrainContext>,
 }
 
-/// The one-way messages that an actor leaves behind when it ends, by their [`Place`]. None once the next activation may
-/// begin.
-type Left = Arc<Mutex<Option<BTreeMap<u64, Envelope>>>>;
+/// None once the next activation may begin.
+type Left = Arc<Mutex<Option<Unhandled>>>;
+
+/// The one-way messages that an actor leaves behind when it ends, by their [`Place`].
+#[derive(Debug)]
+struct Unhandled {
+    /// Only its status shows that an actor was killed.
+    actor: ActorCell,
+    messages: BTreeMap<u64, Envelope>,
+}
 
 /// A place in a mailbox, and its number.
 #[derive(Debug)]
@@ -91,11 +98,13 @@ impl Drop for HostedCall {
     fn drop(&mut self) {
         let Some((envelope, place)) = self.0.take() else { return };
         let Mail { ending, left, context, .. } = &*place.0;
-        if !envelope.is_one_way() || ending.lock().is_none() {
+        if !envelope.is_one_way() {
             return;
         }
-        if let Some(left) = &mut *lock(left) {
-            left.insert(place.1, envelope);
+        if let Some(Unhandled { actor, messages }) = &mut *lock(left) {
+            if ending.has_begun() || actor.get_status() >= ActorStatus::Draining {
+                messages.insert(place.1, envelope);
+            }
             return;
         }
         // It has outlived its activation.
@@ -129,16 +138,34 @@ pub(super) struct HostedDoor<A: Actor> {
 }
 
 /// Why the actor ends. Once this is set, it gets no messages.
-#[derive(Debug, Clone, Default)]
-struct Ending(Arc<Mutex<Option<DeactivationReason>>>);
+#[derive(Debug, Default)]
+struct Ending {
+    reason: Mutex<Option<DeactivationReason>>,
+    /// Held from the admission of a message until it is in the mailbox. The end waits for it, since a message that
+    /// misses the mailbox would reach the next activation after later ones.
+    admission: Mutex<()>,
+}
 
 impl Ending {
-    fn lock(&self) -> MutexGuard<'_, Option<DeactivationReason>> {
-        lock(&self.0)
+    /// None if the end has begun.
+    fn admit(&self) -> Option<MutexGuard<'_, ()>> {
+        Some(lock(&self.admission)).filter(|_| !self.has_begun())
     }
 
-    fn begin(&self, reason: DeactivationReason) {
-        self.lock().get_or_insert(reason);
+    fn has_begun(&self) -> bool {
+        lock(&self.reason).is_some()
+    }
+
+    /// Returns the reason that applies, which may be an earlier one.
+    fn begin(&self, reason: DeactivationReason) -> DeactivationReason {
+        let _admission = lock(&self.admission);
+        *lock(&self.reason).get_or_insert(reason)
+    }
+
+    /// A failure replaces an earlier reason.
+    fn fail(&self, reason: DeactivationReason) {
+        let _admission = lock(&self.admission);
+        *lock(&self.reason) = Some(reason);
     }
 }
 
@@ -148,7 +175,7 @@ where
     A::Msg: From<HostedCall>,
 {
     pub(super) fn start(settings: Arc<KindSettings>, context: GrainContext, actor: A) -> Arc<Self> {
-        let (context, ending) = (Arc::new(context), Ending::default());
+        let (context, ending) = (Arc::new(context), Arc::<Ending>::default());
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
         let watched =
@@ -158,7 +185,7 @@ where
             // Only a taken name fails here.
             Err(error) => unreachable!("an actor without a name did not spawn: {error}"),
         };
-        let left = Left::new(Mutex::new(Some(BTreeMap::new())));
+        let left = Left::new(Mutex::new(Some(Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() })));
         let (ends, leaves, this) = (ending.clone(), Arc::clone(&left), Arc::clone(&context));
         tokio::spawn(async move {
             let cluster = &context.cluster;
@@ -168,14 +195,16 @@ where
                     context.activated();
                     // Ractor catches a panic of the actor, which ends like any other.
                     let _ = running.await;
-                    let reason = *ends.lock().get_or_insert(DeactivationReason::Stopped);
-                    Ended::Deactivated(context.activation, reason)
+                    Ended::Deactivated(context.activation, ends.begin(DeactivationReason::Stopped))
                 }
-                Err(refusal) => Ended::NotActivated(context.activation, refusal),
+                Err(refusal) => {
+                    ends.begin(DeactivationReason::Stopped);
+                    Ended::NotActivated(context.activation, refusal)
+                }
             };
             context.end_work().await;
             // In one piece, and before the next activation can get later messages.
-            let left = lock(&leaves).take().unwrap_or_default();
+            let left = lock(&leaves).take().map(|left| left.messages).unwrap_or_default();
             cluster.life().backlog.give_back(&context.identity, left.into_values());
             cluster.ended(ended);
             serve_backlog(cluster.life(), &context.identity);
@@ -192,9 +221,9 @@ where
             envelope.reply.take().answer(Err(GrainError::new(ErrorCode::Unimplemented, problem)));
             return Ok(());
         }
-        if self.mailbox.ending.lock().is_some() {
+        let Some(admission) = self.mailbox.ending.admit() else {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
-        }
+        };
         let waiting = self.mailbox.waiting.fetch_add(1, Ordering::Relaxed);
         let place = Place(Arc::clone(&self.mailbox), self.mailbox.taken.fetch_add(1, Ordering::Relaxed));
         if waiting >= limit {
@@ -203,8 +232,9 @@ where
         self.idle_sweeps.store(0, Ordering::Relaxed);
         if let Err(returned) = self.actor.cast(A::Msg::from(HostedCall(Some((envelope, place))))) {
             // It has ended by itself. Dropping the message tells the caller.
-            self.mailbox.ending.begin(DeactivationReason::Stopped);
             drop(returned);
+            drop(admission);
+            self.mailbox.ending.begin(DeactivationReason::Stopped);
         }
         Ok(())
     }
@@ -287,7 +317,7 @@ struct Watched<A> {
     actor: A,
     context: Arc<GrainContext>,
     settings: Arc<KindSettings>,
-    ending: Ending,
+    ending: Arc<Ending>,
 }
 
 async fn within<T>(
@@ -312,8 +342,8 @@ impl<A: Actor> Watched<A> {
         let done = AssertUnwindSafe(turn).catch_unwind().await;
         match &done {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if error.is::<TookTooLong>() => *self.ending.lock() = Some(DeactivationReason::Unresponsive),
-            Ok(Err(_)) | Err(_) => *self.ending.lock() = Some(DeactivationReason::Panicked),
+            Ok(Err(error)) if error.is::<TookTooLong>() => self.ending.fail(DeactivationReason::Unresponsive),
+            Ok(Err(_)) | Err(_) => self.ending.fail(DeactivationReason::Panicked),
         }
         done.unwrap_or_else(|panic| resume_unwind(panic))
     }

@@ -10,6 +10,8 @@ use gristmill::{
 };
 use gristmill_testkit::TestCluster;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 
 #[gristmill::grain]
 trait Notes {
@@ -300,6 +302,112 @@ async fn notices_left_by_actors_keep_their_order() {
         grain.notify::<u64>(number).await.unwrap();
     }
     seen.has(&cluster, 900).await;
+}
+
+/// The steps of [`an_actor_that_fails_during_a_delivery_keeps_order`], in their order.
+static ALL_SENT: Notify = Notify::const_new();
+static DELIVERING: Notify = Notify::const_new();
+static FAILED: Notify = Notify::const_new();
+
+/// Its conversion runs between the admission of a message and its arrival in the mailbox, and can hold it there.
+struct Delayed(HostedCall);
+
+/// The number of conversions so far.
+static CONVERTED: AtomicU32 = AtomicU32::new(0);
+
+impl From<HostedCall> for Delayed {
+    fn from(call: HostedCall) -> Self {
+        // Five notes go to the first activation. The seventh conversion is that of note 2 for the second one.
+        if CONVERTED.fetch_add(1, Ordering::SeqCst) == 6 {
+            DELIVERING.notify_one();
+            // The limit is reached if the end of the activation waits for this delivery, as it should.
+            let failed = tokio::time::timeout(Duration::from_millis(300), FAILED.notified());
+            drop(tokio::task::block_in_place(|| Handle::current().block_on(failed)));
+        }
+        Self(call)
+    }
+}
+
+/// Fails after notes 0 and 1.
+struct Failing(Arc<Seen>);
+
+impl Actor for Failing {
+    type Msg = Delayed;
+    type State = ();
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(&self, _: ActorRef<Delayed>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
+        Ok(())
+    }
+
+    async fn handle(&self, _: ActorRef<Delayed>, call: Delayed, (): &mut ()) -> Result<(), ActorProcessingErr> {
+        let number = call.0.open(|call, _| call.decode::<u64>())?;
+        self.0.notes.lock().unwrap().push(number);
+        let Some(step) = [&ALL_SENT, &DELIVERING].get(number as usize).copied() else { return Ok(()) };
+        step.notified().await;
+        Err("told to fail".into())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_actor_that_fails_during_a_delivery_keeps_order() {
+    let seen = Arc::new(Seen::default());
+    let shared = Arc::clone(&seen);
+    let kind = Kind::actor("failing", move || Failing(Arc::clone(&shared)));
+    let cluster = TestCluster::builder().members(1).kind(kind).start().await;
+    let context = cluster.member(0).context();
+    let grain = context.grain(("failing", "a"));
+    for number in 0..5 {
+        grain.notify::<u64>(number).await.unwrap();
+    }
+    ALL_SENT.notify_one();
+    cluster.eventually("the second activation runs", |_| seen.notes.lock().unwrap().len() >= 2).await;
+    cluster
+        .eventually("it has ended", |_| {
+            context.metrics().unwrap().activations == 0 || seen.notes.lock().unwrap().len() > 2
+        })
+        .await;
+    FAILED.notify_one();
+    seen.has(&cluster, 5).await;
+}
+
+/// Kills itself after each note.
+struct Killed(Arc<Seen>);
+
+impl Actor for Killed {
+    type Msg = HostedCall;
+    type State = ();
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(&self, _: ActorRef<HostedCall>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<HostedCall>,
+        call: HostedCall,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        self.0.notes.lock().unwrap().push(call.open(|call, _| call.decode::<u64>())?);
+        // Time advances once the other notes are in the mailbox.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        myself.kill();
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_killed_actor_leaves_notices_to_the_next_activation() {
+    let seen = Arc::new(Seen::default());
+    let shared = Arc::clone(&seen);
+    let kind = Kind::actor("killed", move || Killed(Arc::clone(&shared)));
+    let cluster = TestCluster::builder().members(1).kind(kind).start().await;
+    let grain = cluster.member(0).context().grain(("killed", "a"));
+    for number in 0..10 {
+        grain.notify::<u64>(number).await.unwrap();
+    }
+    seen.has(&cluster, 10).await;
 }
 
 #[tokio::test(start_paused = true)]
