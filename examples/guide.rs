@@ -12,6 +12,12 @@ mod guide {
     struct Queries;
     #[doc = include_str!("../docs/guide/tables.md")]
     struct Tables;
+    #[doc = include_str!("../docs/guide/sqlite.md")]
+    struct Sqlite;
+    #[doc = include_str!("../docs/guide/postgres.md")]
+    struct Postgres;
+    #[doc = include_str!("../docs/guide/postgres-connections.md")]
+    struct PostgresConnections;
     #[doc = include_str!("../docs/guide/time.md")]
     struct Time;
     #[doc = include_str!("../docs/guide/errors.md")]

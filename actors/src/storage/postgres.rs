@@ -2,6 +2,7 @@
 
 mod address;
 mod connections;
+mod crypto;
 mod hosts;
 mod joint;
 mod own;

@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
@@ -38,9 +38,7 @@ pub(super) struct Tls(Option<Arc<ClientConfig>>);
 
 impl Tls {
     pub(super) fn new(trust: Trust<'_>) -> Result<Self, String> {
-        // The successor of ring takes three times as long to build.
-        #[expect(deprecated)]
-        let provider = Arc::new(ring::default_provider());
+        let provider = super::crypto::provider();
         let (trusted, checks_name) = match trust {
             Trust::Anyone => (None, false),
             Trust::Signature(file) => (Some(trusted(file)?), false),
