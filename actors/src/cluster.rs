@@ -12,6 +12,7 @@ mod claim;
 mod life;
 mod rejoin;
 mod router;
+mod storage_check;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -67,8 +67,9 @@ impl Health {
         }
     }
 
-    /// What is wrong although the node serves, a sentence for each: other settings on a member, or a certificate that
-    /// has expired, is in the last tenth of its time, or was replaced by files that cannot be used.
+    /// What is wrong although the node serves, a sentence for each: other settings on a member; a certificate that
+    /// has expired, is in the last tenth of its time, or was replaced by files that cannot be used; a database that can
+    /// lose commits, or on which the member lacks privileges.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context().map(|context| warnings(context.node())).unwrap_or_default()
@@ -117,7 +118,8 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let (view, others) = (node.view.load(), node.other_settings.load());
     let warning = |(id, differences)| Some(format!("{}: {differences}", view.topology().member(id)?.address));
     let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
-    settings.chain(node.remoting.local().certificate_problem()).collect()
+    let storage = node.storage_warnings.load();
+    storage.iter().cloned().chain(settings).chain(node.remoting.local().certificate_problem()).collect()
 }
 
 async fn serve(mut listener: Box<dyn Listener>, health: Health) {

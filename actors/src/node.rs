@@ -97,6 +97,8 @@ pub(crate) struct Node {
     pub(crate) blocks: ArcSwap<BTreeMap<MemberId, Block>>,
     /// The members with other settings than this one, and how they differ.
     pub(crate) other_settings: ArcSwap<BTreeMap<MemberId, String>>,
+    /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).
+    pub(crate) storage_warnings: ArcSwap<Vec<String>>,
     /// By topic, while this node publishes there.
     pub(crate) publications: DashMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) retry_budget: Mutex<RetryBudget>,
@@ -211,6 +213,7 @@ impl Node {
             returns: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
+            storage_warnings: ArcSwap::default(),
             publications: DashMap::new(),
             retry_budget: Mutex::default(),
             parts: OnceLock::new(),

@@ -182,6 +182,15 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoSql)))
     }
 
+    /// Returns warnings about the configuration of the database, a sentence for each: above all, settings under which it
+    /// can lose a confirmed commit. A member checks at its start and every few seconds, logs each new warning, and
+    /// reports them in [`Health::warnings`](crate::Health::warnings).
+    ///
+    /// Fails with [`StorageError::Invalid`] if the storage cannot work at all. Then a member does not start.
+    fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
+        Box::pin(ready(Ok(Vec::new())))
+    }
+
     /// Raises the number of the last appended row to `at_least`, and returns it. Only [`copy_storage`] uses this.
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         let _ = at_least;
@@ -316,8 +325,8 @@ pub enum StorageError {
     /// once the program or the table has changed.
     #[error("a statement has failed: {0}")]
     Statement(String),
-    /// The program asks for [`Rows`](crate::Rows) or an [`Index`](crate::Index) that cannot work. The text says what to
-    /// change. Nothing was saved.
+    /// The program asks for [`Rows`](crate::Rows) or an [`Index`](crate::Index) that cannot work, or the storage is
+    /// misconfigured. The text says what to change. Nothing was saved.
     #[error("{0}")]
     Invalid(String),
     /// The storage does not say what is in it: see [`GrainStorage::grains`] and [`GrainStorage::names`].

@@ -49,7 +49,7 @@ impl Collector for Scrape {
             out,
             "warnings",
             Gauge,
-            "Members with other settings, and certificates that need renewal.",
+            "Problems with settings, certificates or the database.",
             report.warnings.len() as f64,
         )?;
         single(

@@ -90,4 +90,4 @@ groups:
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has other settings than a member, or a certificate that needs renewal"
+          summary: "{{ $labels.instance }} has a problem with its settings, certificate or database: see its /ready"

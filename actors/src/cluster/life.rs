@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::cluster::agreement::{compare_settings, shared_settings};
 use crate::cluster::claim::{Claimant, Refusal};
 use crate::cluster::router::Router;
+use crate::cluster::storage_check;
 use crate::cluster::{ClusterMessage, Internal, News, ShutdownError, StartError};
 use crate::config::{ClusterConfig, reachable};
 use crate::gossip::GossipActor;
@@ -171,12 +172,16 @@ impl Life {
             self.spawn_task("settings comparison", compare, &monitor);
             if let Some(storage) = &node.config.storage {
                 let mut claimant = Claimant::new(Arc::clone(&node), Arc::clone(storage));
-                claimant.settle().await.map_err(|refusal| match refusal {
+                let (settled, checked) = tokio::join!(claimant.settle(), storage_check::check(&node, &**storage));
+                checked.map_err(|reason| StartError::Part { part: "storage", reason })?;
+                settled.map_err(|refusal| match refusal {
                     Refusal::InUse(by) => StartError::StorageInUse { by },
                     Refusal::Other(member) => StartError::OtherStorage { member },
                 })?;
                 node.may_activate.store(true, Ordering::Release);
                 self.spawn_task("storage lease renewal", keep_storage(Arc::clone(&node), claimant), &monitor);
+                let checks = storage_check::keep_checking(Arc::clone(&node), Arc::clone(storage));
+                self.spawn_task("storage configuration check", checks, &monitor);
             }
             // Fails if the node has just ended, which is told in another way.
             let _ = parts.directory.serves().wait_for(|serves| *serves).await;
@@ -429,6 +434,7 @@ async fn stop(part: &'static str, cell: &ActorCell) -> Result<(), ShutdownError>
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use super::storage_check;
     use super::*;
     use crate::cluster::{ClusterActor, Shutdown};
     use crate::event::{ClusterEvent, FenceReason};

@@ -1,17 +1,23 @@
 //! State and reminders in PostgreSQL.
 
+mod abandoned;
 mod address;
 mod connections;
 mod crypto;
+mod durability;
+mod failure;
 mod hosts;
 mod joint;
 mod own;
 mod scan;
+mod schema;
+mod session;
 mod statement;
 mod tables;
 mod tls;
 
 use std::error::Error;
+use std::future::ready;
 use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,13 +35,14 @@ use self::hosts::Hosts;
 use self::joint::{Request as _, Waiting};
 use self::own::{Select, Transaction};
 use self::scan::Scan;
-use self::statement::{Database, Statement, Values};
+use self::session::Script;
+use self::statement::{Access, Database, Statement, Values};
 use crate::call::Running;
 use crate::storage::patience::Patience;
 use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
 
 /// Keeps all that is stored in a PostgreSQL database, which all members reach: in its tables `gristmill_state`,
-/// `gristmill_reminders` and `gristmill_rows`, made if there are none.
+/// `gristmill_reminders` and `gristmill_rows` in the current schema, which are created if they are missing.
 #[derive(Clone)]
 pub struct PostgresStorage {
     database: Arc<Database>,
@@ -45,6 +52,7 @@ pub struct PostgresStorage {
     queries: Arc<Semaphore>,
     /// Databases of before may have none, and not allow to make them.
     has_rows: bool,
+    warns_of_durability: bool,
 }
 
 /// How to connect to a database: see [`PostgresStorage::builder`].
@@ -78,54 +86,49 @@ impl PostgresStorage {
     /// # Errors
     /// The database does not answer, or refuses to create the tables.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
-        Self::with(Connections::Pool(pool)).await
+        Self::with(Connections::of_pool(pool)).await
     }
 
     /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
     /// starts. Members that do so at the same time wait for each other.
     ///
+    /// What they do to their session, such as `SET search_path`, has no effect on other work. A `COMMIT` among them ends
+    /// the transaction, and that wait with it.
+    ///
     /// # Errors
     /// A statement has failed, or they have taken more than a minute.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
-        let statements = statements.trim_start_matches('\u{feff}');
-        self.database.run_all(&format!("SELECT pg_advisory_xact_lock(7263528712); {statements}")).await
+        self.database.run(Script::new(statements)).await.map_err(as_failed)
+    }
+
+    /// Turns off the warnings about settings under which the server can lose commits. Use it when you know better than
+    /// they do: its asynchronous standbys are never promoted, or its disks are replicated and protect it otherwise.
+    #[must_use]
+    pub const fn without_durability_warnings(mut self) -> Self {
+        self.warns_of_durability = false;
+        self
     }
 
     async fn with(connections: Connections) -> Result<Self, StorageError> {
         let queries = Arc::new(Semaphore::new(connections.most().div_ceil(2)));
         let database = Arc::new(Database::new(connections));
-        let mut storage = Self { database, queries, commits: Arc::default(), scans: Arc::default(), has_rows: false };
-        storage.create_tables().await.map_err(|error| match error {
-            StorageError::Unavailable(text) => StorageError::Failed(text),
-            other => other,
-        })?;
-        Ok(storage)
-    }
-
-    async fn create_tables(&mut self) -> Result<(), StorageError> {
-        const EXIST: &str = "SELECT to_regclass('gristmill_reminders') IS NOT NULL,
-            to_regproc('gristmill_commit_1') IS NOT NULL, has_schema_privilege(current_schema(), 'CREATE')";
-        let found = self.read(EXIST, vec![]).await?;
-        // Without a schema nothing may be created there.
-        let is = |at| found.first().and_then(|row| row.get::<_, Option<bool>>(at)).unwrap_or(false);
-        let [state, rows, may_create] = [0, 1, 2].map(is);
-        if !state {
-            self.database.run_all(tables::STATE).await?;
-        }
-        if !rows && may_create {
-            self.database.run_all(tables::ROWS).await?;
-        }
-        self.has_rows = rows || may_create;
-        Ok(())
+        let has_rows = schema::prepare(&database).await.map_err(as_failed)?;
+        let (commits, scans) = Default::default();
+        Ok(Self { database, commits, scans, queries, has_rows, warns_of_durability: true })
     }
 
     async fn read(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        Ok(self.database.run(Statement { text, values, only_reads: true, size: 0 }).await?.0)
+        Ok(self.database.run(Statement::read(text, values)).await?.0)
+    }
+
+    /// For a statement that locks rows or sets a sequence.
+    async fn read_and_lock(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
+        Ok(self.database.run(Statement { access: Access::IdempotentWrite, ..Statement::read(text, values) }).await?.0)
     }
 
     /// Fails if no row was changed.
     async fn change(&self, text: &'static str, size: usize, values: Values) -> Result<(), StorageError> {
-        match self.database.run(Statement { text, values, only_reads: false, size }).await? {
+        match self.database.run(Statement { text, values, access: Access::Write, size }).await? {
             (_, 0) => Err(StorageError::StaleWriter),
             _ => Ok(()),
         }
@@ -136,6 +139,8 @@ impl PostgresBuilder {
     /// How many connections this member opens at most; 10 by default. Each carries a statement at a time, and further
     /// ones wait. So more of them save more states at once, until the database is busy. Each is a process of the
     /// server, and those of all members have to fit into its `max_connections`.
+    ///
+    /// Writes leave one connection to reads. With a limit of 1, a second one is opened while a commit hangs.
     #[must_use]
     pub fn connections(mut self, at_most: usize) -> Self {
         self.connections = at_most.max(1);
@@ -150,6 +155,11 @@ impl PostgresBuilder {
         let (hosts, tls) = address::read(&self.address).map_err(StorageError::Failed)?;
         PostgresStorage::with(Connections::new(Hosts::new(hosts, tls), self.connections)).await
     }
+}
+
+/// `Unavailable` would speak of a state that was not loaded.
+fn as_failed(error: StorageError) -> StorageError {
+    if let StorageError::Unavailable(text) = error { StorageError::Failed(text) } else { error }
 }
 
 /// The errors of tokio-postgres say what happened only in their causes.
@@ -297,7 +307,7 @@ impl GrainStorage for PostgresStorage {
             RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
             let values = [now, again, most(limit)].map(number).into();
-            let (rows, _) = self.database.run(Statement { text: TAKE, values, only_reads: false, size: 0 }).await?;
+            let (rows, _) = self.database.run(Statement { text: TAKE, values, access: Access::Write, size: 0 }).await?;
             let taken =
                 |row: &Row| (ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1)), reminder(row));
             Ok(rows.iter().map(taken).collect())
@@ -350,12 +360,15 @@ impl GrainStorage for PostgresStorage {
             LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
             ON TRUE ORDER BY number";
         Box::pin(async move {
-            let rows = self.read(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
+            let rows = self.read_and_lock(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
             Ok(rows.iter().map(record).collect())
         })
     }
 
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
+        if !self.has_rows {
+            return Box::pin(ready(Err(StorageError::NoTurns)));
+        }
         Box::pin(lists::count_rows(self, keys))
     }
 
@@ -379,6 +392,16 @@ impl GrainStorage for PostgresStorage {
         })
     }
 
+    fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
+            if self.warns_of_durability {
+                warnings.extend(durability::warnings(&self.database).await?);
+            }
+            Ok(warnings)
+        })
+    }
+
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         // The value of a new sequence is 1 before its first use, too.
         const RAISE: &str = "SELECT CASE WHEN is_called OR $1 > 0
@@ -387,7 +410,7 @@ impl GrainStorage for PostgresStorage {
             if !self.has_rows {
                 return Err(StorageError::NoTurns);
             }
-            let rows = self.read(RAISE, vec![number(at_least)]).await?;
+            let rows = self.read_and_lock(RAISE, vec![number(at_least)]).await?;
             Ok(rows.first().map_or(0, |row| row.get::<_, i64>(0).cast_unsigned()))
         })
     }

@@ -138,8 +138,8 @@ fn in_report<'a>(survey: &Survey, who: &'a str, report: &NodeReport) -> Vec<Prob
     if let Some(why) = &report.isolated {
         add(Level::Error, "reaches no member", None, &format!("Its calls fail, while the others may be well: {why}."));
     }
-    if let Some(warning) = report.warnings.last() {
-        add(Level::Warning, "has a wrong setting or certificate", None, warning);
+    if !report.warnings.is_empty() {
+        add(Level::Warning, "has a wrong setting or certificate", None, &report.warnings.join("; "));
     }
     if report.held > 0 {
         let effect = format!("{} cannot start, since other members may still run them.", count(report.held, "grain"));

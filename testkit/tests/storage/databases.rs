@@ -20,7 +20,7 @@ use crate::state::{AccountClient, start};
 use crate::{commit, record, reminder, states_and_reminders, suite};
 
 /// Saves a new grain, commits a change of it, and loads it.
-async fn save(storage: &PostgresStorage, name: impl ToString) -> Result<(), StorageError> {
+pub(crate) async fn save(storage: &PostgresStorage, name: impl ToString) -> Result<(), StorageError> {
     let grain = ClusterIdentity::new("account", name.to_string());
     storage.replace(&grain, None, Some(record(1, b"x"))).await?;
     let change = StateChange { grain: grain.clone(), old: Some(1), new: NewState::Version(2) };
@@ -31,7 +31,7 @@ async fn save(storage: &PostgresStorage, name: impl ToString) -> Result<(), Stor
 }
 
 /// Saves new grains until that succeeds, and returns how long it took.
-async fn save_at_last(storage: &PostgresStorage, name: &str) -> Duration {
+pub(crate) async fn save_at_last(storage: &PostgresStorage, name: &str) -> Duration {
     let began = Instant::now();
     for number in 0.. {
         match save(storage, format!("{name}{number}")).await {
@@ -230,6 +230,29 @@ async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
         }
     });
     (own, silence)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn saving_continues_when_all_busy_connections_fall_silent() {
+    let Some(server) = Server::shared().await else { return };
+    let (port, silence) = load_balancer(server.port).await;
+    let url = server.create("all_silent", "").await.replace(&server.port.to_string(), &port.to_string());
+    let storage = PostgresStorage::builder(&url).connections(3).connect().await.unwrap();
+    let other = server.session("all_silent").await;
+    other.batch_execute("BEGIN; LOCK TABLE gristmill_reminders").await.unwrap();
+    let grain = ClusterIdentity::new("account", "alice");
+    let write = |method| storage.replace_reminder(&grain, method, None, Some(reminder(method, 1)));
+    let cut = async {
+        let waiting = "SELECT FROM pg_locks WHERE relation = 'gristmill_reminders'::regclass AND NOT granted";
+        while other.query(waiting, &[]).await.unwrap().len() < 3 {
+            sleep(Duration::from_millis(10)).await;
+        }
+        silence.send(()).unwrap();
+        other.batch_execute("COMMIT").await.unwrap();
+    };
+    let (one, two, _, ()) = tokio::join!(write("one"), write("two"), storage.reminders(&grain), cut);
+    assert!(matches!((&one, &two), (Err(StorageError::Failed(_)), Err(StorageError::Failed(_)))), "{one:?} {two:?}");
+    save_at_last(&storage, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -23,7 +23,7 @@ pub(crate) struct Server {
 }
 
 /// The newest version that Debian has installed.
-fn programs() -> Option<PathBuf> {
+pub(crate) fn programs() -> Option<PathBuf> {
     let mut versions: Vec<_> = std::fs::read_dir("/usr/lib/postgresql").ok()?.flatten().collect();
     versions.sort_by_key(std::fs::DirEntry::path);
     Some(versions.pop()?.path().join("bin")).filter(|folder| folder.join("postgres").exists())
@@ -52,7 +52,9 @@ pub(crate) fn free_port() -> u16 {
 
 /// Ends it in order: PostgreSQL ends the processes of its connections, too.
 fn end(process: &mut Child) {
-    drop(Command::new("kill").args(["-INT", &process.id().to_string()]).status());
+    if matches!(process.try_wait(), Ok(None)) {
+        drop(Command::new("kill").args(["-INT", &process.id().to_string()]).status());
+    }
     drop(process.wait());
 }
 
@@ -96,18 +98,50 @@ impl Server {
         )
         .unwrap();
 
-        let mut server = as_ordinary_user(&folder.0, programs.join("postgres"));
+        Some(Self::run(folder, port, setting).await)
+    }
+
+    async fn run(folder: Folder, port: u16, setting: &str) -> Self {
+        let server = Self { process: Self::spawn(&folder, port, setting), port, folder };
+        server.wait_until_up().await;
+        server
+    }
+
+    fn spawn(folder: &Folder, port: u16, setting: &str) -> Child {
+        let mut server = as_ordinary_user(&folder.0, programs().unwrap().join("postgres"));
         server.args(["-D", "data", "-k"]).arg(&folder.0).args(["-p", &port.to_string()]);
         for setting in ["listen_addresses=127.0.0.1", "ssl=on", setting] {
             server.args(["-c", setting]);
         }
-        let server = Self { process: server.spawn().unwrap(), port, folder };
+        server.spawn().unwrap()
+    }
+
+    async fn wait_until_up(&self) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while let Err(error) = connect(&server.url("postgres"), NoTls).await {
+        while let Err(error) = connect(&self.url("postgres"), NoTls).await {
             assert!(Instant::now() < deadline, "PostgreSQL does not start: {error}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Some(server)
+    }
+
+    /// Starts a streaming standby of this server.
+    pub(crate) async fn standby(&self) -> Self {
+        let (port, primary) = (free_port(), self.url("postgres"));
+        let folder = Folder::new(&format!("standby-{port}"));
+        let mut backup = as_ordinary_user(&folder.0, programs().unwrap().join("pg_basebackup"));
+        backup.args(["-d", &primary, "-D", "data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
+        assert!(backup.status().unwrap().success());
+        Self::run(folder, port, "fsync=off").await
+    }
+
+    pub(crate) fn stop(&mut self) {
+        end(&mut self.process);
+    }
+
+    /// Starts it again after [`stop`](Self::stop).
+    pub(crate) async fn restart(&mut self) {
+        self.process = Self::spawn(&self.folder, self.port, "fsync=off");
+        self.wait_until_up().await;
     }
 
     /// Creates a database with these settings.
@@ -147,6 +181,10 @@ pub(crate) struct Pooler {
 
 impl Pooler {
     pub(crate) async fn start(server: &Server, database: &str, connections: usize) -> Option<Self> {
+        Self::start_in("transaction", server, database, connections).await
+    }
+
+    pub(crate) async fn start_in(mode: &str, server: &Server, database: &str, connections: usize) -> Option<Self> {
         if !Path::new("/usr/sbin/pgbouncer").exists() {
             println!("skipped: pgbouncer is not installed (apt-get install pgbouncer)");
             return None;
@@ -154,7 +192,7 @@ impl Pooler {
         let (folder, port) = (Folder::new(&format!("pooler-{database}")), free_port());
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={} user=test\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
-             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n\
+             listen_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = {mode}\n\
              default_pool_size = {connections}\n",
             server.port
         );

@@ -3,6 +3,9 @@
 //! Each carries one statement at a time, and their number is limited: further statements wait in a queue. When one
 //! connection fails, all idle ones are closed with it, since the same fault may have cut them off, too. Idle ones are
 //! also closed after a while, so that other members and programs can connect.
+//!
+//! The limit includes [abandoned](super::abandoned) transactions. Writes leave one connection free, so that grains can
+//! be loaded and those transactions be checked while all commits wait for a synchronous standby.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
@@ -13,8 +16,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_postgres::Client;
 
+use super::abandoned::{Abandoned, CHECK_INTERVAL};
 use super::causes;
 use super::hosts::{Hosts, Open, Refused, Why};
+use super::statement::Access;
 use crate::storage::patience::Patience;
 use crate::sync::lock;
 
@@ -31,17 +36,22 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// The pause after the server has refused one more connection.
 const FULL: Duration = Duration::from_millis(250);
 
-/// Where connections come from.
-pub(super) enum Connections {
+pub(super) struct Connections {
+    source: Source,
+    most: usize,
+    slots: Arc<Semaphore>,
+    writers: Arc<Semaphore>,
+    pub(super) abandoned: Abandoned,
+}
+
+enum Source {
     Own(Arc<Own>),
-    /// Of the user, whose program may need them for other things, too.
+    /// The user's, whose program may need them for other things, too.
     Pool(Pool),
 }
 
-pub(super) struct Own {
+struct Own {
     hosts: Hosts,
-    most: usize,
-    slots: Arc<Semaphore>,
     /// With the time of the last use. The last one is taken first, so that the others can be closed.
     idle: Mutex<Vec<(Open, Instant)>>,
     /// The last failure to connect.
@@ -49,40 +59,77 @@ pub(super) struct Own {
 }
 
 /// A connection that carries no statement.
-pub(super) enum Lease {
-    Own { open: Open, slot: OwnedSemaphorePermit, home: Arc<Own> },
+pub(super) struct Lease {
+    connection: Connection,
+    permits: Permits,
+}
+
+enum Connection {
+    Own(Open, Arc<Own>),
     Pool(Object, Pool),
+}
+
+/// The share of the limits that one transaction has.
+pub(super) struct Permits {
+    slot: Option<OwnedSemaphorePermit>,
+    writer: Option<OwnedSemaphorePermit>,
+}
+
+impl Permits {
+    pub(super) const fn writes(&self) -> bool {
+        self.writer.is_some()
+    }
+
+    pub(super) const fn has_slot(&self) -> bool {
+        self.slot.is_some()
+    }
+
+    pub(super) fn release_slot(&mut self) {
+        self.slot = None;
+    }
 }
 
 impl Connections {
     pub(super) fn new(hosts: Hosts, most: usize) -> Self {
-        let (slots, idle, refused) = (Arc::new(Semaphore::new(most)), Mutex::default(), Mutex::default());
-        let own = Arc::new(Own { hosts, most, slots, idle, refused });
+        let own = Arc::new(Own { hosts, idle: Mutex::default(), refused: Mutex::default() });
         tokio::spawn(close_idle(Arc::downgrade(&own)));
-        Self::Own(own)
+        Self::with(Source::Own(own), most)
+    }
+
+    pub(super) fn of_pool(pool: Pool) -> Self {
+        let most = pool.status().max_size;
+        Self::with(Source::Pool(pool), most)
+    }
+
+    fn with(source: Source, most: usize) -> Self {
+        let most = most.clamp(1, Semaphore::MAX_PERMITS);
+        let [slots, writers] = [most, max_writers(most)].map(|permits| Arc::new(Semaphore::new(permits)));
+        Self { source, most, slots, writers, abandoned: Abandoned::new() }
     }
 
     /// How many there may be.
-    pub(super) fn most(&self) -> usize {
-        match self {
-            Self::Own(own) => own.most,
-            Self::Pool(pool) => pool.status().max_size,
-        }
+    pub(super) const fn most(&self) -> usize {
+        self.most
+    }
+
+    /// How many of them may write.
+    pub(super) fn max_writers(&self) -> usize {
+        max_writers(self.most)
+    }
+
+    pub(super) fn are_all_held(&self) -> bool {
+        self.slots.available_permits() == 0
     }
 
     /// Waits for a connection.
     ///
     /// # Errors
     /// Why there is none.
-    pub(super) async fn get(&self, patience: Patience) -> Result<Lease, String> {
+    pub(super) async fn get(&self, access: Access, patience: Patience) -> Result<Lease, String> {
         let mut last = None;
         let found = async {
             loop {
-                let refused = match self {
-                    Self::Own(own) => own.take().await,
-                    Self::Pool(pool) => take_from(pool).await,
-                };
-                match refused {
+                match self.take(access).await {
                     Ok(lease) => return Ok(lease),
                     Err(Refused { why: Why::Full, text }) => last = Some(text),
                     Err(Refused { why: Why::Down, text }) if Instant::now() < patience.outage => {
@@ -96,50 +143,69 @@ impl Connections {
         let found = timeout_at(patience.until, found).await;
         found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| "all connections to the database are in use".into())))
     }
+
+    async fn take(&self, access: Access) -> Result<Lease, Refused> {
+        let asked = Instant::now();
+        let writer = if access == Access::Read { None } else { self.writer().await? };
+        // The semaphores are never closed.
+        let slot = Arc::clone(&self.slots).acquire_owned().await.ok();
+        let connection = match &self.source {
+            Source::Own(own) => own.take(asked).await.map(|open| Connection::Own(open, Arc::clone(own))),
+            Source::Pool(pool) => take_from(pool).await.map(|object| Connection::Pool(object, pool.clone())),
+        };
+        match connection {
+            Ok(connection) => Ok(Lease { connection, permits: Permits { slot, writer } }),
+            Err(refused) => {
+                if refused.why == Why::Full {
+                    // The others continue with the connections that there are.
+                    tokio::spawn(async move {
+                        sleep(FULL).await;
+                        drop(slot);
+                    });
+                }
+                Err(refused)
+            }
+        }
+    }
+
+    /// Waits for the right to write. While abandoned transactions have all of them, the database counts as down.
+    async fn writer(&self) -> Result<Option<OwnedSemaphorePermit>, Refused> {
+        let blocked = async {
+            while self.abandoned.writers() < self.max_writers() {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            permit = Arc::clone(&self.writers).acquire_owned() => Ok(permit.ok()),
+            () = blocked => {
+                let text = "earlier commits got no answer: the server is unreachable, or waits for a synchronous standby";
+                Err(Refused { why: Why::Down, text: text.into() })
+            }
+        }
+    }
 }
 
-async fn take_from(pool: &Pool) -> Result<Lease, Refused> {
+fn max_writers(connections: usize) -> usize {
+    (connections - 1).max(1)
+}
+
+async fn take_from(pool: &Pool) -> Result<Object, Refused> {
     let why = |error: &PoolError| match error {
         PoolError::Timeout(TimeoutType::Wait) => Why::Full,
         PoolError::Backend(error) => Why::of(error),
         PoolError::Timeout(_) | PoolError::PostCreateHook(_) => Why::Down,
         PoolError::Closed | PoolError::NoRuntimeSpecified => Why::Wrong,
     };
-    match pool.get().await {
-        Ok(object) => Ok(Lease::Pool(object, pool.clone())),
-        Err(error) => {
-            if matches!(error, PoolError::Backend(_)) && why(&error) == Why::Full {
-                sleep(FULL).await;
-            }
-            Err(Refused { why: why(&error), text: causes(&error) })
-        }
-    }
+    pool.get().await.map_err(|error| Refused { why: why(&error), text: causes(&error) })
 }
 
 impl Own {
-    async fn take(self: &Arc<Self>) -> Result<Lease, Refused> {
-        let asked = Instant::now();
-        let slot = Arc::clone(&self.slots).acquire_owned().await;
-        let slot = slot.map_err(|error| Refused { why: Why::Wrong, text: error.to_string() })?;
-        let open = match self.idle().await {
-            Some(open) => open,
-            None => match self.open(asked).await {
-                Ok(open) => open,
-                Err(refused) => {
-                    if refused.why == Why::Full {
-                        // The others go on with the connections that there are.
-                        slot.forget();
-                        let slots = Arc::clone(&self.slots);
-                        tokio::spawn(async move {
-                            sleep(FULL).await;
-                            slots.add_permits(1);
-                        });
-                    }
-                    return Err(refused);
-                }
-            },
-        };
-        Ok(Lease::Own { open, slot, home: Arc::clone(self) })
+    async fn take(&self, asked: Instant) -> Result<Open, Refused> {
+        match self.idle().await {
+            Some(open) => Ok(open),
+            None => self.open(asked).await,
+        }
     }
 
     async fn idle(&self) -> Option<Open> {
@@ -185,43 +251,52 @@ async fn close_idle(home: Weak<Own>) {
 
 impl Lease {
     pub(super) fn client(&self) -> &Client {
-        match self {
-            Self::Own { open, .. } => &open.client,
-            Self::Pool(object, _) => object,
+        match &self.connection {
+            Connection::Own(open, _) => &open.client,
+            Connection::Pool(object, _) => object,
         }
     }
 
     /// Keeps the connection for the next statement.
     pub(super) fn keep(self) {
-        if let Self::Own { open, slot, home } = self {
-            lock(&home.idle).push((open, Instant::now()));
-            drop(slot);
+        match self.connection {
+            Connection::Own(open, home) => lock(&home.idle).push((open, Instant::now())),
+            Connection::Pool(object, _) => drop(object),
         }
     }
 
-    /// Closes the connection, whatever is under way, and those that are idle.
+    /// Closes a connection that has no statement in flight.
     pub(super) fn close(self) {
-        match self {
-            Self::Own { open, home, .. } => {
+        match self.connection {
+            Connection::Own(open, _) => drop(open),
+            Connection::Pool(object, _) => drop(Object::take(object)),
+        }
+    }
+
+    /// Closes the connection, whatever is in flight, and those that are idle.
+    pub(super) fn fail(self) -> Permits {
+        match self.connection {
+            Connection::Own(open, home) => {
                 open.close();
                 home.close_idle(Duration::ZERO);
             }
-            Self::Pool(object, pool) => {
+            Connection::Pool(object, pool) => {
                 drop(Object::take(object));
                 pool.retain(|_, _| false);
             }
         }
+        self.permits
     }
 }
 
 impl fmt::Debug for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Own(own) => {
+        match &self.source {
+            Source::Own(own) => {
                 let idle = lock(&own.idle).len();
-                f.debug_struct("Connections").field("at_most", &own.most).field("idle", &idle).finish()
+                f.debug_struct("Connections").field("at_most", &self.most).field("idle", &idle).finish()
             }
-            Self::Pool(pool) => pool.status().fmt(f),
+            Source::Pool(pool) => pool.status().fmt(f),
         }
     }
 }

@@ -7,7 +7,8 @@ use tokio::sync::oneshot;
 use tokio_postgres::Row;
 
 use super::connections::Lease;
-use super::statement::{Database, Fault, Statement};
+use super::failure::Fault;
+use super::statement::{Access, Database, Statement};
 use crate::call::Running;
 use crate::storage::StorageError;
 use crate::storage::patience::Patience;
@@ -22,6 +23,8 @@ const BYTES: usize = 1 << 20;
 /// What can be asked for together with others of its type.
 pub(super) trait Request: Send + Sync + Sized + 'static {
     type Answer: Send + 'static;
+
+    const ACCESS: Access;
 
     /// One statement for all of them: it does everything or nothing.
     fn statement(all: &[Arc<Self>]) -> Statement;
@@ -85,7 +88,7 @@ impl Database {
         tokio::spawn(async move {
             let lease = async {
                 let permit = this.admit(background.as_deref(), patience.until).await?;
-                Ok((this.connections.get(patience).await?, permit))
+                Ok((this.connections.get(R::ACCESS, patience).await?, permit))
             };
             match lease.await {
                 Ok((lease, _permit)) => match waiting.take(&own) {
@@ -106,12 +109,12 @@ impl Database {
         R::answers(1, &rows).pop().ok_or_else(|| StorageError::Failed("the database gave no answer".into()))
     }
 
-    async fn answer_all<R: Request>(&self, lease: Lease, all: Vec<Entry<R>>) {
+    async fn answer_all<R: Request>(self: &Arc<Self>, lease: Lease, all: Vec<Entry<R>>) {
         let (requests, callers): (Vec<_>, Vec<_>) = all.into_iter().unzip();
         let (statement, count) = (R::statement(&requests), callers.len());
         let answers: Vec<_> = match self.send(lease, &statement).await {
             Ok((rows, _)) => R::answers(count, &rows).into_iter().map(|answer| Ok(Some(answer))).collect(),
-            Err(Fault::Lost(error)) if !statement.only_reads => {
+            Err(Fault::Lost(error)) if R::ACCESS == Access::Write => {
                 (0..count).map(|_| Err(StorageError::Failed(error.clone()))).collect()
             }
             Err(Fault::Refused(error)) if count == 1 => vec![Err(error)],

@@ -16,15 +16,19 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
-use super::statement::{Failure, Fault, Job, Statement, TRANSFER, in_time};
+use super::failure::{Failure, Fault, in_time};
+use super::session;
+use super::statement::{Access, Job, Statement, TRANSFER};
 use crate::storage::sql::time;
 use crate::storage::{Sql, SqlRow, SqlValue, StorageError};
 
 /// A statement that waits for a lock, such as that of `ALTER TABLE`, gives its connection back and is tried again. The
 /// server ends a slow one before this process would give it up, so that its outcome is known.
-const WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
+const WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
+    SET LOCAL extra_float_digits = 3";
 
-const READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms';
+/// The text of a value must not depend on the settings of the server.
+const READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL extra_float_digits = 3;
     SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; SET LOCAL cursor_tuple_fraction = 1";
 
 /// A commit with statements of the user.
@@ -45,21 +49,24 @@ pub(super) struct Select {
 impl Job for Transaction {
     type Answer = ();
 
-    fn only_reads(&self) -> bool {
-        false
+    fn access(&self) -> Access {
+        Access::Write
     }
 
-    async fn run(&self, client: &Client, mark: &str) -> Result<(), Failure> {
+    fn changes_session(&self) -> bool {
+        self.sql.iter().any(session::outlasts_transaction)
+    }
+
+    async fn run(&self, client: &Client, comment: &str) -> Result<(), Failure> {
         let limit = Statement::limit(self.first.size + self.sql.iter().map(Sql::size).sum::<usize>());
-        // Awaited: if it failed, each of the other statements would be a transaction of its own.
-        let begun = in_time(limit, client.batch_execute(WRITE)).await;
-        begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
+        let reset = begin(self, client, comment, WRITE).await?;
         let first = async {
             let values: Vec<_> = self.first.values().collect();
-            client.execute_typed(&format!("{mark}{}", self.first.text), &values).await.map(drop)
+            client.execute_typed(&format!("{comment}{}", self.first.text), &values).await.map(drop)
         };
-        let own = self.sql.iter().map(|sql| execute(client, mark, sql).boxed());
-        let failed = in_time(limit, commit_all(client, [first.boxed()].into_iter().chain(own).collect())).await??;
+        let own = self.sql.iter().map(|sql| execute(client, comment, sql).boxed());
+        let steps = [first.boxed()].into_iter().chain(own).collect();
+        let failed = in_time(limit, commit_all(client, comment, steps, &reset)).await??;
         match failed {
             None => Ok(()),
             Some((0, error)) => Err(error.into()),
@@ -71,23 +78,27 @@ impl Job for Transaction {
 impl Job for Select {
     type Answer = Vec<SqlRow>;
 
-    fn only_reads(&self) -> bool {
-        true
+    fn access(&self) -> Access {
+        Access::Read
+    }
+
+    fn changes_session(&self) -> bool {
+        session::outlasts_transaction(&self.sql)
     }
 
     fn is_admitted(&self) -> bool {
         true
     }
 
-    async fn run(&self, client: &Client, mark: &str) -> Result<Vec<SqlRow>, Failure> {
+    async fn run(&self, client: &Client, comment: &str) -> Result<Vec<SqlRow>, Failure> {
         // Only a simple query returns text, and only an extended one takes values: a cursor joins both.
-        let (declare, mut found) = (format!("{mark}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
+        let (declare, mut found) = (format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
         let left = self.until.saturating_duration_since(Instant::now()).min(TRANSFER / 2).as_millis().max(1);
-        let begin = async { client.batch_execute(&format!("{READ}; SET LOCAL statement_timeout = {left}")).await };
-        in_time(Statement::limit(0), begin).await.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
-        let fetch = client.simple_query("FETCH ALL FROM gristmill").map(|all| all.map(|all| found = all));
+        let reset = begin(self, client, comment, &format!("{READ}; SET LOCAL statement_timeout = {left}")).await?;
+        let fetch = format!("{comment}FETCH ALL FROM gristmill");
+        let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
         let steps = vec![execute(client, &declare, &self.sql).boxed(), fetch.boxed()];
-        if let Some((_, error)) = in_time(TRANSFER, commit_all(client, steps)).await?? {
+        if let Some((_, error)) = in_time(TRANSFER, commit_all(client, comment, steps, &reset)).await?? {
             return Err(of_user(error));
         }
         let mut columns: Option<Arc<[String]>> = None;
@@ -100,11 +111,22 @@ impl Job for Select {
     }
 }
 
+/// Awaits the beginning of a transaction: if it failed, each later statement would be a transaction of its own. Returns
+/// the statements that have to follow its end.
+async fn begin(job: &impl Job, client: &Client, comment: &str, text: &str) -> Result<String, Failure> {
+    let reset = if job.changes_session() { session::reset(client, comment).await? } else { String::new() };
+    let begun = in_time(Statement::limit(0), client.batch_execute(&format!("{comment}{text}"))).await;
+    begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
+    Ok(reset)
+}
+
 /// Sends the steps and the end of their transaction at once, so that no lock is held for a round trip, or while this
 /// process stalls. Returns the first step that has failed, with its place: then the server has undone all of them.
 async fn commit_all(
     client: &Client,
+    comment: &str,
     steps: Vec<BoxFuture<'_, Result<(), Error>>>,
+    reset: &str,
 ) -> Result<Option<(usize, Error)>, Failure> {
     let (mut sent, mut end) = (Vec::new(), "COMMIT");
     for mut step in steps {
@@ -123,7 +145,8 @@ async fn commit_all(
         }
         None
     };
-    match tokio::join!(client.batch_execute(end), first_failure) {
+    let end = format!("{comment}{end}; {reset}");
+    match tokio::join!(client.batch_execute(&end), first_failure) {
         (Ok(()), failed) => Ok(failed),
         (Err(error), _) => Err(match Failure::from(&error).fault {
             // By a deferred constraint.

@@ -6,7 +6,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::joint::Request;
-use super::statement::Statement;
+use super::statement::{Access, Statement};
 
 /// The first rows from one key up to another.
 pub(super) struct Scan {
@@ -22,6 +22,8 @@ impl Scan {
 
 impl Request for Scan {
     type Answer = Vec<(Bytes, Bytes)>;
+
+    const ACCESS: Access = Access::Read;
 
     fn size(&self) -> usize {
         self.keys.start.len() + self.keys.end.len()
@@ -40,7 +42,7 @@ impl Request for Scan {
             (Box::new(behind) as _, Type::BYTEA_ARRAY),
             (Box::new(limits) as _, Type::INT8_ARRAY),
         ];
-        Statement { text: SCAN, values, only_reads: true, size: 0 }
+        Statement::read(SCAN, values)
     }
 
     fn answers(count: usize, rows: &[Row]) -> Vec<Self::Answer> {

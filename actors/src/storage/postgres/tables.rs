@@ -6,12 +6,10 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::joint::Request;
-use super::statement::Statement;
+use super::statement::{Access, Statement};
 use crate::storage::{Commit, NewState, RowChange};
 
-/// Members that start at the same time wait for each other: PostgreSQL can fail if two sessions create one table.
 pub(super) const STATE: &str = "
-    SELECT pg_advisory_xact_lock(7263528712);
     CREATE TABLE IF NOT EXISTS gristmill_state (
         kind TEXT NOT NULL,
         identity TEXT NOT NULL,
@@ -38,7 +36,6 @@ pub(super) const STATE: &str = "
 /// While another program has locked a row, its grain tries again and again, but keeps no connection from the others.
 /// Without `enable_seqscan = off` a plan that was made for few rows would read all of many rows.
 pub(super) const ROWS: &str = "
-    SELECT pg_advisory_xact_lock(7263528712);
     CREATE TABLE IF NOT EXISTS gristmill_rows (key BYTEA PRIMARY KEY, value BYTEA NOT NULL);
     CREATE SEQUENCE IF NOT EXISTS gristmill_appended;
     CREATE OR REPLACE FUNCTION gristmill_commit_1(
@@ -100,6 +97,8 @@ pub(super) const STALE: &str = "GM001";
 impl Request for Commit {
     type Answer = ();
 
+    const ACCESS: Access = Access::Write;
+
     fn size(&self) -> usize {
         let values = self.rows.iter().map(|(key, change)| key.len() + change.value_len());
         let record = match self.state.as_ref().map(|state| &state.new) {
@@ -152,7 +151,7 @@ impl Request for Commit {
                 (Box::new(keys), Type::BYTEA_ARRAY),
                 (Box::new(values), Type::BYTEA_ARRAY),
             ],
-            only_reads: false,
+            access: Self::ACCESS,
             size: all.iter().map(|commit| commit.size()).sum(),
         }
     }

@@ -1,0 +1,202 @@
+//! A real primary with a standby: what a failover keeps, the warnings, and commits that wait for the standby.
+
+use std::time::{Duration, Instant};
+
+use deadpool_postgres::tokio_postgres::{Client, NoTls};
+use deadpool_postgres::{Manager, Pool};
+use futures_util::future::join_all;
+use gristmill::{
+    Cluster, ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainStorage, Health, PostgresStorage, RowChange,
+    Shutdown, Sql, StorageError,
+};
+use tokio::time::sleep;
+
+use crate::databases::{save, save_at_last};
+use crate::postgres::{Pooler, Server};
+use crate::record;
+use crate::state::{AccountClient, start};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn count(session: &Client, rows: &str) -> i64 {
+    session.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await.unwrap().get(0)
+}
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let began = Instant::now();
+    while !holds().await {
+        assert!(began.elapsed() < TIMEOUT, "never: {what}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn configure(admin: &Client, setting: &str, value: &str) {
+    admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
+    admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+}
+
+async fn until_standby_is(admin: &Client, state: &str) {
+    let standbys = format!("pg_stat_replication WHERE state = 'streaming' AND sync_state = '{state}'");
+    until(state, async || count(admin, &standbys).await == 1).await;
+}
+
+/// The warnings, without that of `fsync`, which is off for speed.
+async fn warnings(storage: &PostgresStorage) -> String {
+    let all = storage.check_configuration().await.unwrap();
+    all.into_iter().filter(|warning| !warning.contains("fsync is off")).collect::<Vec<_>>().join("\n")
+}
+
+async fn member(storage: PostgresStorage) -> (Cluster, Health) {
+    let config = ClusterConfig::builder("replicated").storage(storage).build().unwrap();
+    let health = config.health();
+    (ClusterActor::start_member(config).await.unwrap().0, health)
+}
+
+async fn promote(standby: &Server) {
+    standby.session("postgres").await.batch_execute("SELECT pg_promote()").await.unwrap();
+}
+
+fn both(primary: &Server, standby: &Server) -> String {
+    format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", primary.port, standby.port)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_that_lose_commits_in_a_crash_are_reported() {
+    let Some(server) = Server::start_with("settings", "max_connections=20").await else { return };
+    let admin = server.session("postgres").await;
+    let storage = PostgresStorage::connect(&server.url("postgres")).await.unwrap();
+    let (_member, health) = member(storage.clone()).await;
+    assert_eq!(health.warnings(), Vec::<String>::new());
+
+    for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
+        configure(&admin, setting, "off").await;
+    }
+    admin.batch_execute("ALTER TABLE gristmill_rows SET UNLOGGED").await.unwrap();
+    until("a running member notices", async || health.warnings().len() == 4).await;
+    let all = health.warnings().concat();
+    for cause in ["synchronous_commit is off", "fsync is off", "full_page_writes is off", "(gristmill_rows)"] {
+        assert!(all.contains(cause), "{all}");
+    }
+    assert_eq!(storage.without_durability_warnings().check_configuration().await, Ok(vec![]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_asynchronous_standby_loses_commits_and_is_reported() {
+    let Some(mut primary) = Server::start("async").await else { return };
+    let admin = primary.session("postgres").await;
+    admin.batch_execute("CREATE ROLE member LOGIN; GRANT ALL ON SCHEMA public TO member").await.unwrap();
+    let as_member = |url: String| url.replace("test@", "member@");
+    let alone = PostgresStorage::connect(&as_member(primary.url("postgres"))).await.unwrap();
+    assert_eq!(warnings(&alone).await, "");
+
+    let mut standby = primary.standby().await;
+    until_standby_is(&admin, "async").await;
+    let storage = PostgresStorage::connect(&as_member(both(&primary, &standby))).await.unwrap();
+    let (member, health) = member(storage.clone()).await;
+    let at_start = health.warnings().concat();
+    assert!(at_start.contains("in a failover, since its standbys are asynchronous"), "{at_start}");
+    member.shutdown(Shutdown::immediate()).await.unwrap();
+
+    standby.stop();
+    save(&storage, "confirmed").await.unwrap();
+    primary.stop();
+    standby.restart().await;
+    promote(&standby).await;
+    save_at_last(&storage, "later").await;
+    assert_eq!(storage.load(&ClusterIdentity::new("account", "confirmed")).await, Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_synchronous_standby_keeps_every_answered_call() {
+    let Some(mut primary) = Server::start("sync").await else { return };
+    let (mut standby, admin) = (primary.standby().await, primary.session("postgres").await);
+    configure(&admin, "synchronous_standby_names", "*").await;
+    until_standby_is(&admin, "sync").await;
+    let storage = PostgresStorage::connect(&both(&primary, &standby)).await.unwrap();
+    assert_eq!(warnings(&storage).await, "");
+    let local = format!("{}?options=-csynchronous_commit%3Dlocal", primary.url("postgres"));
+    assert!(warnings(&PostgresStorage::connect(&local).await.unwrap()).await.contains("synchronous_commit is local"));
+
+    let cluster = start(1, storage).await;
+    let alice = AccountClient::new(cluster.member(0).context(), "alice").deadline(TIMEOUT);
+    assert_eq!(alice.once("first").deposit(100).await, Ok(100));
+    standby.stop();
+    let unconfirmed = alice.clone().deadline(Duration::from_secs(4)).once("second").deposit(10).await;
+    assert!(unconfirmed.is_err(), "{unconfirmed:?}");
+    primary.stop();
+    standby.restart().await;
+    promote(&standby).await;
+    until("the repeated call runs once", async || alice.once("second").deposit(10).await == Ok(110)).await;
+    assert_eq!((alice.once("first").deposit(100).await, alice.balance().await), (Ok(100), Ok(110)));
+}
+
+/// Writes in each way that there is, until the future is dropped. Without the standby no write may succeed.
+async fn write_in_vain(storage: &PostgresStorage, writer: usize) {
+    for number in 0.. {
+        let name = format!("{writer} {number}");
+        let mut commit = Commit::new(None, vec![(name.clone().into(), RowChange::Set("x".into()))]);
+        let written = match writer % 4 {
+            0 => storage.replace(&ClusterIdentity::new("account", name), None, Some(record(1, b"x"))).await,
+            1 => storage.commit(&commit).await,
+            2 => {
+                commit.sql.push(Sql::new("SELECT 1"));
+                storage.commit(&commit).await
+            }
+            // It locks the row, which is a write.
+            _ => storage.load_many("account", &["before".into()]).await.map(drop),
+        };
+        assert!(matches!(written, Err(StorageError::Failed(_) | StorageError::Unavailable(_))), "{written:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_connection_limit_holds_while_the_standby_is_away() {
+    const LIMIT: usize = 4;
+    let Some(primary) = Server::start("away").await else { return };
+    let (own, pool) = (primary.create("own", "").await, primary.create("pool", "").await);
+    primary.create("pooler", "").await;
+    let pooler = Pooler::start(&primary, "pooler", LIMIT).await;
+    let pool = Pool::builder(Manager::new(pool.parse().unwrap(), NoTls)).max_size(LIMIT).build().unwrap();
+    let connect = async |url: &str| PostgresStorage::builder(url).connections(LIMIT).connect().await.unwrap();
+    let mut storages = vec![("own", connect(&own).await), ("pool", PostgresStorage::with_pool(pool).await.unwrap())];
+    if let Some(pooler) = &pooler {
+        storages.push(("pooler", connect(&pooler.url("pooler")).await));
+    }
+    let (mut standby, admin) = (primary.standby().await, primary.session("postgres").await);
+    configure(&admin, "synchronous_standby_names", "*").await;
+    until_standby_is(&admin, "sync").await;
+    for (_, storage) in &storages {
+        save(storage, "before").await.unwrap();
+    }
+
+    standby.stop();
+    let writers = storages.iter().flat_map(|(_, storage)| (0..20).map(|writer| write_in_vain(storage, writer)));
+    // A commit is abandoned after 3 s, so the oldest have been replaced twice if they ever are.
+    let oldest = "pg_stat_activity WHERE wait_event = 'SyncRep' AND now() - query_start > '8 s'";
+    let observed = until("commits have waited for long", async || {
+        for (database, storage) in &storages {
+            let sessions = count(
+                &admin,
+                &format!("pg_stat_activity WHERE datname = '{database}' AND backend_type = 'client backend'"),
+            )
+            .await;
+            assert!(sessions <= LIMIT as i64, "{database} has {sessions} connections");
+            assert!(storage.load(&ClusterIdentity::new("account", "before")).await.unwrap().is_some(), "reads work");
+        }
+        count(&admin, oldest).await > 0
+    });
+    tokio::select! {
+        _ = join_all(writers) => unreachable!(),
+        () = observed => {}
+    }
+    for (database, _) in &storages {
+        let session = primary.session(database).await;
+        let visible = count(&session, "gristmill_state").await + count(&session, "gristmill_rows").await;
+        assert_eq!(visible, 2, "{database} has an unreplicated commit");
+    }
+
+    standby.restart().await;
+    for (_, storage) in &storages {
+        save_at_last(storage, "after").await;
+    }
+}
