@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gristmill::{GrainContext, GrainError, State, Turn};
+use gristmill::{GrainContext, GrainError, State, Timing, Turn};
 use gristmill_testkit::TestCluster;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -50,7 +50,8 @@ impl Press for Machine {
 async fn a_deadly_call_is_set_aside_and_others_pass_it() {
     let (breaks, mut broken) = mpsc::unbounded_channel();
     let kind = Machine::kind(move || Machine { pages: State::default(), breaks: breaks.clone() });
-    let mut cluster = TestCluster::builder().members(1).kind(kind).start().await;
+    // The backoffs add up to an hour, and the intervals of tests would make that slow.
+    let mut cluster = TestCluster::builder().members(1).timing(Timing::lan()).kind(kind).start().await;
     let office = PressClient::new(cluster.member(0).context(), "office");
     for pages in [1, 1_000_000, 2, 3] {
         office.order(pages).await.unwrap();

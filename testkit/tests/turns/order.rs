@@ -176,15 +176,15 @@ async fn start(members: usize, storage: &Faulty, is_unruly: &Arc<AtomicBool>) ->
 /// Waits until no stored call is left.
 async fn empty(storage: &Faulty) {
     let begin = Instant::now();
-    for range in [b"Q"..b"R", b"D"..b"E", b"S"..b"T"] {
-        loop {
-            let left = storage.storage.scan(&range.start[..]..&range.end[..], Order::Ascending, 3).await.unwrap();
-            if left.is_empty() {
-                break;
-            }
-            assert!(begin.elapsed() < Duration::from_secs(10_000), "{left:?}");
-            sleep(Duration::from_secs(1)).await;
+    loop {
+        // In one scan, since a call moves between the schedule and an inbox.
+        let mut left = storage.storage.scan(&b"D"[..]..&b"T"[..], Order::Ascending, usize::MAX).await.unwrap();
+        left.retain(|(key, _)| b"DQS".contains(&key[0]));
+        if left.is_empty() {
+            return;
         }
+        assert!(begin.elapsed() < Duration::from_secs(10_000), "{:?}", left[0]);
+        sleep(Duration::from_secs(1)).await;
     }
 }
 
