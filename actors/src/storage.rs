@@ -2,6 +2,8 @@
 
 mod commit;
 mod copy;
+#[cfg(any(feature = "redb", feature = "sqlite"))]
+mod files;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod lists;
 mod memory;

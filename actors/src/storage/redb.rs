@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use self::file::{File, failed};
-use crate::storage::{GrainStorage, Record, Reminder, StorageError, StorageFuture};
+use crate::storage::{GrainStorage, Record, Reminder, StorageError, StorageFuture, files};
 
 /// By kind and identity: version, schema, data.
 const STATE: TableDefinition<'_, (&str, &str), (u64, u32, &[u8])> = TableDefinition::new("state");
@@ -97,7 +97,7 @@ impl RedbStorage {
     /// Opens the file, or creates it. If no other process has it open, all of it is read and checked.
     ///
     /// # Errors
-    /// The file cannot be opened, is none of redb, or is damaged.
+    /// The file cannot be opened, is not a redb database, or is damaged. `:memory:` and URIs are refused.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
         Self::builder(path).open()
     }
@@ -108,7 +108,8 @@ impl RedbStorage {
         RedbBuilder { path: path.into(), cache: 64 << 20 }
     }
 
-    /// Copies what is stored now to a new file, which can be opened like this one. The members go on meanwhile.
+    /// Copies what is stored now to a new file, which can be opened like this one and has its permissions. The members
+    /// continue meanwhile.
     ///
     /// Other programs may copy a part of the file before a change and a part after it: such a copy is damaged.
     ///
@@ -117,7 +118,7 @@ impl RedbStorage {
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
         // Only a transaction that can write finds what a process has saved just before it was killed.
         self.change(false, |_| Ok(Ok(()))).await?;
-        let (file, path) = (Arc::clone(&self.file), path.into());
+        let (file, path) = (Arc::clone(&self.file), files::resolve(&path.into())?);
         spawn_blocking(move || file.copy(&path)).await.map_err(failed)?
     }
 
@@ -145,9 +146,9 @@ impl RedbBuilder {
     /// Opens the file, or creates it.
     ///
     /// # Errors
-    /// The file cannot be opened, is none of redb, or is damaged.
+    /// The file cannot be opened, is not a redb database, or is damaged. `:memory:` and URIs are refused.
     pub fn open(self) -> Result<RedbStorage, StorageError> {
-        let file = Arc::new(File::open(self.path, self.cache)?);
+        let file = Arc::new(File::open(files::resolve(&self.path)?, self.cache)?);
         let (changes, waiting) = mpsc::channel();
         let written = Arc::clone(&file);
         // It ends with the last handle.

@@ -1,5 +1,8 @@
 //! Statements for the user's own tables, their values, and the rows that they return.
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(super) mod time;
+
 use std::any::type_name;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,13 +36,14 @@ pub enum SqlValue {
     Bool(bool),
     /// An integer of any width.
     Integer(i64),
-    /// A floating-point number.
+    /// A floating-point number. SQLite cannot store NaN, so a statement with it fails there.
     Real(f64),
     /// Text. It also stands for each type of PostgreSQL that has no variant here, such as `uuid`, `numeric` or `jsonb`.
     Text(String),
     /// `bytea`, or a `BLOB`.
     Bytes(Vec<u8>),
-    /// A `timestamptz`, to the microsecond. In SQLite text in UTC, as its date functions read it.
+    /// A `timestamptz`, rounded down to the microsecond. In SQLite text in UTC, as its date functions read it. A
+    /// statement with a time outside the years 1 to 9999 can fail.
     Time(SystemTime),
 }
 
@@ -88,7 +92,8 @@ impl Sql {
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         const VERBS: [&str; 9] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE", "CALL", "VALUES"];
         if self.overflows {
-            return Err(StorageError::Statement("a number fits no BIGINT: bind it as text".into()));
+            let problem = "a number fits no BIGINT: bind it as text, for a NUMERIC column or, in SQLite, a TEXT column";
+            return Err(StorageError::Statement(problem.into()));
         }
         let mut rest = self.text();
         let verb = loop {
@@ -130,12 +135,19 @@ impl SqlRow {
     /// The value of the column with this name. One that may be `NULL` is read as an `Option`.
     ///
     /// # Errors
-    /// [`StorageError::Statement`] if there is no such column, or its value is no `T`.
+    /// [`StorageError::Statement`] if there is no such column, its value is no `T`, or several columns have this name
+    /// and different values.
     pub fn get<T: FromSqlValue>(&self, column: &str) -> Result<T, StorageError> {
-        let Some((_, value)) = self.columns.iter().zip(&self.values).find(|(name, _)| *name == column) else {
+        let mut named = self.columns.iter().zip(&self.values).filter(|(name, _)| *name == column);
+        let Some((_, value)) = named.next() else {
             let columns = self.columns.join(", ");
             return Err(StorageError::Statement(format!("the row has no column `{column}`, only {columns}")));
         };
+        if named.any(|(_, other)| other != value) {
+            return Err(StorageError::Statement(format!(
+                "the row has several columns `{column}`: rename them with AS"
+            )));
+        }
         T::from_sql_value(value).ok_or_else(|| {
             let (found, asked) = (value.described(), type_name::<T>());
             StorageError::Statement(format!("the column `{column}` has {found}, which cannot be read as {asked}"))
@@ -226,7 +238,11 @@ columns! {
     bool {
         SqlValue::Bool(value) => Some(*value),
         SqlValue::Integer(value @ (0 | 1)) => Some(*value == 1),
-        SqlValue::Text(text) => (text == "t" || text == "f").then(|| text == "t"),
+        SqlValue::Text(text) => match text.as_str() {
+            "t" | "true" | "1" => Some(true),
+            "f" | "false" | "0" => Some(false),
+            _ => None,
+        },
     }
     i32 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
     u32 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
@@ -234,8 +250,8 @@ columns! {
     u64 { SqlValue::Integer(value) => (*value).try_into().ok(), SqlValue::Text(text) => text.parse().ok() }
     f64 {
         SqlValue::Real(value) => Some(*value),
-        SqlValue::Integer(value) => Some(*value as f64),
-        SqlValue::Text(text) => text.parse().ok(),
+        SqlValue::Integer(value) => Some(*value as f64).filter(|real| *real as i128 == i128::from(*value)),
+        SqlValue::Text(text) => parse_real(text),
     }
     String { SqlValue::Text(text) => Some(text.clone()) }
     Vec<u8> {
@@ -267,6 +283,22 @@ impl<T: FromSqlValue> FromSqlValue for Option<T> {
     }
 }
 
+/// The nearest `f64`. None for a number outside its range, and for an integer that it would change.
+fn parse_real(text: &str) -> Option<f64> {
+    let real: f64 = text.parse().ok()?;
+    let mantissa = text.split(['e', 'E']).next()?;
+    if !real.is_finite() || real == 0.0 {
+        return (!mantissa.contains(|digit| ('1'..='9').contains(&digit))).then_some(real);
+    }
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if mantissa != text || fraction.contains(|digit| digit != '0') {
+        return Some(real);
+    }
+    // The second form is the one in which a bound `f64` reaches a `numeric` column.
+    let (digits, size) = (whole.trim_start_matches(['+', '-', '0']), real.abs());
+    (digits == format!("{size:.0}") || digits == size.to_string()).then_some(real)
+}
+
 /// Two hexadecimal digits for each byte.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -274,25 +306,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// The bytes of which the text has two hexadecimal digits each.
 pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
-}
-
-/// Times as the databases write them.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub(super) mod time {
-    use std::time::SystemTime;
-
-    use jiff::Timestamp;
-    use jiff::tz::Offset;
-
-    /// In UTC, which the text does not say.
-    pub(crate) fn written(time: SystemTime) -> Result<String, String> {
-        let time = Timestamp::try_from(time).map_err(|error| error.to_string())?;
-        Ok(time.strftime("%F %T%.6f").to_string())
-    }
-
-    /// One without an offset is in UTC.
-    pub(super) fn read(text: &str) -> Option<SystemTime> {
-        text.parse::<Timestamp>().or_else(|_| Offset::UTC.to_timestamp(text.parse()?)).ok().map(SystemTime::from)
-    }
+    // `from_str_radix` accepts a sign.
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2).filter(|pair: &&str| !pair.starts_with('+'))?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
 }

@@ -3,6 +3,10 @@
 mod change;
 mod file;
 mod own;
+mod parameters;
+mod pragma;
+mod script;
+mod syntax;
 mod writer;
 
 use std::ops::Range;
@@ -22,10 +26,12 @@ use tokio::time::Instant;
 use self::writer::{Taken, Waiting, Writer};
 use crate::call::Running;
 use crate::storage::patience::Patience;
-use crate::storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, lists};
+use crate::storage::{
+    Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture, files, lists,
+};
 
 /// Keeps all that is stored in a file of this machine, with [SQLite](https://sqlite.org). All members on the machine
-/// may open the same file. Members on several machines need a database that all of them reach.
+/// may open the same file. It must not be on a network file system: members on several machines need PostgreSQL.
 ///
 /// Saving waits for the disk. What is saved at the same time shares one transaction. Loading does not wait for changes.
 /// A process that is stopped while it writes blocks the others until it goes on or ends.
@@ -57,10 +63,10 @@ impl SqliteStorage {
     /// Opens the file, or creates it.
     ///
     /// # Errors
-    /// The file cannot be opened or written, is none of SQLite, or was written by a newer version of this crate.
+    /// The file cannot be opened or written, is not a SQLite database, or was written by a newer version of this crate.
+    /// `:memory:`, an empty path and URIs are refused: use [`MemoryStorage`](crate::MemoryStorage) or a temporary file.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
-        // So that it stays the same file when the process changes its directory.
-        let path: Arc<Path> = std::path::absolute(path.into()).map_err(failed)?.into();
+        let path: Arc<Path> = files::resolve(&path.into())?.into();
         let mut writer = file::open(&path)?;
         own::guard(&mut writer).map_err(failed)?;
         writer.busy_handler(Some(wait_for_others)).map_err(failed)?;
@@ -78,19 +84,26 @@ impl SqliteStorage {
     /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
     /// starts.
     ///
+    /// The script has its own connection, so its settings and temporary tables end with it. It may contain `BEGIN` and
+    /// `COMMIT`, and is still stored as a whole or not at all. `PRAGMA foreign_keys = OFF` works as in SQLite's
+    /// [procedure for changing a table](https://sqlite.org/lang_altertable.html#otheralter). `VACUUM` must be the only
+    /// statement.
+    ///
     /// # Errors
-    /// A statement has failed, or the file stays locked.
+    /// A statement has failed or cannot take effect, the script would leave a foreign key violated, or the file stays
+    /// locked.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
         let (path, statements) = (Arc::clone(&self.path), statements.to_owned());
-        spawn_blocking(move || file::execute_batch(&path, &statements)).await.map_err(failed)?
+        spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
     }
 
-    /// Copies what is stored now to a new file, which can be opened like this one. The members go on meanwhile.
+    /// Copies what is stored now to a new file, which can be opened like this one and has its permissions. The members
+    /// continue meanwhile.
     ///
     /// # Errors
     /// There is a file at `path` already, or it cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
-        let (from, to) = (Arc::clone(&self.path), path.into());
+        let (from, to) = (Arc::clone(&self.path), files::resolve(&path.into())?);
         spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
     }
 
@@ -150,6 +163,19 @@ async fn ask<T: Send + 'static>(
 
 fn failed(error: impl ToString) -> StorageError {
     StorageError::Failed(error.to_string())
+}
+
+/// An error for SQL of the user that this crate refuses.
+fn wrong(problem: impl Into<String>) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(problem.into().into())
+}
+
+/// Some statements, such as `PRAGMA incremental_vacuum`, do a part of their work for each row that they return.
+fn run_to_end(connection: &Connection, text: &str) -> rusqlite::Result<()> {
+    let mut statement = connection.prepare(text)?;
+    let mut rows = statement.raw_query();
+    while rows.next()?.is_some() {}
+    Ok(())
 }
 
 fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StorageError> {

@@ -31,6 +31,7 @@ mod killed;
 mod postgres;
 mod rows;
 mod tables;
+mod values;
 
 use std::sync::Arc;
 use std::time::Duration;

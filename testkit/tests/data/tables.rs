@@ -78,7 +78,7 @@ async fn start(database: &Database) -> (TestCluster, [GuestClient; 2]) {
     (cluster, guests)
 }
 
-async fn commit(database: &Database, sql: Sql) -> Result<(), StorageError> {
+pub(crate) async fn commit(database: &Database, sql: Sql) -> Result<(), StorageError> {
     let mut commit = Commit::default();
     commit.sql.push(sql);
     database.storage().commit(&commit).await
@@ -92,6 +92,7 @@ on_each_database!(
     an_existing_row_moves_in,
     values_come_back_as_they_were,
     a_deferred_constraint_refuses_only_its_commit,
+    a_value_of_the_wrong_type_is_no_refusal,
 );
 
 async fn a_violated_constraint_refuses_only_its_call(database: &Database) {
@@ -212,6 +213,42 @@ async fn a_deferred_constraint_refuses_only_its_commit(database: &Database) {
         );
     }
     assert_eq!(database.number("SELECT count(*) FROM coats").await, 45);
+}
+
+async fn a_value_of_the_wrong_type_is_no_refusal(database: &Database) {
+    let (_cluster, [alice, _]) = start(database).await;
+    database
+        .run(&format!("CREATE TABLE coats (seat INT) {}", if database.is_postgres() { "" } else { "STRICT" }))
+        .await;
+    let error = rejection(alice.execute("INSERT INTO coats VALUES ('red')".into()).await);
+    assert!(error.code == ErrorCode::Internal && error.message.starts_with("a statement has failed"), "{error}");
+    assert_eq!(alice.seats().await, Ok(0));
+}
+
+#[tokio::test]
+async fn sqlite_names_each_kind_of_constraint() {
+    let database = Database::sqlite("constraints");
+    let (_cluster, [alice, _]) = start(&database).await;
+    let tables = "CREATE TABLE coats (id INTEGER PRIMARY KEY CHECK (id > 0), seat INT REFERENCES seats (seat)) STRICT;
+        CREATE TRIGGER closed BEFORE INSERT ON coats BEGIN
+            SELECT RAISE(ABORT, 'abort') WHERE new.id = 1;
+            SELECT RAISE(FAIL, 'fail') WHERE new.id = 2;
+            SELECT RAISE(ROLLBACK, 'rollback') WHERE new.id = 3;
+        END";
+    database.run(tables).await;
+    for (insert, name) in [
+        ("seats VALUES (1, NULL)", "seats.guest"),
+        ("coats VALUES (0, NULL)", "id > 0"),
+        ("coats VALUES (4, NULL), (4, NULL)", "coats.id"),
+        ("coats VALUES (4, 1)", "FOREIGN KEY"),
+        ("coats VALUES (1, NULL)", "abort"),
+        ("coats VALUES (2, NULL)", "fail"),
+        ("coats VALUES (3, NULL)", "rollback"),
+    ] {
+        let error = rejection(alice.execute(format!("INSERT INTO {insert}")).await);
+        assert_eq!((error.code, &*error.details["constraint"]), (ErrorCode::FailedPrecondition, name));
+        assert_eq!(alice.seats().await, Ok(0), "{insert}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use redb::backends::FileBackend;
 use redb::{Builder, ConcurrencyMode, Database, ReadableDatabase, ReadableTable, StorageBackend as _};
 
 use super::{DUE, REMINDERS, STATE, Tables};
-use crate::storage::StorageError;
+use crate::storage::{StorageError, files};
 
 /// redb locks this byte, far behind the end of the file, for as long as a process has the file open.
 const IN_USE: Bound<u64> = Bound::Included((1 << 62) + 1);
@@ -34,12 +34,10 @@ pub(super) fn failed(error: impl Display) -> StorageError {
 impl File {
     /// Opens it, or creates it, with a cache of so many bytes.
     pub(super) fn open(path: PathBuf, cache: usize) -> Result<Self, StorageError> {
-        // So that it stays the same file when the process changes its directory.
-        let path = std::path::absolute(path).map_err(failed)?;
         let opened = careful(|| {
             if !path.exists() {
                 // Another process may be quicker.
-                create(&path, cache, |_| Ok(())).or_else(|error| if path.exists() { Ok(()) } else { Err(error) })?;
+                create(&path, cache).or_else(|error| if path.exists() { Ok(()) } else { Err(error) })?;
             }
             // While no process had it open, another program may have put a damaged copy in its place. A file in use was
             // checked by the first process, and to do it again would hold up all that save.
@@ -73,12 +71,13 @@ impl File {
 
     /// Copies what is in it now to a new file.
     pub(super) fn copy(&self, to: &Path) -> Result<(), StorageError> {
-        if to.exists() {
-            return Err(failed(format_args!("{} exists already", to.display())));
-        }
+        files::create_backup(&self.path, to, |empty| self.copy_tables(empty))
+    }
+
+    fn copy_tables(&self, to: &Path) -> Result<(), StorageError> {
         self.with(|database| {
             let now = database.begin_read()?;
-            create(to, self.cache, |copy| {
+            initialize(to, self.cache, |copy| {
                 for record in now.open_table(STATE)?.iter()? {
                     let (key, value) = record?;
                     copy.state.insert(key.value(), value.value())?;
@@ -111,18 +110,21 @@ fn careful<T>(act: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, String>
 }
 
 /// Creates a file under another name first: redb cannot open one whose creation was cut short.
-fn create(
+fn create(path: &Path, cache: usize) -> Result<(), redb::Error> {
+    let new = files::temporary_name(path);
+    let named = initialize(&new, cache, |_| Ok(())).and_then(|()| Ok(fs::hard_link(&new, path)?));
+    drop(fs::remove_file(&new));
+    named
+}
+
+/// Makes a database of a file that is empty or missing.
+fn initialize(
     path: &Path,
     cache: usize,
     fill: impl FnOnce(&mut Tables<'_>) -> Result<(), redb::Error>,
 ) -> Result<(), redb::Error> {
-    let new = path.with_extension(format!("{:x}.new", rand::random::<u64>()));
-    let created = settings(cache).create(&new).map_err(redb::Error::from).and_then(|database| {
-        let transaction = database.begin_write()?;
-        fill(&mut Tables::open(&transaction)?)?;
-        Ok(transaction.commit()?)
-    });
-    let named = created.and_then(|()| Ok(fs::hard_link(&new, path)?));
-    drop(fs::remove_file(&new));
-    named
+    let database = settings(cache).create(path)?;
+    let transaction = database.begin_write()?;
+    fill(&mut Tables::open(&transaction)?)?;
+    Ok(transaction.commit()?)
 }

@@ -1,6 +1,5 @@
 //! The file of a [`SqliteStorage`](super::SqliteStorage): opened, created, and copied.
 
-use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -8,7 +7,7 @@ use std::time::{Duration, Instant};
 use rusqlite::{Connection, Error, ErrorCode, Result};
 
 use super::failed;
-use crate::storage::StorageError;
+use crate::storage::{StorageError, files};
 
 /// Of the tables below. Programs that know only older ones refuse the file.
 const FORMAT: i64 = 1;
@@ -107,26 +106,20 @@ pub(super) fn told(path: &Path, error: &Error) -> String {
         }
         _ => "",
     };
-    let code = error.sqlite_error().map_or(0, |error| error.extended_code.get());
-    format!("{}: {error} ({code}){}{advice}", path.display(), if advice.is_empty() { "" } else { "; " })
+    let code = extended_code(error).map(|code| format!(" ({code})")).unwrap_or_default();
+    format!("{}: {error}{code}{}{advice}", path.display(), if advice.is_empty() { "" } else { "; " })
 }
 
-/// Runs statements of the user on a connection of their own, which undoes them when it is closed after an error.
-pub(super) fn execute_batch(path: &Path, statements: &str) -> Result<(), StorageError> {
-    let run = |connection: Connection| {
-        ["BEGIN IMMEDIATE", statements, "COMMIT"].into_iter().try_for_each(|text| connection.execute_batch(text))
-    };
-    connect(path).and_then(run).map_err(|error| failed(told(path, &error)))
+/// The [extended result code](https://sqlite.org/rescode.html), whose type depends on the version of rusqlite.
+pub(super) fn extended_code(error: &Error) -> Option<i32> {
+    error.sqlite_error().map(|error| error.extended_code.into())
 }
 
 /// Copies what is stored now to a new file.
 pub(super) fn copy(from: &Path, to: &Path) -> Result<(), StorageError> {
-    // Under another name first: the file has its own name only when it is complete.
-    let new = to.with_extension(format!("{:x}.new", rand::random::<u64>()));
-    let copied = connect(from).and_then(|connection| connection.execute("VACUUM INTO ?1", [new.to_string_lossy()]));
-    let copied = copied.map_err(|error| failed(told(from, &error)));
-    let named =
-        copied.and_then(|_| fs::hard_link(&new, to).map_err(|error| failed(format_args!("{}: {error}", to.display()))));
-    drop(fs::remove_file(&new));
-    named
+    files::create_backup(from, to, |empty| {
+        let name = empty.to_str().ok_or_else(|| failed(format_args!("{}: the path must be UTF-8", to.display())))?;
+        let copied = connect(from).and_then(|connection| connection.execute("VACUUM INTO ?1", [name]));
+        copied.map(drop).map_err(|error| failed(told(from, &error)))
+    })
 }

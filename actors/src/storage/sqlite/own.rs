@@ -8,8 +8,12 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, Error, ErrorCode, Result};
 
-use crate::storage::sql::time;
+use super::parameters::bound;
+use super::{file, wrong};
 use crate::storage::{Sql, SqlRow, SqlValue, StorageError};
+
+/// `SQLITE_CONSTRAINT_DATATYPE`: a value does not have the type of its column in a `STRICT` table.
+const WRONG_TYPE: i32 = 3091;
 
 /// Keeps the settings of a connection as they are. A `PRAGMA` acts when it is parsed, even behind another statement.
 pub(super) fn guard(connection: &mut Connection) -> Result<()> {
@@ -29,14 +33,17 @@ thread_local! {
 
 /// Runs a statement to its end, and returns its rows. Others wait meanwhile, so its time has a limit.
 pub(super) fn run(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
+    run_bound(&mut bound(connection, sql)?, limit)
+}
+
+fn run_bound(statement: &mut CachedStatement<'_>, limit: Duration) -> Result<Vec<SqlRow>> {
     ENDS.set(Some(Instant::now() + limit));
-    let rows = rows(connection, sql);
+    let rows = rows(statement);
     ENDS.set(None);
     rows
 }
 
-fn rows(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
-    let mut statement = bound(connection, sql)?;
+fn rows(statement: &mut CachedStatement<'_>) -> Result<Vec<SqlRow>> {
     let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
     while let Some(row) = rows.next()? {
         // Not before the first row: the table may have changed since the statement was prepared.
@@ -49,16 +56,18 @@ fn rows(connection: &Connection, sql: &Sql) -> Result<Vec<SqlRow>> {
 
 /// As [`run`], if the statement changes nothing.
 pub(super) fn select(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
-    if !connection.prepare_cached(sql.text())?.readonly() {
-        return Err(wrong("a query only reads: hand changes to Turn::execute".into()));
+    let mut statement = bound(connection, sql)?;
+    if !statement.readonly() {
+        return Err(wrong("a query only reads: hand changes to Turn::execute"));
     }
-    run(connection, sql, limit)
+    run_bound(&mut statement, limit)
 }
 
 /// What the error of a statement means. None if it is one of the file.
 pub(super) fn refusal(error: &Error) -> Option<StorageError> {
     let problem = error.to_string();
     match error.sqlite_error_code() {
+        _ if file::extended_code(error) == Some(WRONG_TYPE) => Some(StorageError::Statement(problem)),
         Some(ErrorCode::ConstraintViolation) => {
             let name = match problem.split_once(" constraint failed") {
                 Some((sort, "")) => sort,
@@ -83,30 +92,6 @@ pub(super) fn refusal(error: &Error) -> Option<StorageError> {
     }
 }
 
-fn bound<'a>(connection: &'a Connection, sql: &Sql) -> Result<CachedStatement<'a>> {
-    let mut statement = connection.prepare_cached(sql.text())?;
-    let (needed, given) = (statement.parameter_count(), sql.values().len());
-    if needed != given {
-        return Err(wrong(format!("the statement takes {needed} values, but {given} are bound")));
-    }
-    for place in 1..=needed {
-        // For SQLite `$2` is a name, which has the first place if it stands before `$1`.
-        let number = statement.parameter_name(place).and_then(|name| name.strip_prefix('$')?.parse().ok());
-        let number: usize = number.unwrap_or(place);
-        let value = sql.values().get(number.wrapping_sub(1));
-        match value.ok_or_else(|| wrong(format!("no value is bound for ${number}")))? {
-            SqlValue::Null => statement.raw_bind_parameter(place, ValueRef::Null),
-            SqlValue::Bool(value) => statement.raw_bind_parameter(place, *value),
-            SqlValue::Integer(value) => statement.raw_bind_parameter(place, *value),
-            SqlValue::Real(value) => statement.raw_bind_parameter(place, *value),
-            SqlValue::Text(text) => statement.raw_bind_parameter(place, text.as_str()),
-            SqlValue::Bytes(bytes) => statement.raw_bind_parameter(place, bytes.as_slice()),
-            SqlValue::Time(value) => statement.raw_bind_parameter(place, time::written(*value).map_err(wrong)?),
-        }?;
-    }
-    Ok(statement)
-}
-
 fn read(value: ValueRef<'_>) -> SqlValue {
     match value {
         ValueRef::Null => SqlValue::Null,
@@ -115,8 +100,4 @@ fn read(value: ValueRef<'_>) -> SqlValue {
         ValueRef::Text(text) => str::from_utf8(text).map_or_else(|_| text.into(), SqlValue::from),
         ValueRef::Blob(bytes) => bytes.into(),
     }
-}
-
-fn wrong(problem: String) -> Error {
-    Error::ToSqlConversionFailure(problem.into())
 }

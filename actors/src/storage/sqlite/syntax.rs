@@ -1,0 +1,107 @@
+//! Splits SQL into statements and finds their parameters, by the rules of SQLite's tokenizer and `sqlite3_complete`.
+//!
+//! SQLite cannot be asked for this: a `PRAGMA` takes effect as soon as it is prepared, and some versions of rusqlite
+//! ignore what follows the first statement.
+
+/// The number of leading tokens that identify a statement. `PRAGMA main.name = value` has the most.
+const HEAD: usize = 6;
+
+#[derive(Default)]
+pub(super) struct Statement<'a> {
+    /// The text without the final semicolon.
+    pub(super) text: &'a str,
+    /// The position of the text in the script, in bytes.
+    pub(super) offset: usize,
+    /// The first tokens.
+    pub(super) head: Vec<&'a str>,
+    /// Each occurrence of a parameter, such as `$1` or `?`.
+    pub(super) parameters: Vec<&'a str>,
+}
+
+impl Statement<'_> {
+    /// Whether the token at this position is one of the keywords.
+    pub(super) fn has(&self, position: usize, keywords: &[&str]) -> bool {
+        self.head.get(position).is_some_and(|token| keywords.iter().any(|word| word.eq_ignore_ascii_case(token)))
+    }
+
+    pub(super) fn creates_temporary_trigger(&self) -> bool {
+        self.has(0, &["CREATE"]) && self.has(1, &["TEMP", "TEMPORARY"]) && self.has(2, &["TRIGGER"])
+    }
+
+    fn creates_trigger(&self) -> bool {
+        self.has(0, &["CREATE"]) && self.has(1, &["TRIGGER"]) || self.creates_temporary_trigger()
+    }
+}
+
+/// The statements of a script, without the empty ones.
+pub(super) fn statements(script: &str) -> Result<Vec<Statement<'_>>, String> {
+    if script.contains('\0') {
+        return Err("the SQL contains a NUL character, after which SQLite would ignore it".into());
+    }
+    let (mut all, mut current, mut previous) = (Vec::new(), Statement::default(), ["", ""]);
+    for (offset, token) in tokens(script) {
+        // The body of a trigger contains semicolons.
+        let ends_body = matches!(previous, [";", last] if last.eq_ignore_ascii_case("END"));
+        previous = [previous[1], token];
+        if token == ";" && (ends_body || !current.creates_trigger()) {
+            all.push(std::mem::take(&mut current));
+            continue;
+        }
+        if current.head.is_empty() {
+            current.offset = offset;
+        }
+        if current.head.len() < HEAD {
+            current.head.push(token);
+        }
+        if token.starts_with(['?', '$', ':', '@', '#']) {
+            current.parameters.push(token);
+        }
+        current.text = script.get(current.offset..offset + token.len()).unwrap_or_default();
+    }
+    all.push(current);
+    all.retain(|statement| !statement.head.is_empty());
+    Ok(all)
+}
+
+/// The tokens with their offsets, without white space and comments.
+fn tokens(script: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut rest = script;
+    let all = std::iter::from_fn(move || {
+        rest = rest.trim_start_matches(|it: char| it.is_ascii_whitespace() || it == '\u{feff}');
+        let offset = script.len() - rest.len();
+        let (token, after) = rest.split_at_checked(token_length(rest)?)?;
+        rest = after;
+        Some((offset, token))
+    });
+    all.filter(|(_, token)| !token.starts_with("--") && !token.starts_with("/*"))
+}
+
+/// The length of the first token. A doubled quote splits a literal into two tokens, which does no harm here.
+fn token_length(text: &str) -> Option<usize> {
+    let after = |start: usize| text.get(start..).unwrap_or_default();
+    let through = |start: usize, end: &str| after(start).find(end).map_or(text.len(), |at| start + at + end.len());
+    let run = |start: usize, of: fn(char) -> bool| text.len() - after(start).trim_start_matches(of).len();
+    Some(match text.chars().next()? {
+        '-' if text.starts_with("--") => through(2, "\n"),
+        '/' if text.starts_with("/*") => through(2, "*/"),
+        '\'' => through(1, "'"),
+        '"' => through(1, "\""),
+        '`' => through(1, "`"),
+        '[' => through(1, "]"),
+        '?' => run(1, |it| it.is_ascii_digit()),
+        // As in Tcl, a name may contain `::` and end with parentheses.
+        '$' | ':' | '@' | '#' => {
+            let mut end = run(1, is_in_word);
+            while after(end).starts_with("::") {
+                end = run(end + 2, is_in_word);
+            }
+            if after(end).starts_with('(') { through(end, ")") } else { end }
+        }
+        first if is_in_word(first) => run(0, is_in_word),
+        _ => 1,
+    })
+}
+
+const fn is_in_word(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '_' | '$') || !character.is_ascii()
+}
