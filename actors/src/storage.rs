@@ -1,5 +1,6 @@
 //! Storage backends: where the state, rows, durable calls and reminders of grains are kept.
 
+pub(crate) mod claim;
 mod commit;
 mod copy;
 #[cfg(any(feature = "redb", feature = "sqlite"))]

@@ -11,7 +11,6 @@
 //!
 //! If two clusters still come to live on one storage, because it did not answer during a start, the younger one stops.
 
-use std::fmt;
 use std::fs::{read_link, read_to_string};
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -31,6 +30,7 @@ use crate::ClusterContext;
 use crate::kinds::{TOPIC_KIND, WATCHERS};
 use crate::node::Node;
 use crate::state::storage_id;
+use crate::storage::claim::{self, Claim, Holder, Process};
 use crate::storage::{GrainStorage, Record, StorageError, version};
 
 /// How long the start waits for a storage that does not answer. It then looks later.
@@ -44,32 +44,6 @@ const STALE: u32 = 20;
 
 /// The members that are named, and look for questions: those with the lowest ids.
 const NAMED: usize = 3;
-
-/// What is stored.
-#[derive(Clone, PartialEq, Message)]
-struct Claim {
-    /// The name of the cluster.
-    #[prost(string, tag = "1")]
-    cluster: String,
-    /// Some of its members, the one with the lowest id first.
-    #[prost(message, repeated, tag = "2")]
-    members: Vec<Holder>,
-    /// The member that asks whether these live; empty: none.
-    #[prost(string, tag = "3")]
-    asked_by: String,
-    /// The process of the only member. After a crash it can be started again on its machine without asking.
-    #[prost(message, optional, tag = "4")]
-    process: Option<Process>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Process {
-    /// The machine since its last start, and the part of it in which the number holds.
-    #[prost(string, tag = "1")]
-    space: String,
-    #[prost(uint32, tag = "2")]
-    number: u32,
-}
 
 impl Process {
     /// None where there is no `/proc`.
@@ -85,14 +59,6 @@ impl Process {
     }
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct Holder {
-    #[prost(string, tag = "1")]
-    id: String,
-    #[prost(string, tag = "2")]
-    address: String,
-}
-
 impl Claim {
     fn of(cluster: &str, topology: &Topology) -> Self {
         let members = topology.members().iter().take(NAMED);
@@ -104,13 +70,6 @@ impl Claim {
     fn is_joined(&self, topology: &Topology) -> bool {
         let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);
         self.members.iter().any(|holder| holder.id.parse().is_ok_and(known))
-    }
-}
-
-impl fmt::Display for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let addresses: Vec<_> = self.members.iter().map(|member| member.address.as_str()).collect();
-        write!(f, "the cluster {:?} at {}", self.cluster, addresses.join(", "))
     }
 }
 
@@ -188,7 +147,7 @@ pub(super) struct Claimant {
 
 impl Claimant {
     pub(super) fn new(node: Arc<Node>, storage: Arc<dyn GrainStorage>) -> Self {
-        let place = ClusterIdentity::new("gristmill", "members");
+        let place = claim::place();
         let pause = node.config.timing.membership.probe_interval / 2;
         Self { node, storage, place, standing: Standing::New, pause, misses_since: None, starts: true }
     }

@@ -104,5 +104,7 @@ async fn copied_rows_stand_before_new_ones() {
         assert_eq!(rows(&*other).await.len(), stored.len() + 1);
     }
     let redb = RedbStorage::open(folder.0.join("redb")).unwrap();
+    file.replace(&grain(1), None, state(1)).await.unwrap();
     assert_eq!(copy_storage(&file, &redb).await, Err(StorageError::NoTurns));
+    assert_eq!(redb.load(&grain(1)).await, Ok(None), "nothing was copied");
 }

@@ -4,6 +4,7 @@
 mod claim;
 mod commit;
 mod copied;
+mod copy_target;
 mod databases;
 mod files;
 mod folder;
