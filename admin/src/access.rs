@@ -135,9 +135,10 @@ pub(crate) fn random_token() -> String {
 }
 
 /// Another site can let its own name stand for 127.0.0.1 (DNS rebinding), but that name is then in the request.
+/// A host in the request target takes precedence over the header (RFC 9112, 3.2.2).
 fn names_localhost(request: &Parts) -> bool {
     let host = request.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    host.as_ref().or(request.uri.authority()).map(Authority::host).is_some_and(|host| {
+    request.uri.authority().or(host.as_ref()).map(Authority::host).is_some_and(|host| {
         host.eq_ignore_ascii_case("localhost")
             || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     })

@@ -37,6 +37,28 @@ async fn a_joining_node_is_alive_but_unready() {
     joining.abort();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_form_of_a_request_gets_its_status() {
+    let site = Site::serve(Admin::new(&member().build().unwrap())).await;
+    for (request, host, status) in [
+        ("GET /livez?x=1", "localhost", 200),
+        ("GET /readyz?x=1", "localhost", 503),
+        ("GET /metrics?x=1", "localhost", 200),
+        ("GET /?x=1", "localhost", 200),
+        ("HEAD /readyz", "localhost", 503),
+        ("HEAD /metrics", "localhost", 200),
+        ("POST /livez", "localhost", 405),
+        ("GET /livez/x", "localhost", 404),
+        ("GET http://shop.example/livez", "shop.example", 200),
+        ("GET http://localhost/api/session", "shop.example", 200),
+        ("GET http://shop.example/api/session", "localhost", 401),
+    ] {
+        let (head, body) = site.exchange(&format!("{request} HTTP/1.1\nhost: {host}"));
+        assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {head}");
+        assert!(body.is_empty() || !request.starts_with("HEAD"), "{request}: {body}");
+    }
+}
+
 #[track_caller]
 fn assert_not_ready(site: &Site) {
     site.get("/readyz").says(503, r#""reason":"#);

@@ -1,5 +1,7 @@
 //! A server of a test, asked over HTTP or with the command line.
 
+use std::io::{Write as _, read_to_string};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use gristmill_admin::Admin;
@@ -46,6 +48,16 @@ impl Site {
         };
         let (head, mut body) = response.unwrap().into_parts();
         Answer { code: head.status.as_u16().into(), text: body.read_to_string().unwrap(), stderr: String::new() }
+    }
+
+    /// Sends these lines as the head of a request. Returns the head and the body of the response.
+    pub(crate) fn exchange(&self, lines: &str) -> (String, String) {
+        let mut stream = TcpStream::connect(self.0.trim_start_matches("http://")).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.write_all(format!("{lines}\nconnection: close\n\n").as_bytes()).unwrap();
+        let response = read_to_string(stream).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        (head.into(), body.into())
     }
 
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
