@@ -72,11 +72,13 @@ macro_rules! metrics {
             /// # let snapshot = gristmill::MetricsSnapshot::default();
             /// let mut text = String::new();
             /// for metric in snapshot.iter() {
-            ///     let (name, kind) = (metric.name, format!("{:?}", metric.kind).to_lowercase());
+            ///     let kind = format!("{:?}", metric.kind).to_lowercase();
+            ///     let unit = if metric.name.ends_with(metric.unit) { "" } else { &format!("_{}", metric.unit) };
+            ///     let name = format!("{}{unit}{}", metric.name, if kind == "counter" { "_total" } else { "" });
             ///     writeln!(text, "# HELP gristmill_{name} {}", metric.help)?;
             ///     writeln!(text, "# TYPE gristmill_{name} {kind}\ngristmill_{name} {}", metric.value)?;
             /// }
-            /// assert!(text.contains("# TYPE gristmill_requests counter\ngristmill_requests 0\n"));
+            /// assert!(text.contains("# TYPE gristmill_requests_total counter\ngristmill_requests_total 0\n"));
             /// # Ok::<_, std::fmt::Error>(())
             /// ```
             pub fn iter(&self) -> impl Iterator<Item = Metric> + use<> {

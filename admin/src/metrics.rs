@@ -1,9 +1,10 @@
 //! The counters of this node alone, read at each scrape. `docs/admin.md` lists them.
 
+use std::collections::HashSet;
 use std::fmt;
 
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{ACCEPT, CONTENT_TYPE, VARY};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use gristmill::report::{NodeReport, Outcome, Wanted};
 use gristmill::{MetricKind, MetricsSnapshot};
@@ -15,6 +16,9 @@ use prometheus_client::registry::Registry;
 use crate::refusal::Refusal;
 use crate::served::State;
 
+const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 #[derive(Debug, Default)]
 struct Scrape {
     cluster: String,
@@ -24,7 +28,7 @@ struct Scrape {
     snapshot: Option<MetricsSnapshot>,
 }
 
-pub(crate) async fn scrape(served: State) -> Result<impl IntoResponse, Refusal> {
+pub(crate) async fn scrape(served: State, headers: HeaderMap) -> Result<impl IntoResponse, Refusal> {
     let mut scrape =
         Scrape { cluster: served.cluster.clone(), is_ready: served.health.ready().is_ok(), ..Scrape::default() };
     if let Ok(context) = served.context() {
@@ -33,7 +37,37 @@ pub(crate) async fn scrape(served: State) -> Result<impl IntoResponse, Refusal> 
     let (mut registry, mut body) = (Registry::with_prefix("gristmill"), String::new());
     registry.register_collector(Box::new(scrape));
     text::encode(&mut body, &registry).map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
-    Ok(([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], body))
+    let (content_type, body) =
+        if prefers_openmetrics(&headers) { (OPENMETRICS, body) } else { (PROMETHEUS_TEXT, prometheus_text(&body)) };
+    Ok(([(CONTENT_TYPE, content_type), (VARY, "accept")], body))
+}
+
+/// Whether the client names OpenMetrics, with a weight that is not below that of plain text.
+fn prefers_openmetrics(headers: &HeaderMap) -> bool {
+    let weight = |media_type: &str| {
+        let ranges = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(','));
+        let weights = ranges.filter_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            parts.next().filter(|name| name.eq_ignore_ascii_case(media_type))?;
+            Some(parts.find_map(|it| it.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok()).unwrap_or(1.0))
+        });
+        weights.fold(0.0, f32::max)
+    };
+    let openmetrics = weight("application/openmetrics-text");
+    openmetrics > 0.0 && openmetrics >= weight("text/plain")
+}
+
+/// The formats differ in one point that matters here: in `HELP` and `TYPE`, OpenMetrics omits a counter's `_total`.
+fn prometheus_text(openmetrics: &str) -> String {
+    let counters: HashSet<_> =
+        openmetrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+    let convert = |line: &str| match line.split(' ').nth(2) {
+        Some(name) if line.starts_with('#') && counters.contains(name) => {
+            line.replacen(name, &format!("{name}_total"), 1)
+        }
+        _ => line.into(),
+    };
+    openmetrics.split_inclusive('\n').map(convert).collect()
 }
 
 impl Collector for Scrape {

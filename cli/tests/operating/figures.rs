@@ -1,6 +1,8 @@
 //! Metrics, and the figures in the documents.
 
 use std::collections::BTreeSet;
+use std::io::{ErrorKind, Write as _, stderr};
+use std::process::{Command, Stdio};
 
 use gristmill::{ClusterActor, ClusterConfig, GrainError};
 use jiff::Timestamp;
@@ -58,12 +60,50 @@ async fn the_documented_metrics_are_those_served() {
     node.account("alice").deposit(1).await.unwrap();
     let scrape = node.site.get("/metrics").text;
     let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE gristmill_")?.split_once(' '));
-    let served: BTreeSet<_> =
-        types.map(|(name, sort)| if sort == "counter" { format!("{name}_total") } else { name.into() }).collect();
+    let served: BTreeSet<_> = types.map(|(name, _)| name.to_owned()).collect();
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/admin.md")).unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `gristmill_")?.split_once("` |"));
     let listed: BTreeSet<_> = rows.map(|(name, _)| name.to_owned()).collect();
     assert!(served == listed, "not documented: {:?}, not served: {:?}", &served - &listed, &listed - &served);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scrape_passes_promtool_check_metrics() {
+    let node = Node::start(member().kind(Oddity::kind(|| Oddity))).await;
+    node.account("alice").deposit(1).await.unwrap();
+    OddClient::new(&node.context, "one").touch().await.unwrap();
+    let scrape = node.site.get("/metrics").says(200, "gristmill_call_duration_seconds_bucket").text.clone();
+    let mut promtool = Command::new("promtool");
+    let mut promtool = match promtool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn() {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            // Unlike `println!`, this is not captured by the test harness.
+            return writeln!(stderr(), "skipped: promtool is not installed (apt-get install prometheus)").unwrap();
+        }
+        promtool => promtool.unwrap(),
+    };
+    promtool.stdin.take().unwrap().write_all(scrape.as_bytes()).unwrap();
+    let output = promtool.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_accept_header_selects_the_format_of_metrics() {
+    let node = Node::start(member()).await;
+    let text = ("text/plain; version=0.0.4", "gristmill_pauses_total");
+    let openmetrics = ("application/openmetrics-text; version=1.0.0", "gristmill_pauses");
+    for (accept, (content_type, family)) in [
+        ("*/*", text),
+        ("text/plain;version=0.0.4", text),
+        ("application/openmetrics-text", openmetrics),
+        ("application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3,*/*;q=0.1", openmetrics),
+        ("text/plain, application/openmetrics-text; q=0.5", text),
+        ("application/openmetrics-text;q=0", text),
+    ] {
+        let (head, body) = node.site.exchange(&format!("GET /metrics HTTP/1.1\nhost: localhost\naccept: {accept}"));
+        assert!(head.contains(&format!("content-type: {content_type}; charset=utf-8\r\n")), "{accept}: {head}");
+        assert!(body.contains(&format!("\n# TYPE {family} counter\ngristmill_pauses_total ")), "{accept}: {body}");
+        assert!(body.contains(&format!("\n# HELP {family} ")) && body.ends_with("\n# EOF\n"), "{accept}: {body}");
+    }
 }
 
 /// The time of a survey, and the calls in its history. That has rates, so the length of the last minute is needed:
