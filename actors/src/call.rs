@@ -21,7 +21,7 @@ pub(crate) use self::door::{Answered, Door, Ended, Envelope, Glance, Refused, Re
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::own::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
 pub(crate) use self::priority::Priority;
-use crate::trace::CallSpan;
+use crate::trace::{CallSpan, w3c};
 
 /// A message that travels with its name, as in a topic: each type with [`prost::Message`] and [`prost::Name`].
 #[diagnostic::on_unimplemented(
@@ -99,11 +99,16 @@ impl<'a> Call<'a> {
         (&self.0.data).into()
     }
 
-    /// The caller's W3C trace context.
+    /// The caller's W3C `traceparent`, as it was sent. None for a call that starts a trace, such as a scheduled one.
     #[must_use]
     pub fn traceparent(&self) -> Option<&str> {
-        let context = self.0.origin.context.as_ref()?;
-        Some(&*context.traceparent).filter(|traceparent| !traceparent.is_empty())
+        Some(w3c::split(self.0.origin.trace()).0).filter(|traceparent| !traceparent.is_empty())
+    }
+
+    /// The W3C `tracestate` that came with the [`traceparent`](Self::traceparent).
+    #[must_use]
+    pub fn tracestate(&self) -> Option<&str> {
+        Some(w3c::split(self.0.origin.trace()).1).filter(|tracestate| !tracestate.is_empty())
     }
 
     /// How long the caller still waits; none for a one-way message.
@@ -122,10 +127,15 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Of a message for which no caller waits. The text may be empty.
-    pub(crate) fn traced(traceparent: &str) -> Self {
-        let context = || Arc::new(RequestContext { traceparent: traceparent.into(), callers: Vec::new() });
-        Self { deadline: None, context: (!traceparent.is_empty()).then(context) }
+    /// The origin of a message for which no caller waits. The [trace context](w3c) may be empty.
+    pub(crate) fn traced(trace: &str) -> Self {
+        let context = || Arc::new(RequestContext { traceparent: trace.into(), callers: Vec::new() });
+        Self { deadline: None, context: (!trace.is_empty()).then(context) }
+    }
+
+    /// The [trace context](w3c); may be empty.
+    pub(crate) fn trace(&self) -> &str {
+        self.context.as_ref().map_or("", |context| &context.traceparent)
     }
 }
 
@@ -231,7 +241,25 @@ impl Running {
         RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| !running.activates))
     }
 
-    /// What a message from a node to `grain` tells about where it comes from. An empty `traceparent` is inherited.
+    /// The [trace context](w3c) of the running turn: that of its span, or else that of its message. May be empty.
+    pub(crate) fn trace() -> String {
+        RUNNING.with_borrow(|running| {
+            let Some(running) = running else { return String::new() };
+            running.span.as_ref().map_or(running.origin.trace(), |span| &span.context).into()
+        })
+    }
+
+    /// Whether the running grain is `grain`, and no caller waits for it. A message to itself may then recur forever.
+    pub(crate) fn loops(member: MemberId, grain: &ClusterIdentity) -> bool {
+        RUNNING.with_borrow(|running| {
+            running
+                .as_ref()
+                .is_some_and(|it| it.origin.deadline.is_none() && it.member == member && *it.grain == *grain)
+        })
+    }
+
+    /// What a message from a node to `grain` tells about where it comes from. An empty `trace` is inherited, except by
+    /// a message that [loops](Self::loops).
     ///
     /// # Errors
     /// The caller waits for the reply, and `grain` waits for the caller: `grain` and those that it waits for, down to
@@ -240,7 +268,7 @@ impl Running {
         member: MemberId,
         grain: &ClusterIdentity,
         waits: bool,
-        traceparent: &str,
+        trace: &str,
     ) -> Result<Option<Arc<RequestContext>>, Vec<ClusterIdentity>> {
         RUNNING.with_borrow(|running| {
             let inherited = running.as_ref().and_then(|running| running.origin.context.as_deref());
@@ -253,12 +281,12 @@ impl Running {
                     return Err(callers.split_off(first));
                 }
             }
-            let traceparent = match (traceparent, inherited) {
-                ("", Some(context)) => &context.traceparent,
-                _ => traceparent,
+            let trace = match (trace, inherited) {
+                ("", Some(context)) if waits || !Self::loops(member, grain) => &context.traceparent,
+                _ => trace,
             };
-            let is_empty = traceparent.is_empty() && callers.is_empty();
-            Ok((!is_empty).then(|| Arc::new(RequestContext { traceparent: traceparent.into(), callers })))
+            let is_empty = trace.is_empty() && callers.is_empty();
+            Ok((!is_empty).then(|| Arc::new(RequestContext { traceparent: trace.into(), callers })))
         })
     }
 }

@@ -300,7 +300,7 @@ impl ClusterConfigBuilder {
     }
 
     /// Makes a span for each call of this node, and one for each message that its grains handle. They have the level
-    /// `INFO` and the target `gristmill::trace`. Default: no spans, and a `traceparent` is only passed on.
+    /// `INFO` and the target `gristmill::trace`. Default: no spans, and a trace context is only passed on.
     pub fn traces(mut self, propagator: impl Propagator) -> Self {
         self.config.settings.propagator = Some(Arc::new(propagator));
         self

@@ -15,7 +15,7 @@ use crate::event::{EventStream, FenceReason};
 use crate::metrics::{MetricsError, MetricsSnapshot};
 use crate::node::{Lease, MemberInfo, MemberListMessage, Node, PlacementMessage};
 use crate::storage::GrainStorage;
-use crate::trace::{CallSpan, Side};
+use crate::trace::{CallSpan, Relation, Side};
 
 /// A handle to a running node: call grains, publish and subscribe, see the members. Cheap to clone, `Send + Sync`.
 ///
@@ -173,9 +173,9 @@ impl ClusterContext {
         side: Side,
         grain: &ClusterIdentity,
         method: &str,
-        parent: &str,
+        relation: Relation<'_>,
     ) -> Option<Box<CallSpan>> {
-        CallSpan::new(self.node.config.propagator.as_deref()?, side, grain, method, parent)
+        CallSpan::new(self.node.config.propagator.as_deref()?, side, grain, method, relation)
     }
 
     /// Where grains keep their state.

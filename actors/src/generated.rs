@@ -1,4 +1,4 @@
-//! What the code that `#[grain]` writes calls, `gristmill-grpc` and `gristmill-testkit`. Not for users.
+//! What the code that `#[grain]` writes calls, and the other crates of Gristmill. Not for users.
 //!
 //! A typed call is named after its method, and its reply has no name.
 
@@ -27,6 +27,7 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
 pub use gristmill_core::transaction::sort_maps;
 
 pub use crate::timer::jump_clock;
+pub use crate::trace::w3c::is_traceparent;
 
 /// What a call takes and returns. Only for its error message.
 #[diagnostic::on_unimplemented(

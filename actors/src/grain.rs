@@ -40,7 +40,7 @@ use crate::record::Outcome;
 use crate::storage::{Sql, SqlRow, StorageError};
 use crate::sync::lock;
 use crate::timer::since_1970;
-use crate::trace::{CallSpan, Side};
+use crate::trace::{CallSpan, Relation, Side};
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -252,9 +252,10 @@ impl GrainContext {
     #[inline]
     fn span(&self, message: &Envelope) -> Option<Box<CallSpan>> {
         self.cluster.life().config.propagator.as_ref()?;
-        let (call, side) =
-            (Call::new(message), if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer });
-        self.cluster.span(side, &self.identity, call.name(), call.traceparent().unwrap_or_default())
+        let side = if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer };
+        let link = self.known_driver().and_then(|driver| driver.turn(|turn| turn.trace_link.take())?);
+        let relation = link.as_deref().map_or(Relation::ChildOf(message.origin.trace()), Relation::LinkedTo);
+        self.cluster.span(side, &self.identity, &message.message, relation)
     }
 
     /// Writes down an error of this grain, for operators.

@@ -34,7 +34,7 @@ use crate::state::compare_storages;
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
 use crate::sync::lock;
 use crate::timer::since_1970;
-use crate::trace::Side;
+use crate::trace::{Relation, Side};
 
 /// How often a member looks for reminders that are due.
 const EVERY: Duration = Duration::from_secs(1);
@@ -70,8 +70,8 @@ impl GrainContext {
                 let (caller, answer) = oneshot::channel();
                 let data = Payload::encode(&Reminder::new(method, Duration::ZERO, period));
                 let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
-                let span = cluster.span(Side::Producer, &identity, method, "");
-                let origin = Origin::traced(span.as_ref().map_or("", |span| &span.traceparent));
+                let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
+                let origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
                 // If its mailbox is full, the grain misses this one.
                 let _ = door.deliver(Envelope { message, data, origin, reply });
                 if let Ok(Err(unanswered)) = answer.await

@@ -39,6 +39,7 @@ use crate::context::ClusterContext;
 use crate::node::{Pid, Place};
 use crate::record;
 use crate::timer::deadline_in;
+use crate::trace::w3c;
 
 impl ClusterContext {
     /// A reference to a grain, to call it repeatedly or with options.
@@ -111,8 +112,8 @@ pub struct GrainRef {
     idempotent: bool,
     /// Of calls that run once, however often they are sent.
     key: Option<SmolStr>,
-    /// Empty: inherited, or none.
-    traceparent: SmolStr,
+    /// The [trace context](w3c). Empty: inherited, or none.
+    trace: SmolStr,
     /// Where the grain was. A single call does not keep that.
     kept: Option<ArcSwapOption<Place>>,
 }
@@ -125,7 +126,7 @@ impl Clone for GrainRef {
             name: self.name.clone(),
             slot: AtomicUsize::new(self.slot.load(Ordering::Relaxed)),
             key: self.key.clone(),
-            traceparent: self.traceparent.clone(),
+            trace: self.trace.clone(),
             kept: self.kept.as_ref().map(|kept| ArcSwapOption::new(kept.load_full())),
             ..*self
         }
@@ -154,7 +155,7 @@ impl GrainRef {
             timeout: None,
             idempotent: false,
             key: None,
-            traceparent: SmolStr::default(),
+            trace: SmolStr::default(),
             cluster,
             kept: None,
         }
@@ -186,11 +187,20 @@ impl GrainRef {
         self
     }
 
-    /// The W3C trace context that travels with each call.
+    /// The W3C `traceparent` that travels with each call, without a `tracestate`. It is passed on as it is.
     #[must_use]
     pub fn traceparent(mut self, traceparent: impl AsRef<str>) -> Self {
-        self.traceparent = SmolStr::new(traceparent);
+        self.trace = SmolStr::new(traceparent);
         self
+    }
+
+    /// As [`traceparent`](Self::traceparent), with the W3C `tracestate`. Join several headers with commas.
+    ///
+    /// The `tracestate` is discarded if the `traceparent` is invalid. Invalid and duplicate entries are removed, and it
+    /// is truncated to 32 entries and 512 bytes: first the entries of more than 128 bytes, then from the end.
+    #[must_use]
+    pub fn trace_context(self, traceparent: impl AsRef<str>, tracestate: impl AsRef<str>) -> Self {
+        self.traceparent(w3c::join(traceparent.as_ref(), tracestate.as_ref()))
     }
 
     /// The name.
@@ -311,8 +321,7 @@ impl GrainRef {
         let may = || is_next() && self.key.is_none() && Running::earlier().is_none();
         let Some(place) = place.filter(|place| place.is_known() && may()) else { return false };
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
-        let context =
-            Running::context_for(self.cluster.id(), &self.identity, false, &self.traceparent).unwrap_or_default();
+        let context = Running::context_for(self.cluster.id(), &self.identity, false, &self.trace).unwrap_or_default();
         let told = match &place.pid {
             Pid::Local { door, .. } => {
                 let origin = Origin { deadline: None, context };

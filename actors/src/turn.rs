@@ -9,20 +9,23 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use gristmill_core::transaction::{Outgoing, StoredCall, Transaction, encode_canonical};
+use gristmill_core::transaction::{Outgoing, StoredCall, StoredTrace, Transaction, encode_canonical};
 use gristmill_messages::ClusterIdentity;
 use pin_project_lite::pin_project;
 use prost::Message;
 
-use crate::call::{ErrorCode, GrainError};
+use crate::call::{ErrorCode, GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
 use crate::storage::{Sql, StorageError, milliseconds, wall_clock};
 use crate::timer::since_1970;
-use crate::trace::Side;
+use crate::trace::{Relation, Side, w3c};
 
 /// No call waits for longer.
 const LATEST: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
+
+/// Consecutive durable calls in one trace. The limit ends the trace of grains that call each other forever.
+const MAX_TRACE_DEPTH: u32 = 32;
 
 /// Bytes of the message of a durable call.
 pub(crate) const BYTES: usize = 64 * 1024;
@@ -241,9 +244,22 @@ impl Turn {
 
     /// Adds who sends a call, and when.
     fn sent(&self, call: StoredCall) -> StoredCall {
-        let span = self.cluster().span(Side::Producer, &call.target(), &call.method, "");
-        let traceparent = span.map(|span| span.traceparent).unwrap_or_default();
-        StoredCall { sent: wall_clock(), sender: Some(self.identity().clone()), traceparent, ..call }
+        self.traced(StoredCall { sent: wall_clock(), sender: Some(self.identity().clone()), ..call })
+    }
+
+    /// Adds the trace context, if there is one. A call that may recur forever starts a trace of its own.
+    fn traced(&self, call: StoredCall) -> StoredCall {
+        let target = call.target();
+        let span = self.cluster().span(Side::Producer, &target, &call.method, Relation::ChildOf(""));
+        let context = span.map_or_else(Running::trace, |span| span.context);
+        if context.is_empty() {
+            return call;
+        }
+        let (traceparent, tracestate) = w3c::split(&context);
+        let depth = self.driver.turn(|turn| turn.trace_depth).unwrap_or_default();
+        let is_link = call.due != 0 || depth >= MAX_TRACE_DEPTH || Running::loops(self.cluster().id(), &target);
+        let trace = Some(Box::new(StoredTrace { tracestate: tracestate.into(), is_link, depth }));
+        StoredCall { traceparent: traceparent.into(), trace, ..call }
     }
 
     fn add(&self, call: Result<Outgoing, GrainError>) -> Sent<'_> {
@@ -285,7 +301,7 @@ impl<'a> Later<'a> {
         // Rounded up, so that the call is never early. Zero stands for no time.
         let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
         let schedule = |call: StoredCall| {
-            Outgoing::Schedule(self.id.unwrap_or_else(|| call.hash()), StoredCall { due, ..self.turn.sent(call) })
+            Outgoing::Schedule(self.id.unwrap_or_else(|| call.hash()), self.turn.sent(StoredCall { due, ..call }))
         };
         self.turn.add(take(call).map(schedule))
     }

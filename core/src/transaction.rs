@@ -52,7 +52,7 @@ mod version;
 pub use self::canonical::{encode_canonical, into_canonical, sort_maps};
 pub use self::changes::{DurableCallStatus, Entry};
 pub use self::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
-pub use self::format::{Due, DueCall, StoredAnswer, StoredCall};
+pub use self::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
 pub use self::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
 pub use self::interface::{
     CallEvent, CommitError, Effect, Environment, Event, Input, Load, Outcome, Rejection, Scan, Verdict,

@@ -19,12 +19,16 @@
 use std::collections::HashMap;
 
 use gristmill::Propagator;
+use gristmill::generated::is_traceparent;
+use opentelemetry::Context;
 use opentelemetry::propagation::TextMapPropagator as _;
+use opentelemetry::trace::TraceContextExt as _;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-const HEADER: &str = "traceparent";
+const TRACEPARENT: &str = "traceparent";
+const TRACESTATE: &str = "tracestate";
 
 /// The [`Propagator`] for spans that the layer of `tracing-opentelemetry` exports.
 #[derive(Debug, Clone, Copy, Default)]
@@ -34,12 +38,34 @@ impl Propagator for OpenTelemetry {
     fn traceparent(&self, span: &Span) -> Option<String> {
         let mut headers = HashMap::new();
         TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
-        headers.remove(HEADER)
+        headers.remove(TRACEPARENT)
     }
 
     fn set_parent(&self, span: &Span, traceparent: &str) {
-        let headers = HashMap::from([(HEADER.to_owned(), traceparent.to_owned())]);
-        // Fails for a span that is not exported.
-        _ = span.set_parent(TraceContextPropagator::new().extract(&headers));
+        self.set_parent_with_state(span, traceparent, "");
     }
+
+    fn tracestate(&self, span: &Span) -> Option<String> {
+        Some(span.context().span().span_context().trace_state().header())
+    }
+
+    fn set_parent_with_state(&self, span: &Span, traceparent: &str, tracestate: &str) {
+        if let Some(parent) = extract(traceparent, tracestate) {
+            // Fails for a span that is not exported.
+            _ = span.set_parent(parent);
+        }
+    }
+
+    fn add_link(&self, span: &Span, traceparent: &str, tracestate: &str) {
+        if let Some(cause) = extract(traceparent, tracestate) {
+            span.add_link(cause.span().span_context().clone());
+        }
+    }
+}
+
+/// None for an invalid `traceparent`. The SDK alone would accept some, such as those with short ids.
+fn extract(traceparent: &str, tracestate: &str) -> Option<Context> {
+    let headers = [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)];
+    let headers: HashMap<String, String> = headers.map(|(name, value)| (name.into(), value.into())).into();
+    is_traceparent(traceparent).then(|| TraceContextPropagator::new().extract(&headers))
 }

@@ -1,6 +1,9 @@
 //! This process has the kind `front`, another one the kind `back`. Each exports its spans into its own memory.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+#[path = "two_processes/propagation.rs"]
+mod propagation;
+
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -17,7 +20,14 @@ use tracing::{Instrument as _, info_span};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-static EXPORTED: LazyLock<InMemorySpanExporter> = LazyLock::new(InMemorySpanExporter::default);
+/// Installs the subscriber for all tests.
+static EXPORTED: LazyLock<InMemorySpanExporter> = LazyLock::new(|| {
+    let exporter = InMemorySpanExporter::default();
+    let tracer = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build().tracer("test");
+    let all = Targets::new().with_default(tracing::Level::INFO);
+    tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(tracer)).with(all).init();
+    exporter
+});
 
 #[gristmill::grain]
 trait Front {
@@ -102,9 +112,7 @@ fn paths(lines: &str) -> Vec<String> {
 }
 
 async fn start(kind: Kind, seed: &str, file: &str) -> (Cluster, ClusterContext) {
-    let tracer = SdkTracerProvider::builder().with_simple_exporter(EXPORTED.clone()).build().tracer("test");
-    let all = Targets::new().with_default(tracing::Level::INFO);
-    tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(tracer)).with(all).init();
+    LazyLock::force(&EXPORTED);
     let config = ClusterConfig::builder("traced").seeds([seed]).kind(kind).traces(OpenTelemetry);
     ClusterActor::start_member(config.storage(SqliteStorage::open(file).unwrap()).build().unwrap()).await.unwrap()
 }
@@ -120,6 +128,7 @@ async fn each_turn_is_a_child_of_its_call() {
     let file = folder.join("state").display().to_string();
     let (cluster, context) = start(Desk::kind(|| Desk), "", &file).await;
     let mut other = Command::new(env::current_exe().unwrap());
+    other.arg("each_turn_is_a_child_of_its_call");
     other.envs([("TRACED_SEED", context.address().as_str()), ("TRACED_FILE", &file)]);
     let mut other = other.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let (back, deadline) = (BackClient::new(&context, "b"), Instant::now() + Duration::from_secs(60));

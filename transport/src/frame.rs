@@ -17,7 +17,7 @@
 //! The context is a [`RequestContext`]. That of a one-way request to an activation begins with the name of the grain,
 //! so that the receiver can pass the message on when the activation has ended: byte `1a`, then a length-delimited
 //! [`ClusterIdentity`](gristmill_messages::ClusterIdentity). To protobuf it is field 3, which a receiver that does not
-//! know it ignores.
+//! know it ignores. Likewise, field 4 is the W3C `tracestate`.
 //!
 //! Numbers are big-endian. A long call or reply is sent in parts, so that other frames need not wait behind it. Each
 //! part is a frame that begins with `03`, the last one with `04`. `05` tells the
@@ -33,6 +33,7 @@
 //! [`RequestContext`]: gristmill_messages::remote::RequestContext
 //! [`remote::Frame`]: gristmill_messages::remote::Frame
 
+mod context;
 pub(crate) mod decoder;
 
 use bytes::buf::Chain;
@@ -135,7 +136,7 @@ impl Frame {
 
 impl Request {
     fn context_len(&self) -> usize {
-        self.context.as_ref().map_or(0, |context| context.encoded_len())
+        self.context.as_deref().map_or(0, context::encoded_len)
     }
 
     /// As a frame, without the length before it.
@@ -301,7 +302,7 @@ fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8
         out.put_slice(grain);
     }
     if let Some(context) = context {
-        context.encode_raw(out);
+        context::encode(context, out);
     }
 }
 

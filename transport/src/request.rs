@@ -29,7 +29,7 @@ pub struct Request {
     pub message: SmolStr,
     /// The encoded message.
     pub data: Payload,
-    /// What the receiver's own requests inherit.
+    /// What the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its `traceparent`.
     pub context: Option<Arc<RequestContext>>,
 }
 
@@ -42,7 +42,7 @@ pub struct IncomingRequest {
     pub message: SmolStr,
     /// The encoded message.
     pub data: Payload,
-    /// What the receiver's own requests inherit.
+    /// What the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its `traceparent`.
     pub context: Option<Arc<RequestContext>>,
     /// When it was read.
     pub received: Instant,

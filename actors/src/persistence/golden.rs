@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys::{self, Table};
-use gristmill_core::transaction::{Due, DueCall, StoredAnswer, StoredCall};
+use gristmill_core::transaction::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
 use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
@@ -114,6 +114,13 @@ fn fields_of_format_3_never_change() {
     let sequence = StoredCall::decode(&b"\xa2\x01\x04\x08\x07\x10\x09"[..]).unwrap().sequence.unwrap();
     assert_eq!((sequence.epoch, sequence.number), (7, 9));
     assert_eq!(StoredCall::hash_of_name("expiry"), 0x7265_522e_2216_0e6b_7819_9ce3_2fc5_7b26_u128.to_be_bytes());
+}
+
+#[test]
+fn stored_trace_encoding_never_changes() {
+    let trace = Some(Box::new(StoredTrace { tracestate: "k=v".into(), is_link: true, depth: 2 }));
+    let fields: &[&[u8]] = &[b"\xaa\x01\x09", b"\x0a\x03k=v", b"\x10\x01", b"\x18\x02"];
+    assert_encoding(&StoredCall { trace, ..StoredCall::default() }, fields);
 }
 
 #[test]

@@ -54,10 +54,10 @@ impl GrainRef {
             (deadline_after(now, timeout), idempotent || self.idempotent || self.key.is_some());
         let mut attempts =
             Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
-        let traceparent = observed.span.as_ref().map_or(&*self.traceparent, |span| &span.traceparent);
+        let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         let waits = if under_way.is_none() {
             Waits::failed(RequestError::NotRunning)
-        } else if let Err(cycle) = attempts.inherit(traceparent) {
+        } else if let Err(cycle) = attempts.inherit(trace) {
             Waits::failed(cycle)
         } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != Earlier::Stored) {
             let queued = Attempt::Queued(attempts.enqueue(Reason::Commits(earlier), now));
@@ -124,10 +124,10 @@ impl<'a> Waits<'a> {
 impl Attempts<'_> {
     /// Takes the context of the grain that makes this call, if one does.
     #[inline]
-    fn inherit(&mut self, traceparent: &str) -> Result<(), RequestError> {
-        if Running::is_grain() || !traceparent.is_empty() {
+    fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
+        if Running::is_grain() || !trace.is_empty() {
             let (grain, waits) = (self.grain, matches!(self.expect, Expect::Reply));
-            let context = Running::context_for(grain.cluster.id(), &grain.identity, waits, traceparent);
+            let context = Running::context_for(grain.cluster.id(), &grain.identity, waits, trace);
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
         }
         Ok(())

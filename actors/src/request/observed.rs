@@ -2,9 +2,10 @@ use tokio::time::Instant;
 
 use super::attempt::Expect;
 use super::{GrainRef, RequestError};
+use crate::call::Running;
 use crate::node::Node;
 use crate::record::{Outcome, Tally};
-use crate::trace::{CallSpan, Side};
+use crate::trace::{CallSpan, Relation, Side};
 
 /// Counts one call, and has its span. Dropped before it knows the outcome, it counts the call as cancelled.
 pub(super) struct Observed<'a> {
@@ -22,9 +23,16 @@ impl GrainRef {
             Expect::Reply => (Side::Client, Some(now)),
             Expect::Nothing => (Side::Producer, None),
         };
-        let span = || self.cluster.span(side, &self.identity, method, &self.traceparent);
-        let span = if node.config.propagator.is_some() { span() } else { None };
+        let span = if node.config.propagator.is_some() { self.span(side, method) } else { None };
         Observed { tally: self.tally(node, method), begun, outcome: Outcome::Cancelled, span }
+    }
+
+    fn span(&self, side: Side, method: &str) -> Option<Box<CallSpan>> {
+        let is_one_way = matches!(side, Side::Producer);
+        let loops = is_one_way && self.trace.is_empty() && Running::loops(self.cluster.id(), &self.identity);
+        let link = loops.then(Running::trace);
+        let relation = link.as_deref().map_or(Relation::ChildOf(&self.trace), Relation::LinkedTo);
+        self.cluster.span(side, &self.identity, method, relation)
     }
 
     /// None for a message of the library itself.

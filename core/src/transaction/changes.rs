@@ -119,10 +119,10 @@ impl Entry {
     pub fn retry(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let (mut changes, call) = (Changes::default(), self.call.clone());
         if Table::DeadLetters.has(&self.key) {
-            let StoredCall { kind, name, method, message, id, traceparent, sender, .. } = call;
-            let call = StoredCall { kind, name, method, message, id, traceparent, sender, ..StoredCall::default() };
+            let StoredCall { kind, name, method, message, id, traceparent, trace, sender, .. } = call;
+            let call = StoredCall { kind, name, method, message, id, sender, ..StoredCall::default() };
             changes.remove(self);
-            changes.send(&StoredCall { sent: now, ..call });
+            changes.send(&StoredCall { sent: now, traceparent, trace, ..call });
         } else if call.paused_until > 0 {
             changes.rewrite(self, StoredCall { paused_until: 0, ..call });
         } else if self.is_scheduled() && call.next > now {

@@ -51,7 +51,7 @@ pub struct StoredCall {
     /// In the schedule, the time of its `D` row.
     #[prost(uint64, tag = "13")]
     pub next: u64,
-    /// The trace context of the sender; may be empty.
+    /// The W3C `traceparent` of the sender; may be empty.
     #[prost(string, tag = "14")]
     pub traceparent: String,
     /// None in rows that version 0.1.1 has written or rewritten. The same holds for the fields below.
@@ -69,6 +69,23 @@ pub struct StoredCall {
     /// In the schedule, its order among calls with the same time.
     #[prost(message, optional, tag = "20")]
     pub sequence: Option<Sequence>,
+    /// The rest of the trace context. None without a `traceparent`.
+    #[prost(message, optional, boxed, tag = "21")]
+    pub trace: Option<Box<StoredTrace>>,
+}
+
+/// The trace context of a [`StoredCall`], apart from its `traceparent`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoredTrace {
+    /// The W3C `tracestate`; may be empty.
+    #[prost(string, tag = "1")]
+    pub tracestate: String,
+    /// The call starts a trace of its own, with a link to the sender's span.
+    #[prost(bool, tag = "2")]
+    pub is_link: bool,
+    /// The number of consecutive durable calls in the trace that led to this one.
+    #[prost(uint32, tag = "3")]
+    pub depth: u32,
 }
 
 /// The order in which a grain has scheduled calls. It is also the value of a `D` row.

@@ -54,7 +54,8 @@ pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u
     changes.remove(entry);
     let (mut call, target, method) = (entry.call.clone(), entry.call.target(), entry.call.method.clone());
     if let Some(or) = call.or.take() {
-        changes.send(&StoredCall { sent: now, traceparent: call.traceparent, sender: call.sender, ..*or });
+        let StoredCall { traceparent, trace, sender, .. } = call;
+        changes.send(&StoredCall { sent: now, traceparent, trace, sender, ..*or });
         return CallEvent::FellBack { target, method, error };
     }
     (call.refusal, call.refused, call.running_on) = (error.clone(), now, Default::default());

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use gristmill_messages::remote::{self, RequestContext, SystemActor};
+use gristmill_messages::remote::{self, SystemActor};
 use gristmill_messages::{ActivationId, Payload};
 use prost::{Message, decode_length_delimiter};
 use smol_str::SmolStr;
@@ -200,7 +200,7 @@ fn decode(
             let grain = grain(&mut context)?;
             let context = match context.is_empty() {
                 true => None,
-                false => Some(Arc::new(RequestContext::decode(context).map_err(malformed)?)),
+                false => Some(Arc::new(super::context::decode(context).map_err(malformed)?)),
             };
             let data = payload(body);
             read_name(message, name)?;

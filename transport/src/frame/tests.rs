@@ -128,6 +128,19 @@ fn golden_bytes_of_a_named_grain() {
 }
 
 #[test]
+fn tracestate_is_a_field_that_older_peers_ignore() {
+    let Frame::Request { request: older, .. } = request(1, 7, vec![], 0) else { panic!() };
+    let context = RequestContext { traceparent: "00-ab\nk=v".into(), callers: vec![ClusterIdentity::new("a", "b")] };
+    let request = Request { context: Some(context.into()), ..older.clone() };
+    let frame = Frame::Request { id: 1, milliseconds: 0, request };
+    let bytes = bytes_of([frame.clone()]);
+    let context = &bytes[PREFIX + REQUEST_HEADER + older.message.len()..];
+    assert_eq!(context, b"\x0a\x0500-ab\x12\x06\x0a\x01b\x12\x01a\x22\x03k=v");
+    assert_eq!(RequestContext::decode(context).ok().as_ref(), older.context.as_deref());
+    assert_eq!(decoder(&bytes).next_frame(), Ok(Some(frame)));
+}
+
+#[test]
 fn only_large_payloads_share_the_read_buffer() {
     for (size, shares) in [(10, false), (64, false), (100_000, true)] {
         let mut decoder = decoder(&bytes_of([request(1, 1, vec![7; size], 0)]));

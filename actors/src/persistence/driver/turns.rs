@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::transaction::{
-    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, Transaction, keys,
+    IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
@@ -17,6 +17,7 @@ use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, Rep
 use crate::index;
 use crate::persistence::store::{scan, scan_all};
 use crate::storage::{Reminder, RowChange, Sql, StorageError, wall_clock};
+use crate::trace::w3c;
 
 /// A transactional turn while it runs.
 #[derive(Default)]
@@ -24,6 +25,10 @@ pub(crate) struct OpenTurn {
     pub(crate) transaction: Box<Transaction<Sql>>,
     /// The time for which its call was scheduled; 0 if it was not.
     pub(crate) due: u64,
+    /// The trace context of the sender, if its durable call starts a trace.
+    pub(crate) trace_link: Option<Box<str>>,
+    /// The number of consecutive durable calls in its trace, its own included.
+    pub(crate) trace_depth: u32,
     id: Option<u128>,
     key: Option<IdempotencyKey>,
     /// Why nothing of it can be stored.
@@ -91,9 +96,17 @@ impl Driver {
             self.settled().await;
         };
         let id = call.id.first_chunk().copied().map(u128::from_be_bytes);
-        self.lock().turn = Some(Box::new(OpenTurn { id, due: call.due, ..OpenTurn::default() }));
+        let StoredTrace { tracestate, is_link, depth } = call.trace.map(|trace| *trace).unwrap_or_default();
+        let trace = w3c::join(call.traceparent, &tracestate);
+        // Version 0.1.1 does not set `is_link`.
+        let (origin, trace_link, trace_depth) = match is_link || call.due != 0 {
+            true => (Origin::default(), Some(trace.into()), 1),
+            false => (Origin::traced(&trace), None, depth.saturating_add(1)),
+        };
+        let turn = OpenTurn { id, due: call.due, trace_link, trace_depth, ..OpenTurn::default() };
+        self.lock().turn = Some(Box::new(turn));
         let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message));
-        Some(Envelope { message, data, origin: Origin::traced(&call.traceparent), reply: ReplyTo::default() })
+        Some(Envelope { message, data, origin, reply: ReplyTo::default() })
     }
 
     /// The key of a call.
