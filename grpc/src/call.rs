@@ -1,19 +1,23 @@
-//! From the metadata of a gRPC request to a call of a grain.
+//! From a gRPC request and its metadata to a call of a grain.
 
-use std::time::Duration;
-
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{self, StatusCode};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gristmill::{ClusterContext, GrainRef};
+use tokio::time::{Instant, timeout_at};
+use tonic::body::Body;
 use tonic::metadata::MetadataMap;
-use tonic::server::UnaryService;
-use tonic::{Request, Response, Status};
+use tonic::server::{Grpc, UnaryService};
+use tonic::{Code, Request, Response, Status};
 
+use crate::codec::Encoded;
+use crate::deadline::Deadline;
 use crate::maps::Maps;
-use crate::status::{failed, invalid};
+use crate::status::{complete, failed, not_run, timed_out};
 
-/// A call ends a tenth before the client's deadline, but at most this much, so that the client learns how it has ended.
-const MARGIN: Duration = Duration::from_millis(250);
+/// A longer `traceparent` is ignored. Version `00` has 55 bytes.
+const MAX_TRACEPARENT_BYTES: usize = 256;
 
 pub(crate) struct Method {
     pub(crate) cluster: ClusterContext,
@@ -22,50 +26,96 @@ pub(crate) struct Method {
     pub(crate) is_idempotent: bool,
     /// None if the request has no map.
     pub(crate) maps: Option<Maps>,
+    pub(crate) message_limit: usize,
 }
 
-impl UnaryService<Bytes> for &Method {
+/// A call whose message tonic is reading.
+struct Call<'a> {
+    method: &'a Method,
+    deadline: Option<Deadline>,
+}
+
+impl Method {
+    pub(crate) async fn serve(&self, request: axum::extract::Request) -> http::Response<Body> {
+        let headers = request.headers();
+        // A gRPC error has the HTTP status 200, which other clients would take for success.
+        if !headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
+            let mut response = not_run(Code::Internal, "the content-type must be application/grpc").into_http();
+            *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return response;
+        }
+        let deadline = match Deadline::of(headers) {
+            Ok(deadline) => deadline,
+            Err(status) => return status.into_http(),
+        };
+        let may_run_again = self.is_idempotent || headers.contains_key("once") || headers.contains_key("once-bin");
+        let mut grpc = Grpc::new(Encoded).max_decoding_message_size(self.message_limit);
+        let response = grpc.unary(Call { method: self, deadline }, request);
+        let mut response = match deadline {
+            Some(deadline) => {
+                timeout_at(deadline.response, response).await.unwrap_or_else(|_| timed_out(may_run_again).into_http())
+            }
+            None => response.await,
+        };
+        complete(response.headers_mut());
+        response
+    }
+}
+
+impl UnaryService<Bytes> for Call<'_> {
     type Response = Bytes;
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let (grain, method, message) = (self.grain(request.metadata()), self.name, request.into_inner());
+        let (grain, message) = (self.grain(request.metadata()), request.into_inner());
         let has_key = matches!(grain, Ok((_, true)));
-        let message = match &self.maps {
+        let message = match &self.method.maps {
             // The grain compares calls with a key by their bytes.
             Some(maps) if has_key => maps.sort(message),
             _ => message,
         };
-        let is_idempotent = self.is_idempotent;
+        let Method { name, is_idempotent, .. } = *self.method;
         Box::pin(async move {
             let (grain, may_run_again) = (grain?.0, is_idempotent || has_key);
-            let reply = grain.request_encoded(method, message).await.map_err(|error| failed(&error, may_run_again))?;
+            let reply = grain.request_encoded(name, message).await.map_err(|error| failed(&error, may_run_again))?;
             Ok(Response::new(reply.data()))
         })
     }
 }
 
-impl Method {
+impl Call<'_> {
     /// The grain with the options of the call, and whether the call has an idempotency key.
     fn grain(&self, metadata: &MetadataMap) -> Result<(GrainRef, bool), Status> {
+        let Method { cluster, kind, is_idempotent, .. } = self.method;
         let name =
             text(metadata, "grain", "grain-bin")?.ok_or_else(|| invalid("name the grain in the metadata `grain`"))?;
-        let (mut grain, key) = (self.cluster.grain((self.kind, name)), text(metadata, "once", "once-bin")?);
-        let header = |name| metadata.get(name)?.to_str().ok();
+        let (mut grain, key) = (cluster.grain((*kind, name)), text(metadata, "once", "once-bin")?);
         if let Some(key) = &key {
             grain = grain.once(key);
         }
-        if self.is_idempotent {
+        if *is_idempotent {
             grain = grain.idempotent();
         }
-        if let Some(timeout) = header("grpc-timeout").and_then(timeout) {
-            grain = grain.deadline(timeout - MARGIN.min(timeout / 10));
+        if let Some(deadline) = self.deadline {
+            let left = deadline.call.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(not_run(Code::DeadlineExceeded, "the deadline passed before the request had arrived"));
+            }
+            grain = grain.deadline(left);
         }
-        if let Some(traceparent) = header("traceparent").filter(|it| it.len() <= 256) {
-            grain = grain.traceparent(traceparent);
+        if let Some(traceparent) = traceparent(metadata) {
+            let states = metadata.get_all("tracestate").into_iter().filter_map(|state| state.to_str().ok());
+            grain = grain.trace_context(traceparent, states.collect::<Vec<_>>().join(","));
         }
         Ok((grain, key.is_some()))
     }
+}
+
+/// None if there are several: a request has one parent.
+fn traceparent(metadata: &MetadataMap) -> Option<&str> {
+    let mut values = metadata.get_all("traceparent").into_iter();
+    let (Some(value), None) = (values.next(), values.next()) else { return None };
+    value.to_str().ok().filter(|it| it.len() <= MAX_TRACEPARENT_BYTES)
 }
 
 /// gRPC takes only ASCII as text, so UTF-8 comes as binary metadata. Two values are refused: a layer that checks who
@@ -82,17 +132,6 @@ fn text(metadata: &MetadataMap, plain: &'static str, binary: &'static str) -> Re
     }
 }
 
-/// A number and a unit, such as `250m`.
-fn timeout(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit = match unit {
-        "H" => Duration::from_hours(1),
-        "M" => Duration::from_mins(1),
-        "S" => Duration::from_secs(1),
-        "m" => Duration::from_millis(1),
-        "u" => Duration::from_micros(1),
-        "n" => Duration::from_nanos(1),
-        _ => return None,
-    };
-    unit.checked_mul(number.parse().ok()?)
+fn invalid(why: &str) -> Status {
+    not_run(Code::InvalidArgument, why)
 }

@@ -18,6 +18,7 @@
 
 mod call;
 mod codec;
+mod deadline;
 mod health;
 mod maps;
 mod status;
@@ -28,13 +29,11 @@ use axum::extract::Request;
 use axum::routing::post;
 use gristmill::{ClusterContext, ProtoService};
 pub use tonic;
-use tonic::server::Grpc;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_reflection::server::Builder;
 
 use crate::call::Method;
-use crate::codec::Encoded;
 use crate::health::Health;
 use crate::maps::Schema;
 
@@ -90,7 +89,7 @@ impl Gateway {
         self
     }
 
-    /// The bytes of a request, at most. Default 4 MiB, as everywhere in gRPC.
+    /// The bytes of a request, at most. Default 4 MiB, as everywhere in gRPC. A larger one is `RESOURCE_EXHAUSTED`.
     pub const fn message_limit(mut self, bytes: usize) -> Self {
         self.message_limit = bytes;
         self
@@ -112,10 +111,9 @@ impl Gateway {
             let schema = Schema::decode(descriptors).map_err(|error| GatewayError::Descriptors(error.to_string()))?;
             for &(path, name, is_idempotent) in methods {
                 let maps = schema.maps_of_request(service, path);
-                let method = Arc::new(Method { cluster: self.cluster.clone(), kind, name, is_idempotent, maps });
-                let handler = move |request: Request| async move {
-                    Grpc::new(Encoded).max_decoding_message_size(self.message_limit).unary(&*method, request).await
-                };
+                let (cluster, message_limit) = (self.cluster.clone(), self.message_limit);
+                let method = Arc::new(Method { cluster, kind, name, is_idempotent, maps, message_limit });
+                let handler = move |request: Request| async move { method.serve(request).await };
                 router = router.route(&format!("/{service}/{path}"), post(handler));
             }
         }

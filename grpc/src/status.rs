@@ -1,5 +1,6 @@
 //! From the error of a call to a gRPC status. `docs/guide/grpc.md` has the table.
 
+use axum::http::{HeaderMap, HeaderValue};
 use gristmill::{ErrorCode, GrainError, RequestError, Undelivered};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -10,8 +11,28 @@ const BYTES: usize = 1_000;
 /// Details that are sent, at most.
 const DETAILS: usize = 16;
 
-pub(crate) fn invalid(why: &str) -> Status {
-    status(Code::InvalidArgument, why, "no", true)
+const RAN: &str = "grain-ran";
+const SAFE: &str = "safe-to-repeat";
+
+/// The gateway rejects a request without calling the grain.
+pub(crate) fn not_run(code: Code, why: &str) -> Status {
+    status(code, why, "no", true)
+}
+
+/// The call has not ended in time for the client.
+pub(crate) fn timed_out(may_run_again: bool) -> Status {
+    status(Code::DeadlineExceeded, "no answer before the deadline", "maybe", may_run_again)
+}
+
+/// Adds the trailers to a response with which tonic has rejected a request that it could not read.
+pub(crate) fn complete(response: &mut HeaderMap) {
+    let Some(code) = response.get("grpc-status").filter(|_| !response.contains_key(RAN)) else { return };
+    // This is tonic's code for a message over the limit. gRPC reserves it for applications.
+    if Code::from_bytes(code.as_bytes()) == Code::OutOfRange {
+        response.insert("grpc-status", i32::from(Code::ResourceExhausted).into());
+    }
+    response.insert(RAN, HeaderValue::from_static("no"));
+    response.insert(SAFE, HeaderValue::from_static("yes"));
 }
 
 pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
@@ -20,8 +41,8 @@ pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
         RequestError::Rejected(refusal) => {
             return rejected(refusal, if error.may_have_run() { "yes" } else { "no" }, is_safe);
         }
-        RequestError::InvalidIdentity(_) | RequestError::TooLarge { .. } => Code::InvalidArgument,
-        RequestError::Overloaded => Code::ResourceExhausted,
+        RequestError::InvalidIdentity(_) => Code::InvalidArgument,
+        RequestError::Overloaded | RequestError::TooLarge { .. } => Code::ResourceExhausted,
         RequestError::DeadlineExceeded { .. }
         | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => Code::DeadlineExceeded,
         // Clients and proxies repeat calls with this code by themselves.
@@ -39,6 +60,7 @@ fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
         ErrorCode::NotFound => Code::NotFound,
         ErrorCode::Aborted => Code::Aborted,
         ErrorCode::Unknown => Code::Unknown,
+        ErrorCode::ReplyTooLarge => Code::ResourceExhausted,
         ErrorCode::Other(own) => match &**own {
             "ALREADY_EXISTS" => Code::AlreadyExists,
             "PERMISSION_DENIED" => Code::PermissionDenied,
@@ -51,7 +73,11 @@ fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
         _ => Code::Internal,
     };
     let (mut status, mut room) = (status(code, &error.message, ran, is_safe), BYTES);
-    if let Some(code) = Some(shortened(error.code.as_str())).filter(|it| it.is_ascii()).and_then(|it| it.parse().ok()) {
+    // Clients may reset a stream whose metadata is not printable ASCII, or has spaces at its ends.
+    let code = shortened(error.code.as_str()).trim_ascii();
+    if code.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+        && let Ok(code) = code.parse()
+    {
         status.metadata_mut().insert("grain-code", code);
     }
     for detail in error.details.iter().take(DETAILS).map(|(key, value)| format!("{key}={value}")) {
@@ -65,8 +91,8 @@ fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
 
 fn status(code: Code, text: &str, ran: &'static str, is_safe: bool) -> Status {
     let mut status = Status::new(code, shortened(text));
-    status.metadata_mut().insert("grain-ran", MetadataValue::from_static(ran));
-    status.metadata_mut().insert("safe-to-repeat", MetadataValue::from_static(if is_safe { "yes" } else { "no" }));
+    status.metadata_mut().insert(RAN, MetadataValue::from_static(ran));
+    status.metadata_mut().insert(SAFE, MetadataValue::from_static(if is_safe { "yes" } else { "no" }));
     status
 }
 

@@ -1,6 +1,9 @@
 //! A client of tonic calls a member over TLS. The example `grpc` shows reflection, and a member that is killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "gateway/protocol.rs"]
+mod protocol;
+
 use gristmill::prost::Message;
 use gristmill::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, ErrorCode, GrainContext, GrainError, MemoryStorage,
