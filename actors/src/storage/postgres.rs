@@ -65,9 +65,13 @@ pub struct PostgresBuilder {
 impl PostgresStorage {
     /// Connects to a database, such as `postgres://user:password@host/database`.
     ///
-    /// The address is that of `psql`, with `sslmode` and `sslrootcert` for TLS, as in
-    /// `postgres://host/database?sslmode=verify-full`. Without `sslmode` the connections are not encrypted. Of several
-    /// hosts, as in `postgres://one,two/database`, the one is used that can be written to, also after a failover.
+    /// The address is a connection string as for `psql`: a URI, or a list of `keyword=value`. What it leaves out comes
+    /// from the service file, the `PG*` environment variables, the password file and `~/.postgresql`. A parameter
+    /// that is not supported is refused by name.
+    ///
+    /// By default TLS is used if the server offers it. Only `sslmode=verify-full` also protects against an attacker
+    /// that can redirect connections. Of several hosts, as in `postgres://one,two/database`, the one that accepts
+    /// writes is used, also after a failover.
     ///
     /// # Errors
     /// The address is wrong, or the database does not answer.
@@ -152,8 +156,9 @@ impl PostgresBuilder {
     /// # Errors
     /// The address is wrong, or the database does not answer.
     pub async fn connect(self) -> Result<PostgresStorage, StorageError> {
-        let (hosts, tls) = address::read(&self.address).map_err(StorageError::Failed)?;
-        PostgresStorage::with(Connections::new(Hosts::new(hosts, tls), self.connections)).await
+        let address = address::Address::read(&self.address, &address::Environment::of_process());
+        let hosts = Hosts::new(address.map_err(StorageError::Failed)?);
+        PostgresStorage::with(Connections::new(hosts, self.connections)).await
     }
 }
 

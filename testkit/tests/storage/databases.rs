@@ -330,11 +330,10 @@ async fn the_host_that_takes_writes_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_are_encrypted_on_request() {
+async fn connections_are_encrypted() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create(ENCRYPTED, "").await.replace("127.0.0.1", "localhost");
-    let error = PostgresStorage::connect(&url).await.unwrap_err().to_string();
-    assert!(error.contains("add sslmode=require to the address"), "{error}");
+    assert!(PostgresStorage::connect(&url).await.is_ok());
     let certificate = server.folder.0.join("data/server.crt");
     let certificate = certificate.to_str().unwrap().replace('/', "%2F");
     for accepted in ["require", "prefer", &format!("verify-full&sslrootcert={certificate}")] {
@@ -350,9 +349,8 @@ async fn connections_are_encrypted_on_request() {
     for (refused, why) in [
         (by_address("verify-full"), "not valid for name"),
         (format!("{url}?sslmode=verify-full"), "goes into sslrootcert"),
-        (format!("{url}?sslmode=allow"), "use require"),
+        (format!("{url}?sslmode=disable"), "no encryption"),
         (format!("{url}?sslrootcert=missing&sslmode=verify-ca"), "missing"),
-        (format!("{url}?sslrootcert={certificate}"), "add sslmode=verify-full"),
     ] {
         let error = PostgresStorage::connect(&refused).await.unwrap_err().to_string();
         assert!(error.contains(why), "{error}");

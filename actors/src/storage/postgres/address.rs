@@ -1,154 +1,217 @@
-//! The address of a database, as `psql` and other programs with libpq take it.
+//! The address of a database: a connection string, completed from the environment as libpq does for `psql`.
+//!
+//! This follows "Database Connection Control Functions" in the manual of PostgreSQL 18. A parameter either has the
+//! effect that it has there, or is refused by name. No error repeats a value that could be part of a password.
 
-use percent_encoding::percent_decode_str;
-use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-
-use super::causes;
-use super::tls::{Tls, Trust};
-
-/// Finds the settings for each host of an address, and for TLS.
-///
-/// # Errors
-/// What is wrong with it.
-pub(super) fn read(address: &str) -> Result<(Vec<Config>, Tls), String> {
-    let mut address = address.to_owned();
-    // tokio-postgres does not know these, or not all of their values.
-    let mode = take(&mut address, "sslmode");
-    let certificates = take(&mut address, "sslrootcert").filter(|file| !file.is_empty());
-    let session = take(&mut address, "target_session_attrs");
-    if let Some(session @ ("read-only" | "standby" | "prefer-standby")) = session.as_deref() {
-        return Err(format!("target_session_attrs={session} makes no sense here: grains have to be saved"));
-    }
-    let (mode, trust) = tls(mode.as_deref(), certificates.as_deref())?;
-    let tls = trust.map(Tls::new).transpose()?.unwrap_or_default();
-
-    let all: Config = address.parse().map_err(|error| causes(&error))?;
-    let mut rest: Config = without_hosts(address).parse().map_err(|error| causes(&error))?;
-    rest.ssl_mode(mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
-    let (names, addresses, ports) = (all.get_hosts(), all.get_hostaddrs(), all.get_ports());
-    if names.is_empty() && addresses.is_empty() {
-        return Err("the address names no host".into());
-    }
-    let hosts = (0..names.len().max(addresses.len())).map(|number| {
-        let mut host = rest.clone();
-        match names.get(number) {
-            Some(Host::Tcp(name)) => drop(host.host(name)),
-            #[cfg(unix)]
-            Some(Host::Unix(folder)) => drop(host.host_path(folder)),
-            None => {}
-        }
-        if let Some(address) = addresses.get(number) {
-            host.hostaddr(*address);
-        }
-        if let Some(port) = ports.get(number).or_else(|| ports.first()) {
-            host.port(*port);
-        }
-        host
-    });
-    Ok((hosts.collect(), tls))
-}
-
-/// What the server has to prove, if there is TLS.
-fn tls<'a>(mode: Option<&str>, certificates: Option<&'a str>) -> Result<(SslMode, Option<Trust<'a>>), String> {
-    let file = certificates.filter(|file| *file != "system");
-    Ok(match (mode, certificates) {
-        (Some("verify-full"), _) | (None, Some("system")) => (SslMode::Require, Some(Trust::Name(file))),
-        (Some(mode), Some("system")) => {
-            return Err(format!("sslmode={mode} is too weak for sslrootcert=system: use verify-full"));
-        }
-        (Some("verify-ca"), _) | (Some("require"), Some(_)) => (SslMode::Require, Some(Trust::Signature(file))),
-        (Some("require"), None) => (SslMode::Require, Some(Trust::Anyone)),
-        (Some("prefer"), Some(_)) => (SslMode::Prefer, Some(Trust::Signature(file))),
-        (Some("prefer"), None) => (SslMode::Prefer, Some(Trust::Anyone)),
-        (None, Some(_)) => {
-            return Err("sslrootcert has no effect without sslmode: add sslmode=verify-full to the address".into());
-        }
-        (Some("disable"), _) | (None, None) => (SslMode::Disable, None),
-        (Some(other), _) => {
-            return Err(format!("sslmode={other} is not supported: use require, verify-ca or verify-full"));
-        }
-    })
-}
-
-/// Removes a parameter, from a URL or from words like `host=…`, and returns its value.
-fn take(address: &mut String, name: &str) -> Option<String> {
-    let is_url = address.contains("://");
-    // A password may have question marks.
-    let begin = if is_url { address.find('@').unwrap_or(0) } else { 0 };
-    let (begin, separator) = if is_url { (begin + address.get(begin..)?.find('?')? + 1, "&") } else { (0, " ") };
-    let parameters = address.split_off(begin);
-    let mut value = None;
-    for parameter in parameters.split(separator) {
-        match parameter.split_once('=') {
-            Some((found, text)) if found == name && is_url => {
-                value = Some(percent_decode_str(text).decode_utf8_lossy().into_owned());
-            }
-            Some((found, text)) if found == name => value = Some(text.trim_matches('\'').to_owned()),
-            _ => {
-                address.push_str(parameter);
-                address.push_str(separator);
-            }
-        }
-    }
-    address.truncate(address.trim_end_matches(separator).len());
-    value
-}
-
-/// A [`Config`] takes further hosts, but gives none away.
-fn without_hosts(mut address: String) -> String {
-    for name in ["host", "hostaddr", "port"] {
-        take(&mut address, name);
-    }
-    if let Some(scheme) = address.find("://") {
-        let begin = address.find('@').map_or(scheme + 3, |at| at + 1);
-        let hosts = address.split_off(begin);
-        // What follows the hosts: the database, and the parameters.
-        address.extend(hosts.find(['/', '?']).and_then(|end| hosts.get(end..)));
-    }
-    address
-}
-
+mod environment;
+mod parameters;
+mod passwords;
+mod syntax;
 #[cfg(test)]
-mod tests {
-    use super::*;
+mod tests;
 
-    fn hosts(address: &str) -> Vec<(Vec<Host>, Vec<u16>, SslMode)> {
-        let (hosts, _) = read(address).unwrap();
-        hosts.iter().map(|host| (host.get_hosts().into(), host.get_ports().into(), host.get_ssl_mode())).collect()
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
+
+pub(super) use self::environment::Environment;
+pub(super) use self::parameters::Parameters;
+use super::tls::{Mode, Tls};
+
+const DEFAULT_PORT: u16 = 5432;
+
+/// The time limit for one server without `connect_timeout`. Unlike libpq there always is one: failover depends on it.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Everything that is needed to open connections.
+pub(super) struct Address {
+    pub(super) endpoints: Vec<Endpoint>,
+    /// Try the endpoints in random order.
+    pub(super) shuffle: bool,
+    pub(super) timeout: Duration,
+    pub(super) tls: Tls,
+    /// Session settings from environment variables such as `PGTZ`.
+    pub(super) settings: Vec<(&'static str, String)>,
+    /// The part that all endpoints share.
+    config: Config,
+    /// None if the password is given.
+    password_file: Option<PathBuf>,
+}
+
+/// One element of the list of hosts.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Endpoint {
+    pub(super) route: Route,
+    pub(super) port: u16,
+    /// The name that the certificate must have. Empty if there is only a `hostaddr`.
+    pub(super) host: String,
+    /// The host to look up in the password file.
+    password_host: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Route {
+    Name(String),
+    Ip(IpAddr),
+    /// The directory of a Unix-domain socket.
+    Socket(String),
+}
+
+impl Address {
+    /// # Errors
+    /// The address is invalid, or asks for something that is not supported.
+    pub(super) fn read(address: &str, environment: &Environment) -> Result<Self, String> {
+        let mut parameters = syntax::parse(address)?;
+        parameters.complete(environment)?;
+        refuse_unsupported(&parameters)?;
+        let tls = Tls::new(&parameters, environment)?;
+        let password_file = parameters.text("passfile").map(PathBuf::from).or_else(|| environment.password_file());
+        let shuffle = parameters.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
+        Ok(Self {
+            endpoints: endpoints(&parameters, environment)?,
+            shuffle: shuffle.unwrap_or(false),
+            timeout: parameters.positive("connect_timeout")?.map_or(CONNECT_TIMEOUT, seconds),
+            settings: environment.session_settings()?,
+            config: config(&parameters, environment, tls.mode)?,
+            password_file: password_file.filter(|_| parameters.password().is_none()),
+            tls,
+        })
     }
 
-    #[test]
-    fn each_host_is_tried_by_itself() {
-        let host = |name: &str, port, mode| (vec![Host::Tcp(name.into())], vec![port], mode);
-        let url = "postgres://me:a?b%40c@one:1,two/shop?sslmode=require&connect_timeout=7";
-        assert_eq!(hosts(url), [host("one", 1, SslMode::Require), host("two", 5432, SslMode::Require)]);
-        let words = "host=one,two port=1 user=me sslmode=prefer";
-        assert_eq!(hosts(words), [host("one", 1, SslMode::Prefer), host("two", 1, SslMode::Prefer)]);
-        let folder = (vec![Host::Unix("/run/db".into())], vec![], SslMode::Disable);
-        assert_eq!(hosts("postgres:///shop?host=/run/db&user=me"), [folder]);
-        let (hosts, _) = read(url).unwrap();
-        for host in hosts {
-            assert_eq!(
-                (host.get_user(), host.get_password(), host.get_dbname()),
-                (Some("me"), Some(&b"a?b@c"[..]), Some("shop"))
-            );
-            assert_eq!(host.get_connect_timeout().map(|limit| limit.as_secs()), Some(7));
+    /// The settings for a new connection, without its route. The password file is read each time: passwords rotate.
+    pub(super) fn config(&self, endpoint: &Endpoint) -> Config {
+        let mut config = self.config.clone();
+        let port = endpoint.port.to_string();
+        let (database, user) = (self.config.get_dbname(), self.config.get_user());
+        let key = [&endpoint.password_host, &port, database.unwrap_or_default(), user.unwrap_or_default()];
+        if let Some(password) = self.password_file.as_deref().and_then(|file| passwords::find(file, key)) {
+            config.password(password);
+        }
+        config.port(endpoint.port);
+        config
+    }
+}
+
+fn refuse_unsupported(parameters: &Parameters) -> Result<(), String> {
+    const OAUTH: [&str; 4] = ["oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope"];
+    for keyword in OAUTH.into_iter().chain(["scram_client_key", "scram_server_key", "sslkeylogfile"]) {
+        if parameters.text(keyword).is_some() {
+            return Err(format!("{} is not supported: remove it", parameters.name(keyword)));
         }
     }
-
-    #[test]
-    fn an_address_that_cannot_work_is_refused() {
-        for (address, why) in [
-            ("postgres://one/shop?sslmode=allow", "sslmode=allow is not supported"),
-            ("postgres://one/shop?sslmode=require&sslrootcert=system", "use verify-full"),
-            ("postgres://one/shop?sslrootcert=ca.pem", "add sslmode=verify-full"),
-            ("postgres://one/shop?target_session_attrs=standby", "grains have to be saved"),
-            ("postgres:///shop", "names no host"),
-            ("postgres://one/shop?sslcert=me.pem", "unknown option `sslcert`"),
-        ] {
-            let error = read(address).map(drop).unwrap_err();
-            assert!(error.contains(why), "{error}");
-        }
+    parameters.restrict("gssencmode", &["disable", "prefer"])?;
+    parameters.restrict("min_protocol_version", &["3.0"])?;
+    parameters.restrict("max_protocol_version", &["3.0", "3.2", "latest"])?;
+    let writable = parameters.restrict("target_session_attrs", &["any", "read-write", "primary"]);
+    writable.map_err(|error| format!("{error}, because grains have to be saved"))?;
+    let is_other = |keyword, values: &[&str]| {
+        parameters.text(keyword).is_some_and(|given| !values.iter().any(|value| given.eq_ignore_ascii_case(value)))
+    };
+    if is_other("replication", &["0", "false", "off", "no"]) {
+        return Err("replication connections are not supported: remove replication".into());
     }
+    if is_other("client_encoding", &["utf8", "utf-8", "unicode", "auto"]) {
+        return Err("only client_encoding=UTF8 is supported".into());
+    }
+    // Channel binding is possible only with SCRAM, so requiring it enforces that method.
+    if let Some(methods) = parameters.text("require_auth")
+        && (methods != "scram-sha-256" || parameters.text("channel_binding") != Some("require"))
+    {
+        let name = parameters.name("require_auth");
+        return Err(format!("{name} is supported only as scram-sha-256, together with channel_binding=require"));
+    }
+    Ok(())
+}
+
+fn config(parameters: &Parameters, environment: &Environment, mode: Mode) -> Result<Config, String> {
+    let mut config = Config::new();
+    let user = parameters.text("user").or(environment.user.as_deref());
+    let user = user.ok_or("the user of this process has no name: add a user to the address")?;
+    config.user(user).dbname(parameters.text("dbname").unwrap_or(user));
+    config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+    if let Some(password) = parameters.password() {
+        config.password(password);
+    }
+    if let Some(options) = parameters.text("options") {
+        config.options(options);
+    }
+    if let Some(name) = parameters.get("application_name").or(parameters.text("fallback_application_name")) {
+        config.application_name(name);
+    }
+    let bindings = [
+        ("disable", ChannelBinding::Disable),
+        ("prefer", ChannelBinding::Prefer),
+        ("require", ChannelBinding::Require),
+    ];
+    if let Some(binding) = parameters.choice("channel_binding", &bindings)? {
+        config.channel_binding(binding);
+    }
+    if parameters.choice("sslnegotiation", &[("postgres", false), ("direct", true)])? == Some(true) {
+        if mode < Mode::Require {
+            return Err("sslnegotiation=direct needs sslmode=require, verify-ca or verify-full".into());
+        }
+        config.ssl_negotiation(SslNegotiation::Direct);
+    }
+    config.keepalives(parameters.integer("keepalives")? != Some(0));
+    if let Some(idle) = parameters.positive("keepalives_idle")? {
+        config.keepalives_idle(seconds(idle));
+    }
+    if let Some(interval) = parameters.positive("keepalives_interval")? {
+        config.keepalives_interval(seconds(interval));
+    }
+    if let Some(count) = parameters.positive("keepalives_count")? {
+        config.keepalives_retries(count);
+    }
+    if let Some(limit) = parameters.positive("tcp_user_timeout")? {
+        config.tcp_user_timeout(Duration::from_millis(limit.into()));
+    }
+    Ok(config)
+}
+
+fn seconds(seconds: u32) -> Duration {
+    Duration::from_secs(seconds.into())
+}
+
+fn endpoints(parameters: &Parameters, environment: &Environment) -> Result<Vec<Endpoint>, String> {
+    let list = |keyword| parameters.text(keyword).map(|list| list.split(',').collect::<Vec<_>>()).unwrap_or_default();
+    let [hosts, ips, ports] = ["host", "hostaddr", "port"].map(list);
+    let count = hosts.len().max(ips.len()).max(1);
+    if !hosts.is_empty() && !ips.is_empty() && hosts.len() != ips.len() {
+        return Err(format!("cannot match {} host names to {} hostaddr values", hosts.len(), ips.len()));
+    }
+    if ports.len() > 1 && ports.len() != count {
+        return Err(format!("cannot match {} port numbers to {count} hosts", ports.len()));
+    }
+    let endpoint = |index: usize| {
+        let [host, ip] = [&hosts, &ips].map(|list| list.get(index).copied().unwrap_or_default());
+        let port = match ports.get(index).or(ports.first()).copied().unwrap_or_default() {
+            "" => Some(DEFAULT_PORT),
+            port => port.trim_ascii().parse().ok().filter(|port| *port != 0),
+        };
+        let port = port.ok_or_else(|| format!("{} must be a number from 1 to 65535", parameters.name("port")))?;
+        let host = if host.is_empty() && ip.is_empty() { &environment.default_host } else { host };
+        let route = if !ip.is_empty() {
+            let invalid = |_| format!("{} must be a numeric IPv4 or IPv6 address", parameters.name("hostaddr"));
+            Route::Ip(ip.parse().map_err(invalid)?)
+        } else if Path::new(host).has_root() {
+            if parameters.text("requirepeer").is_some() {
+                return Err(format!("{} is not supported: remove it", parameters.name("requirepeer")));
+            }
+            Route::Socket(host.into())
+        } else if host.contains('@') {
+            return Err("a host contains @: write it as %40 in a password; abstract sockets are not supported".into());
+        } else {
+            Route::Name(host.into())
+        };
+        let password_host = match host {
+            "" => ip,
+            host if host == environment.default_host => "localhost",
+            host => host,
+        };
+        Ok(Endpoint { route, port, host: host.into(), password_host: password_host.into() })
+    };
+    (0..count).map(endpoint).collect()
 }

@@ -1,26 +1,30 @@
 //! Opens a connection to the host of a database that can be written to.
 
+use std::error::Error as _;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
+use rand::seq::SliceRandom as _;
+use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
-use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error};
 
+use super::address::{Address, Endpoint, Route};
 use super::causes;
-use super::tls::Tls;
-
-/// How long a host may take to accept a connection, unless the address says `connect_timeout`.
-const CONNECT: Duration = Duration::from_secs(3);
+use super::tls::{self, Handshake, Mode, Outcome};
 
 /// The hosts of an address. One of them has the database that can be written to; after a failover it is another one.
 pub(super) struct Hosts {
-    hosts: Vec<Config>,
-    tls: Tls,
+    address: Address,
     /// The last one that was reached: the next connection is tried there first.
     last: AtomicUsize,
+    /// Logs the first fallback to an unencrypted connection.
+    fallback: Once,
 }
 
 /// A connection. It ends when this is dropped and all statements are answered.
@@ -65,60 +69,181 @@ impl Why {
     }
 }
 
-impl Hosts {
-    pub(super) const fn new(hosts: Vec<Config>, tls: Tls) -> Self {
-        Self { hosts, tls, last: AtomicUsize::new(0) }
+impl Refused {
+    fn of(error: &Error) -> Self {
+        let why = match error.source().filter(|_| error.code().is_none()).map(|cause| cause.downcast_ref::<io::Error>())
+        {
+            Some(Some(cause)) if !tls::is_rejection(cause) => Why::Down,
+            // The driver or TLS has refused: there is no password, or the certificate is not trusted, for example.
+            Some(_) => Why::Wrong,
+            None => Why::of(error),
+        };
+        let mut text = causes(error);
+        if text.contains("unsupported authentication method") {
+            text += ": GSSAPI and SSPI are not supported";
+        } else if text.contains("unsupported SASL mechanism") {
+            text += ": OAuth is not supported";
+        } else if text.contains("password missing") {
+            text += ": put it into the address, PGPASSWORD, or a password file with permissions 0600";
+        }
+        Self { why, text }
     }
 
-    /// Tries one host after the other.
+    fn and(self, next: Self) -> Self {
+        Self { why: self.why.min(next.why), text: format!("{}; {}", self.text, next.text) }
+    }
+}
+
+impl Hosts {
+    pub(super) const fn new(address: Address) -> Self {
+        Self { address, last: AtomicUsize::new(0), fallback: Once::new() }
+    }
+
+    /// Tries one server after the other. As in libpq, one that rejects the client ends the search.
     pub(super) async fn open(&self) -> Result<Open, Refused> {
-        let last = self.last.load(Ordering::Relaxed);
-        let hosts = self.hosts.iter().enumerate();
-        let mut refused = Vec::new();
-        for (number, host) in hosts.clone().skip(last).chain(hosts.take(last)) {
-            match self.connect(host).await {
-                Ok(open) => {
-                    self.last.store(number, Ordering::Relaxed);
-                    return Ok(open);
+        let mut endpoints: Vec<_> = self.address.endpoints.iter().enumerate().collect();
+        endpoints.rotate_left(self.last.load(Ordering::Relaxed));
+        if self.address.shuffle {
+            endpoints.shuffle(&mut rand::rng());
+        }
+        let mut failures = Vec::new();
+        'search: for (index, endpoint) in endpoints {
+            let servers = self.servers(endpoint).await.unwrap_or_else(|error| {
+                failures.push(Refused { why: Why::Down, text: format!("{}: {error}", name(endpoint)) });
+                Vec::new()
+            });
+            for (config, mode) in servers {
+                let limit = self.address.timeout;
+                let late = |_| Err(Refused { why: Why::Down, text: format!("no answer within {limit:?}") });
+                match timeout(limit, self.negotiate(endpoint, &config, mode)).await.unwrap_or_else(late) {
+                    Ok(open) => {
+                        self.last.store(index, Ordering::Relaxed);
+                        return Ok(open);
+                    }
+                    Err(Refused { why, text }) => {
+                        failures.push(Refused { why, text: format!("{}: {text}", name(endpoint)) });
+                        if why == Why::Wrong {
+                            break 'search;
+                        }
+                    }
                 }
-                Err(error) => refused.push(error),
             }
         }
-        let why = refused.iter().map(|refused| refused.why).min().unwrap_or(Why::Wrong);
-        let text = refused.into_iter().map(|refused| refused.text).collect::<Vec<_>>().join("; ");
-        Err(Refused { why, text })
+        let nowhere = || Refused { why: Why::Down, text: "no host has an IP address".into() };
+        Err(failures.into_iter().reduce(Refused::and).unwrap_or_else(nowhere))
     }
 
-    async fn connect(&self, host: &Config) -> Result<Open, Refused> {
-        let limit = host.get_connect_timeout().copied().unwrap_or(CONNECT);
-        let refused = |why, text| Refused { why, text: format!("{}: {text}", name(host)) };
-        match timeout(limit, host.connect(self.tls.clone())).await {
-            Ok(Ok((client, connection))) => {
-                // Statements that wait for an answer are told how it has ended.
-                let task = tokio::spawn(async move { drop(connection.await) }).abort_handle();
-                Ok(Open { client, task })
+    /// The settings for each IP address of an endpoint, or for its socket.
+    async fn servers(&self, endpoint: &Endpoint) -> io::Result<Vec<(Config, Mode)>> {
+        let mut config = self.address.config(endpoint);
+        let mut ips: Vec<IpAddr> = match &endpoint.route {
+            Route::Socket(directory) => {
+                // A Unix-domain socket is never encrypted, whatever `sslmode` says.
+                config.host(directory);
+                return Ok(vec![(config, Mode::Disable)]);
             }
-            Ok(Err(error)) => {
-                let mut text = causes(&error);
-                // What PostgreSQL and pgbouncer say without TLS, if they require it, and in other cases, too.
-                if host.get_ssl_mode() == SslMode::Disable
-                    && matches!(error.code().map(SqlState::code), Some("28000" | "08P01"))
-                {
-                    text += ". If the server requires TLS, add sslmode=require to the address";
+            Route::Ip(ip) => vec![*ip],
+            Route::Name(name) => {
+                let found = timeout(self.address.timeout, lookup_host((name.as_str(), endpoint.port))).await??;
+                found.map(|address| address.ip()).collect()
+            }
+        };
+        if self.address.shuffle {
+            ips.shuffle(&mut rand::rng());
+        }
+        let server = |ip: IpAddr| {
+            let mut config = config.clone();
+            config.host(ip.to_string());
+            (config, self.address.tls.mode)
+        };
+        Ok(ips.into_iter().map(server).collect())
+    }
+
+    /// Connects to one server, with and without TLS in the order of `mode`.
+    async fn negotiate(&self, endpoint: &Endpoint, config: &Config, mode: Mode) -> Result<Open, Refused> {
+        let handshake = self.address.tls.handshake(&endpoint.host, config.get_ssl_negotiation());
+        let first = match mode {
+            Mode::Disable | Mode::Allow => SslMode::Disable,
+            Mode::Prefer => SslMode::Prefer,
+            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
+        };
+        let error = match self.log_in(config, first, &handshake).await {
+            Ok(open) => return Ok(open),
+            Err(error) => error,
+        };
+        let mut refused = Refused::of(&error);
+        // An invalid setting, a missing database or right, and a busy or starting server have nothing to do with TLS.
+        let class = error.code().and_then(|code| code.code().get(..2));
+        let is_rejected = class.is_some_and(|class| !matches!(class, "22" | "3D" | "42" | "53" | "57"));
+        let (second, label) = match (mode, handshake.outcome()) {
+            (Mode::Allow, _) if is_rejected => (SslMode::Require, "with TLS"),
+            (Mode::Prefer, Some(Outcome::Encrypted)) if is_rejected => (SslMode::Disable, "without TLS"),
+            (Mode::Prefer, Some(Outcome::Untrusted)) => (SslMode::Disable, "without TLS"),
+            // libpq might succeed here. Only a program that never mentions TLS may go without it.
+            (Mode::Prefer, Some(Outcome::Failed)) if !self.address.tls.is_configured => {
+                (SslMode::Disable, "without TLS")
+            }
+            (Mode::Prefer, Some(Outcome::Failed)) => {
+                refused.text +=
+                    ". Falling back to plain text after this is not supported: fix it, or set sslmode=disable";
+                return Err(refused);
+            }
+            _ => return Err(refused),
+        };
+        match self.log_in(config, second, &handshake).await {
+            Ok(open) if second == SslMode::Disable => {
+                let (host, error) = (name(endpoint), refused.text);
+                self.fallback
+                    .call_once(|| tracing::warn!(host, error, "TLS failed: connected to PostgreSQL without it"));
+                Ok(open)
+            }
+            Ok(open) => Ok(open),
+            Err(error) => {
+                let Refused { why, text } = Refused::of(&error);
+                Err(refused.and(Refused { why, text: format!("{label}: {text}") }))
+            }
+        }
+    }
+
+    /// Starts a session with the settings of the environment.
+    async fn log_in(&self, config: &Config, mode: SslMode, handshake: &Handshake) -> Result<Open, Error> {
+        let (mut config, settings) = (config.clone(), &self.address.settings);
+        if config.ssl_mode(mode).get_ssl_mode() == SslMode::Disable {
+            config.ssl_negotiation(SslNegotiation::Postgres);
+        }
+        if settings.is_empty() {
+            return connect(&config, handshake).await;
+        }
+        // libpq sends each as a startup parameter of its own, which the driver cannot do.
+        let mut options = config.get_options().unwrap_or_default().to_owned();
+        for (setting, value) in settings {
+            options += &format!(" -c {setting}={}", value.replace('\\', "\\\\").replace(' ', "\\ "));
+        }
+        match connect(config.clone().options(options), handshake).await {
+            // pgbouncer refuses options, but restores the date style and time zone that each client has set.
+            Err(error) if error.code() == Some(&SqlState::PROTOCOL_VIOLATION) => {
+                let open = connect(&config, handshake).await?;
+                for (setting, value) in settings {
+                    let value = value.replace('\\', "\\\\").replace('\'', "''");
+                    open.client.batch_execute(&format!("SET {setting} = E'{value}'")).await?;
                 }
-                Err(refused(Why::of(&error), text))
+                Ok(open)
             }
-            Err(_) => Err(refused(Why::Down, format!("no answer within {limit:?}"))),
+            result => result,
         }
     }
 }
 
-fn name(host: &Config) -> String {
-    match (host.get_hosts().first(), host.get_hostaddrs().first()) {
-        (Some(Host::Tcp(name)), _) => name.clone(),
-        #[cfg(unix)]
-        (Some(Host::Unix(folder)), _) => folder.display().to_string(),
-        (None, Some(address)) => address.to_string(),
-        (None, None) => "no host".into(),
+async fn connect(config: &Config, handshake: &Handshake) -> Result<Open, Error> {
+    let (client, connection) = config.connect(handshake.clone()).await?;
+    // Statements that wait for an answer are told how it has ended.
+    let task = tokio::spawn(async move { drop(connection.await) }).abort_handle();
+    Ok(Open { client, task })
+}
+
+fn name(endpoint: &Endpoint) -> String {
+    match &endpoint.route {
+        Route::Name(name) | Route::Socket(name) => format!("{name} port {}", endpoint.port),
+        Route::Ip(ip) => format!("{ip} port {}", endpoint.port),
     }
 }

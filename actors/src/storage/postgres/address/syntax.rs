@@ -1,0 +1,94 @@
+//! The two forms of a connection string. libpq's URIs differ from those of RFC 3986, so a URL parser does not fit.
+
+use percent_encoding::percent_decode_str;
+
+use super::Parameters;
+
+pub(super) fn parse(address: &str) -> Result<Parameters, String> {
+    let mut parameters = Parameters::default();
+    match address.strip_prefix("postgresql://").or_else(|| address.strip_prefix("postgres://")) {
+        Some(rest) => uri(rest, &mut parameters)?,
+        None if address.contains('=') => keywords(address, &mut parameters)?,
+        // As the name of a database, a mistyped URI would go to the default server and into error messages.
+        None if address.contains([':', '@']) => return Err("a URI must start with postgres://".into()),
+        None if address.is_empty() => {}
+        None => parameters.set("dbname", address.into())?,
+    }
+    Ok(parameters)
+}
+
+/// `keyword = value keyword = 'value'`, in which a backslash escapes any character.
+fn keywords(address: &str, parameters: &mut Parameters) -> Result<(), String> {
+    let is_space = |character| matches!(character, ' ' | '\t'..='\r');
+    let mut rest = address.trim_start_matches(is_space);
+    while !rest.is_empty() {
+        let pair = rest.split_once('=').map(|(keyword, after)| (keyword.trim_end_matches(is_space), after));
+        let (keyword, after) = pair
+            .filter(|(keyword, _)| !keyword.contains(is_space))
+            .ok_or("a keyword is not followed by \"=\": put a value with spaces in single quotes")?;
+        let after = after.trim_start_matches(is_space);
+        let quoted = after.strip_prefix('\'');
+        let (mut characters, mut value) = (quoted.unwrap_or(after).chars(), String::new());
+        loop {
+            match (characters.next(), quoted) {
+                (Some('\\'), _) => value.extend(characters.next()),
+                (Some('\''), Some(_)) | (None, None) => break,
+                (Some(character), None) if is_space(character) => break,
+                (Some(character), _) => value.push(character),
+                (None, Some(_)) => return Err("a quoted value has no closing quote".into()),
+            }
+        }
+        parameters.set(keyword, value.into())?;
+        rest = characters.as_str().trim_start_matches(is_space);
+    }
+    Ok(())
+}
+
+/// `[user[:password]@][host][:port][,…][/dbname][?keyword=value[&…]]`
+fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
+    let credentials = uri.split_once('@').filter(|(credentials, _)| !credentials.contains('/'));
+    let (login, rest) = credentials.unwrap_or(("", uri));
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+    // libpq takes the user for a host here, and sends the rest of the password to it as the name of a database.
+    if credentials.is_none() && database.contains('@') {
+        return Err("write / in a password as %2F, and @ in the name of a database as %40".into());
+    }
+    let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
+    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let parts = [("password", password), ("user", user), ("host", &hosts), ("port", &ports), ("dbname", database)];
+    for (keyword, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
+        parameters.set(keyword, decode(value)?)?;
+    }
+    for pair in query.split_terminator('&') {
+        let (keyword, value) = pair.split_once('=').ok_or("a parameter of the URI has no \"=\"")?;
+        if value.contains('=') {
+            return Err("a parameter of the URI has a second \"=\": write it as %3D".into());
+        }
+        match (&*String::from_utf8_lossy(&decode(keyword)?), decode(value)?) {
+            // As in JDBC.
+            ("ssl", value) if value == b"true" => parameters.set("sslmode", "require".into())?,
+            (keyword, value) => parameters.set(keyword, value)?,
+        }
+    }
+    Ok(())
+}
+
+fn host_and_port(element: &str) -> Result<(&str, &str), &'static str> {
+    let Some(bracketed) = element.strip_prefix('[') else {
+        return Ok(element.split_once(':').unwrap_or((element, "")));
+    };
+    let parts = bracketed.split_once(']').filter(|(host, _)| !host.is_empty());
+    let parts =
+        parts.and_then(|(host, rest)| Some((host, if rest.is_empty() { rest } else { rest.strip_prefix(':')? })));
+    parts.ok_or("an IPv6 host must be written as [address] or [address]:port")
+}
+
+fn decode(text: &str) -> Result<Vec<u8>, &'static str> {
+    let is_escape = |after: &str| after.as_bytes().get(..2).is_some_and(|two| two.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err("a % in the URI is not followed by two hexadecimal digits: write it as %25");
+    }
+    Ok(percent_decode_str(text).collect())
+}
