@@ -9,6 +9,7 @@ mod databases;
 mod files;
 mod folder;
 mod killed;
+mod libpq;
 mod postgres;
 mod replication;
 mod schemas;
