@@ -434,7 +434,6 @@ async fn stop(part: &'static str, cell: &ActorCell) -> Result<(), ShutdownError>
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use super::storage_check;
     use super::*;
     use crate::cluster::{ClusterActor, Shutdown};
     use crate::event::{ClusterEvent, FenceReason};

@@ -130,6 +130,22 @@ async fn a_synchronous_standby_keeps_every_answered_call() {
     assert_eq!((alice.once("first").deposit(100).await, alice.balance().await), (Ok(100), Ok(110)));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
+    let Some(primary) = Server::start_with("cancelled", "synchronous_standby_names=absent").await else { return };
+    let url = primary.url("postgres");
+    PostgresStorage::connect(&format!("{url}?options=-csynchronous_commit%3Dlocal")).await.unwrap();
+    let (storage, admin) = (PostgresStorage::connect(&url).await.unwrap(), primary.session("postgres").await);
+    for sql in [vec![], vec![Sql::new("SELECT 1")]] {
+        let mut commit = Commit::new(None, vec![("key".into(), RowChange::Append("x".into()))]);
+        commit.sql = sql;
+        let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        let operator = until("a commit waits", async || !admin.query(cancel, &[]).await.unwrap().is_empty());
+        let (outcome, ()) = tokio::join!(storage.commit(&commit), operator);
+        assert!(matches!(outcome, Err(StorageError::Failed(_))), "{outcome:?}");
+    }
+}
+
 /// Writes in each way that there is, until the future is dropped. Without the standby no write may succeed.
 async fn write_in_vain(storage: &PostgresStorage, writer: usize) {
     for number in 0.. {

@@ -8,6 +8,7 @@
 //! be loaded and those transactions be checked while all commits wait for a synchronous standby.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -255,6 +256,11 @@ impl Lease {
             Connection::Own(open, _) => &open.client,
             Connection::Pool(object, _) => object,
         }
+    }
+
+    /// Whether a wait for synchronous standbys was cancelled. The user's pool does not show that.
+    pub(super) fn is_unreplicated(&self) -> bool {
+        matches!(&self.connection, Connection::Own(open, _) if open.is_unreplicated.load(Ordering::SeqCst))
     }
 
     /// Keeps the connection for the next statement.

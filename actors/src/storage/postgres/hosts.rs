@@ -1,10 +1,11 @@
 //! Opens a connection to the host of a database that can be written to.
 
 use std::error::Error as _;
+use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Once;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Once};
 
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
@@ -12,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, Error};
+use tokio_postgres::{AsyncMessage, Client, Config, Error};
 
 use super::address::{Address, Endpoint, Route};
 use super::causes;
@@ -31,6 +32,8 @@ pub(super) struct Hosts {
 pub(super) struct Open {
     pub(super) client: Client,
     task: AbortHandle,
+    /// Set when the server has confirmed a commit without waiting for its synchronous standbys.
+    pub(super) is_unreplicated: Arc<AtomicBool>,
 }
 
 impl Open {
@@ -178,8 +181,7 @@ impl Hosts {
         let (second, label) = match (mode, handshake.outcome()) {
             (Mode::Allow, _) if is_rejected => (SslMode::Require, "with TLS"),
             (Mode::Prefer, Some(Outcome::Encrypted)) if is_rejected => (SslMode::Disable, "without TLS"),
-            (Mode::Prefer, Some(Outcome::Untrusted)) => (SslMode::Disable, "without TLS"),
-            // libpq might succeed here. Only a program that never mentions TLS may go without it.
+            // Unlike in libpq, only a program that never mentions TLS may go without it after a failed handshake.
             (Mode::Prefer, Some(Outcome::Failed)) if !self.address.tls.is_configured => {
                 (SslMode::Disable, "without TLS")
             }
@@ -235,10 +237,19 @@ impl Hosts {
 }
 
 async fn connect(config: &Config, handshake: &Handshake) -> Result<Open, Error> {
-    let (client, connection) = config.connect(handshake.clone()).await?;
+    let (client, mut connection) = config.connect(handshake.clone()).await?;
+    let is_unreplicated = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_unreplicated);
     // Statements that wait for an answer are told how it has ended.
-    let task = tokio::spawn(async move { drop(connection.await) }).abort_handle();
-    Ok(Open { client, task })
+    let task = tokio::spawn(async move {
+        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+            let AsyncMessage::Notice(notice) = message else { continue };
+            // This warning precedes the answer if the wait was cancelled. Its text depends on the server's language.
+            flag.fetch_or(notice.routine() == Some("SyncRepWaitForLSN"), Ordering::SeqCst);
+            tracing::debug!(%notice, "a notice from PostgreSQL");
+        }
+    });
+    Ok(Open { client, task: task.abort_handle(), is_unreplicated })
 }
 
 fn name(endpoint: &Endpoint) -> String {

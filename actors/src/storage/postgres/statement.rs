@@ -137,7 +137,12 @@ impl Database {
             abandoned.check(lease.client(), &tag).await.map_err(Failure::before_changes)?;
             job.run(lease.client(), &tag.comment).await
         };
-        let answer = answer.await;
+        let mut answer = answer.await;
+        if lease.is_unreplicated() {
+            let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
+            tracing::error!("{text}");
+            answer = Err(Failure { fault: Fault::Lost(text.into()), closes: true });
+        }
         match &answer {
             Err(failure) if failure.closes => {
                 if abandoned.add(&tag, lease.fail()) {

@@ -137,6 +137,8 @@ impl Parameters {
         if keyword == "requiressl" {
             return self.set("sslmode", if value.starts_with(b"1") { "require" } else { "prefer" }.into());
         }
+        // The name in tokio-postgres, which earlier versions accepted.
+        let keyword = if keyword == "keepalives_retries" { "keepalives_count" } else { keyword };
         let keyword = known(keyword).ok_or_else(|| match keyword {
             _ if self.follows_secret => {
                 "the parameter after the password is unknown: quote or encode the password".into()
@@ -144,7 +146,6 @@ impl Parameters {
             _ if !keyword.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) => {
                 "the address is neither a postgres:// URI nor a list of keyword=value".into()
             }
-            "keepalives_retries" => "unknown parameter \"keepalives_retries\": use keepalives_count".into(),
             _ => format!("unknown parameter {keyword:?}"),
         })?;
         self.follows_secret = is_secret(keyword);

@@ -1,4 +1,6 @@
 //! The two forms of a connection string. libpq's URIs differ from those of RFC 3986, so a URL parser does not fit.
+//!
+//! Some characters that libpq refuses unencoded are accepted in passwords and options, as in earlier versions.
 
 use percent_encoding::percent_decode_str;
 
@@ -46,7 +48,8 @@ fn keywords(address: &str, parameters: &mut Parameters) -> Result<(), String> {
 
 /// `[user[:password]@][host][:port][,…][/dbname][?keyword=value[&…]]`
 fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
-    let credentials = uri.split_once('@').filter(|(credentials, _)| !credentials.contains('/'));
+    let credentials =
+        uri.split_once('@').filter(|(credentials, _)| !credentials.contains('/') || is_login(credentials));
     let (login, rest) = credentials.unwrap_or(("", uri));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -57,13 +60,16 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
     }
     let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
     let (hosts, ports) = (hosts.join(","), ports.join(","));
-    let parts = [("password", password), ("user", user), ("host", &hosts), ("port", &ports), ("dbname", database)];
+    if !password.is_empty() {
+        parameters.set("password", percent_decode_str(password).collect())?;
+    }
+    let parts = [("user", user), ("host", &hosts), ("port", &ports), ("dbname", database)];
     for (keyword, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
         parameters.set(keyword, decode(value)?)?;
     }
     for pair in query.split_terminator('&') {
         let (keyword, value) = pair.split_once('=').ok_or("a parameter of the URI has no \"=\"")?;
-        if value.contains('=') {
+        if value.contains('=') && !["options", "password"].contains(&keyword) {
             return Err("a parameter of the URI has a second \"=\": write it as %3D".into());
         }
         match (&*String::from_utf8_lossy(&decode(keyword)?), decode(value)?) {
@@ -73,6 +79,13 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether a text with a slash is `user:password`, since it cannot be hosts with ports and a database.
+fn is_login(text: &str) -> bool {
+    let authority = text.split(['/', '?']).next().unwrap_or_default();
+    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit() || byte == b'%');
+    authority.split(',').any(|element| host_and_port(element).is_ok_and(|(_, port)| !is_port(port)))
 }
 
 fn host_and_port(element: &str) -> Result<(&str, &str), &'static str> {

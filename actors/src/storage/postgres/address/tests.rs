@@ -70,14 +70,26 @@ fn parameters_reach_the_driver() {
 }
 
 #[test]
+fn unencoded_passwords_of_earlier_versions_are_accepted() {
+    for (address, password) in [
+        ("postgres://me:a/b+c=@one/shop", "a/b+c="),
+        ("postgres://me:100%@one/shop", "100%"),
+        ("postgres://me@one/shop?password=abc==", "abc=="),
+    ] {
+        let Address { config, endpoints, .. } = read(address, &[]).unwrap();
+        assert_eq!((config.get_user(), config.get_password()), (Some("me"), Some(password.as_bytes())), "{address}");
+        assert_eq!((&endpoints[0].route, config.get_dbname()), (&Route::Name("one".into()), Some("shop")));
+    }
+}
+
+#[test]
 fn mistyped_addresses_do_not_reveal_passwords() {
     for (address, advice) in [
-        ("postgres://me:hush/hush@one/shop", "%2F"),
         ("postgres://me:12/hush@one/shop", "%2F"),
         ("postgres://me:hush@hush@one/shop", "%40"),
         ("postgres://me:hush", "port must be"),
         ("postgres://one?password=hush&hush=", "after the password"),
-        ("postgres://one?password=hush=", "%3D"),
+        ("postgres://one?user=me?password=hush", "%3D"),
         ("postgresql+asyncpg://me:hush@one/shop", "must start with postgres://"),
         ("jdbc:postgresql://me:hush@one/shop?ssl=true", "neither"),
         (" postgres://me:hush@one/shop", "must start with postgres://"),

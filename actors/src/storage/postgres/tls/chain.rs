@@ -123,11 +123,11 @@ impl<'a> Search<'a> {
 }
 
 pub(super) fn untrusted(certificate: &Certificate<'_>, problem: &str) -> Rejection {
-    Rejection::Untrusted(format!("the certificate {} {problem}", label(certificate)))
+    Rejection(format!("the certificate {} {problem}", label(certificate)))
 }
 
 pub(super) fn unsupported(certificate: &Certificate<'_>, feature: &str) -> Rejection {
-    Rejection::Other(format!("the certificate {}: {feature} is not supported", label(certificate)))
+    Rejection(format!("the certificate {}: {feature} is not supported", label(certificate)))
 }
 
 fn label(certificate: &Certificate<'_>) -> String {

@@ -31,9 +31,6 @@ pub(in crate::storage::postgres) struct Handshake {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::storage::postgres) enum Outcome {
     Encrypted,
-    /// The server's certificate is one that libpq rejects, too.
-    Untrusted,
-    /// Any other failure, which may be a limit of this implementation.
     Failed,
 }
 
@@ -51,13 +48,13 @@ impl Handshake {
     }
 
     async fn run(&self, stream: Socket) -> io::Result<Encrypted> {
-        let config = self.tls.client_config(&self.host).map_err(|text| io::Error::other(Rejection::Other(text)))?;
+        let config = self.tls.client_config(&self.host).map_err(|text| io::Error::other(Rejection(text)))?;
         // The verifier knows the host. This name is only for SNI, which is not sent for an IP address.
         let name = ServerName::try_from(self.host.clone()).unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
         let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(explain)?;
         if self.negotiation == SslNegotiation::Direct && stream.get_ref().1.alpn_protocol() != Some(ALPN) {
             let text = "the server does not confirm the protocol with ALPN, which sslnegotiation=direct requires";
-            return Err(io::Error::other(Rejection::Other(text.into())));
+            return Err(io::Error::other(Rejection(text.into())));
         }
         Ok(Encrypted(stream))
     }
@@ -70,7 +67,7 @@ fn explain(error: io::Error) -> io::Error {
         P-384) or Ed25519";
     let rejection = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(CertificateError::Other(other))) => other.0.downcast_ref().cloned(),
-        Some(cause) => Some(Rejection::Other(format!("{cause}. {SUPPORTED}"))),
+        Some(cause) => Some(Rejection(format!("{cause}. {SUPPORTED}"))),
         None => None,
     };
     rejection.map_or(error, io::Error::other::<Rejection>)
@@ -94,11 +91,7 @@ impl TlsConnect<Socket> for Handshake {
     fn connect(self, stream: Socket) -> Self::Future {
         Box::pin(async move {
             let result = self.run(stream).await;
-            let outcome = match result.as_ref().map_err(|error| error.get_ref()?.downcast_ref::<Rejection>()) {
-                Ok(_) => Outcome::Encrypted,
-                Err(Some(Rejection::Untrusted(_))) => Outcome::Untrusted,
-                Err(_) => Outcome::Failed,
-            };
+            let outcome = if result.is_ok() { Outcome::Encrypted } else { Outcome::Failed };
             self.outcome.get_or_init(|| outcome);
             result
         })

@@ -18,13 +18,8 @@ use super::x509::{Certificate, Crl};
 
 /// The reason for which the client ends a handshake.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(super) enum Rejection {
-    /// libpq rejects this certificate, too.
-    #[error("{0}")]
-    Untrusted(String),
-    #[error("{0}")]
-    Other(String),
-}
+#[error("{0}")]
+pub(super) struct Rejection(pub(super) String);
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -48,7 +43,7 @@ impl Verifier {
         let [trusted, sent] = [&**roots, sent].map(parse_all);
         let crls = crls.as_ref().map(|crls| {
             let parsed = crls.iter().map(|crl| Crl::parse(crl)).collect::<Option<Vec<_>>>();
-            parsed.ok_or_else(|| Rejection::Other("a CRL in sslcrl is malformed".into()))
+            parsed.ok_or_else(|| Rejection("a CRL in sslcrl is malformed".into()))
         });
         let (crls, algorithms) = (crls.transpose()?, self.algorithms.all);
         let search = Search { trusted: &trusted, sent: &sent, crls: crls.as_deref(), algorithms, now: time(now) };
@@ -129,7 +124,7 @@ impl From<Rejection> for Error {
 }
 
 fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
-    Certificate::parse(der).ok_or_else(|| Rejection::Other("the server's certificate is malformed".into()))
+    Certificate::parse(der).ok_or_else(|| Rejection("the server's certificate is malformed".into()))
 }
 
 /// Skips malformed ones, which then cannot be part of a chain.
