@@ -17,13 +17,31 @@ const WRONG_TYPE: i32 = 3091;
 
 /// Keeps the settings of a connection as they are. A `PRAGMA` acts when it is parsed, even behind another statement.
 pub(super) fn guard(connection: &mut Connection) -> Result<()> {
-    connection.authorizer(Some(|asked: AuthContext<'_>| match asked.action {
+    let authorizer = connection.authorizer(Some(|asked: AuthContext<'_>| match asked.action {
         AuthAction::Pragma { pragma_name, pragma_value: Some(_) } if pragma_name != "wal_checkpoint" => {
             Authorization::Deny
         }
         _ => Authorization::Allow,
-    }))?;
-    connection.progress_handler(10_000, Some(|| ENDS.get().is_some_and(|ends| ends <= Instant::now())))
+    }));
+    authorizer.into_result()?;
+    connection.progress_handler(10_000, Some(|| ENDS.get().is_some_and(|ends| ends <= Instant::now()))).into_result()
+}
+
+/// The result of installing a hook, which is `()` in older versions of rusqlite.
+trait HookResult {
+    fn into_result(self) -> Result<()>;
+}
+
+impl HookResult for () {
+    fn into_result(self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl HookResult for Result<()> {
+    fn into_result(self) -> Result<()> {
+        self
+    }
 }
 
 thread_local! {
@@ -47,7 +65,9 @@ fn rows(statement: &mut CachedStatement<'_>) -> Result<Vec<SqlRow>> {
     let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
     while let Some(row) = rows.next()? {
         // Not before the first row: the table may have changed since the statement was prepared.
-        let columns = columns.get_or_insert_with(|| row.as_ref().column_names().map(String::from).collect());
+        #[allow(clippy::useless_conversion, reason = "older versions of rusqlite return a Vec")]
+        let columns =
+            columns.get_or_insert_with(|| row.as_ref().column_names().into_iter().map(String::from).collect());
         let values = (0..columns.len()).map(|at| row.get_ref(at).map(read)).collect::<Result<_>>()?;
         found.push(SqlRow::new(Arc::clone(columns), values));
     }
