@@ -69,3 +69,6 @@ pub use network::{Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwo
 pub use outcome::Outcome;
 pub use request::{Handler, IncomingRequest, Request, Responder, Target};
 pub use tls::Certificates;
+// For the connections of `gristmill` to PostgreSQL. Not a stable API.
+#[doc(hidden)]
+pub use tls::crypto_provider;

@@ -7,6 +7,7 @@
 mod certificates;
 mod halves;
 mod keys;
+mod provider;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 pub use self::certificates::Certificates;
 pub(crate) use self::certificates::Renewed;
 use self::keys::Keys;
+pub use self::provider::crypto_provider;
 use crate::network::Stream;
 
 /// Bytes that a peer may send until the session stands: enough for a long chain of certificates.

@@ -4,19 +4,23 @@ use std::sync::{Arc, LazyLock};
 
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use tokio_rustls::rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+    CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, NamedGroup, ServerConfig,
+    SignatureScheme,
 };
 
-#[allow(deprecated, reason = "the successor of ring takes three times as long to build")]
+use super::crypto_provider;
+
 pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     // What each implementation of TLS 1.3 has, and processors compute fastest.
-    let (cipher_suites, kx_groups) = (vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256], vec![ring::kx_group::X25519]);
-    Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() })
+    let mut provider = crypto_provider();
+    provider.cipher_suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider.kx_groups.retain(|group| group.name() == NamedGroup::X25519);
+    Arc::new(provider)
 });
 
 #[derive(Debug, Clone)]

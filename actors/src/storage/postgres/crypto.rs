@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    // The successor of ring takes three times as long to build.
-    #[expect(deprecated)]
-    Arc::new(ring::default_provider())
+    Arc::new(gristmill_transport::crypto_provider())
 }
