@@ -29,6 +29,7 @@ use crate::context::ClusterContext;
 use crate::event::FenceReason;
 use crate::node::{Change, Role};
 use crate::provider::ProviderError;
+use crate::ractor_features::local_message;
 
 /// The root actor of a node. Spawn it with [`ClusterArguments`].
 #[derive(Debug, Clone, Copy, Default)]
@@ -75,6 +76,8 @@ pub enum ClusterMessage {
     #[doc(hidden)]
     Internal(Internal),
 }
+
+local_message!(ClusterMessage);
 
 /// Can only be created by this crate.
 #[doc(hidden)]

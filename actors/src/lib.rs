@@ -73,6 +73,15 @@
 //! `docs/semantics.md` in the repository says what is guaranteed when something fails.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// Of two macros with one name, `macro_use` takes the last. So `#[async_trait]` is that of ractor if its feature
+// `async-trait` is enabled, and otherwise changes nothing. See `ractor_features`.
+#[allow(unused_imports, reason = "shadowed with the feature")]
+#[macro_use(async_trait)]
+extern crate gristmill_macros as _;
+#[allow(unused_imports, reason = "used only with the feature")]
+#[macro_use]
+extern crate ractor as _;
+
 mod address;
 mod call;
 mod cluster;
@@ -98,6 +107,7 @@ mod persistence;
 mod pid_cache;
 mod placement;
 mod provider;
+mod ractor_features;
 mod record;
 mod reminder;
 mod remoting;

@@ -29,6 +29,7 @@ use crate::grain::GrainContext;
 use crate::indexer::keep_indexes;
 use crate::node::Node;
 use crate::persistence::sweep;
+use crate::ractor_features::local_message;
 use crate::request::GrainRef;
 use crate::state::compare_storages;
 use crate::storage::{GrainStorage, Reminder, StorageError, milliseconds};
@@ -170,6 +171,8 @@ pub(crate) enum ReminderMessage {
     Panicked(String),
 }
 
+local_message!(ReminderMessage);
+
 /// Runs a background task. If it panics, `report` gets the name of the task and the panic message.
 pub(crate) async fn report_panic(name: &str, task: impl Future<Output = ()>, report: impl FnOnce(String)) {
     if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
@@ -190,6 +193,7 @@ pub(crate) struct ReminderState {
     _others: JoinSet<()>,
 }
 
+#[async_trait]
 impl Actor for ReminderActor {
     type Msg = ReminderMessage;
     type State = ReminderState;

@@ -41,3 +41,10 @@ use proc_macro::TokenStream;
 pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
     grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
+
+/// Returns its item unchanged. `gristmill` uses it where ractor does not export the attribute of this name.
+#[doc(hidden)]
+#[proc_macro_attribute]
+pub fn async_trait(_: TokenStream, item: TokenStream) -> TokenStream {
+    item
+}

@@ -50,6 +50,7 @@ enum Phase {
     Over,
 }
 
+#[async_trait]
 impl Actor for ClusterActor {
     type Msg = ClusterMessage;
     type State = ClusterState;

@@ -26,6 +26,7 @@ use crate::node::{
 use crate::pid_cache::PidCacheActor;
 use crate::placement::{Directory, PlacementActor};
 use crate::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
+use crate::ractor_features::local_message;
 use crate::record::Records;
 use crate::reminder::{ReminderActor, ReminderMessage, report_panic};
 use crate::remoting::Remoting;
@@ -217,10 +218,10 @@ impl Life {
         &mut self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
-        monitor: &ActorRef<String>,
+        monitor: &ActorRef<TaskPanic>,
     ) {
         let monitor = monitor.clone();
-        self.tasks.spawn(report_panic(name, task, move |reason| drop(monitor.cast(reason))));
+        self.tasks.spawn(report_panic(name, task, move |reason| drop(monitor.cast(TaskPanic(reason)))));
     }
 
     /// The name of an actor's part.
@@ -348,17 +349,23 @@ impl Drop for Life {
 /// Represents the node's tasks in the supervision tree: it fails with the first panic that one of them reports.
 struct TaskMonitor;
 
+/// Not a plain `String`, which `ractor_cluster` would accept from other processes.
+struct TaskPanic(String);
+
+local_message!(TaskPanic);
+
+#[async_trait]
 impl Actor for TaskMonitor {
-    type Msg = String;
+    type Msg = TaskPanic;
     type State = ();
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<String>, (): ()) -> Result<(), ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<TaskPanic>, (): ()) -> Result<(), ActorProcessingErr> {
         Ok(())
     }
 
-    async fn handle(&self, _: ActorRef<String>, reason: String, (): &mut ()) -> Result<(), ActorProcessingErr> {
-        Err(reason.into())
+    async fn handle(&self, _: ActorRef<TaskPanic>, panic: TaskPanic, (): &mut ()) -> Result<(), ActorProcessingErr> {
+        Err(panic.0.into())
     }
 }
 

@@ -37,6 +37,7 @@ pub(crate) struct GossipState {
     unsettled: Option<Timestamp>,
 }
 
+#[async_trait]
 impl Actor for GossipActor {
     type Msg = GossipMessage;
     type State = GossipState;

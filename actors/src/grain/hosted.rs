@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::call::{Call, Door, Ended, Envelope, ErrorCode, Glance, GrainError, Refused, Reply, ReplyTo};
 use crate::grain::GrainContext;
 use crate::grain::kind::KindSettings;
+use crate::ractor_features::local_message;
 use crate::record::Outcome;
 use crate::request::{RequestError, serve_backlog};
 use crate::storage::StorageError;
@@ -32,6 +33,8 @@ pub struct HostedCall(
     /// None once it is opened.
     Option<(Envelope, Place)>,
 );
+
+local_message!(HostedCall);
 
 /// The right to answer a [`HostedCall`], now or later, from any task. Until then the actor is not idle.
 #[derive(Debug)]
@@ -349,6 +352,7 @@ impl<A: Actor> Watched<A> {
     }
 }
 
+#[async_trait]
 impl<A: Actor> Actor for Watched<A> {
     type Msg = A::Msg;
     type State = A::State;

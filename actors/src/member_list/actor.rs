@@ -38,6 +38,7 @@ pub(crate) struct MemberListState {
     timer: Timer,
 }
 
+#[async_trait]
 impl Actor for MemberListActor {
     type Msg = MemberListMessage;
     type State = MemberListState;

@@ -37,6 +37,7 @@ pub(crate) struct FollowerState {
     give_up: Instant,
 }
 
+#[async_trait]
 impl Actor for FollowerActor {
     type Msg = MemberListMessage;
     type State = FollowerState;

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::event::TopologyApplyError;
 use crate::node::inbox::PeerRequest;
 use crate::node::pid_cache::Pid;
+use crate::ractor_features::local_message;
 
 /// A part's answer when it was handed a topology. Dropped: the part has ended.
 pub(crate) type Applied = oneshot::Sender<Result<(), TopologyApplyError>>;
@@ -57,6 +58,8 @@ pub(crate) enum MemberListMessage {
     /// All grains have ended: leave, and answer when the others were told.
     Depart(oneshot::Sender<()>),
 }
+
+local_message!(MemberListMessage);
 
 /// Why a node did not join.
 #[derive(Debug)]
@@ -128,6 +131,8 @@ pub(crate) enum GossipMessage {
     },
 }
 
+local_message!(GossipMessage);
+
 /// The value of each member that has one under a key.
 pub(crate) type Values = Vec<(MemberId, GossipValue)>;
 
@@ -160,6 +165,8 @@ pub(crate) enum PlacementMessage {
     Count(oneshot::Sender<BTreeMap<KindName, usize>>),
 }
 
+local_message!(PlacementMessage);
+
 pub(crate) enum PidCacheMessage {
     /// A request found nothing in the table.
     Resolve(RequestId, Arc<ClusterIdentity>, oneshot::Sender<Result<Pid, Unresolved>>),
@@ -171,6 +178,8 @@ pub(crate) enum PidCacheMessage {
     LookedUp(LookupId, Arc<ClusterIdentity>, Result<Location, Unresolved>),
     FromPeer(PeerRequest),
 }
+
+local_message!(PidCacheMessage);
 
 pub(crate) enum DeliveryMessage {
     Subscribe {
@@ -195,6 +204,8 @@ pub(crate) enum DeliveryMessage {
     /// End all subscriptions.
     Close(oneshot::Sender<()>),
 }
+
+local_message!(DeliveryMessage);
 
 /// One message of a topic, for the subscribers of this node.
 #[derive(Debug, Clone)]

@@ -75,6 +75,7 @@ pub(crate) struct PidCacheState {
     topology: Arc<Topology>,
 }
 
+#[async_trait]
 impl Actor for PidCacheActor {
     type Msg = PidCacheMessage;
     type State = PidCacheState;

@@ -29,6 +29,7 @@ pub(crate) struct PlacementState {
     next_expiry: Timer,
 }
 
+#[async_trait]
 impl Actor for PlacementActor {
     type Msg = PlacementMessage;
     type State = PlacementState;

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use crate::node::{MemberListMessage, Node, Role};
 use crate::provider::names::{Found, Names};
 use crate::provider::{ClusterProvider, Discovery, ProviderError};
+use crate::ractor_features::local_message;
 
 /// How long a provider may take to start, with its first report, and to stop. A guess.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -34,6 +35,8 @@ pub(crate) enum ProviderMessage {
     Shutdown,
 }
 
+local_message!(ProviderMessage);
+
 pub(crate) struct ProviderState {
     provider: Arc<dyn ClusterProvider>,
     graceful: bool,
@@ -52,6 +55,7 @@ impl Drop for Starting {
     }
 }
 
+#[async_trait]
 impl Actor for ProviderActor {
     type Msg = ProviderMessage;
     type State = ProviderState;

@@ -22,6 +22,7 @@ use tokio::time::timeout;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall, Kind};
 use crate::kinds::TOPIC_KIND;
+use crate::ractor_features::local_message;
 use crate::timer::Timer;
 use crate::topic::queue::{Outcome, SubscriberQueue, deliver};
 use crate::topic::{ASKED_WITHIN, CONFIG};
@@ -46,6 +47,8 @@ pub(super) enum TopicMessage {
     /// Stop if there are no subscribers.
     Look,
 }
+
+local_message!(TopicMessage);
 
 /// What has become of deliveries. It passes the mailbox, which is closed while the topic moves.
 type Report = (Subscriber, Vec<Outcome>);
@@ -88,6 +91,7 @@ fn size(batch: &[Bytes]) -> usize {
     batch.iter().map(Bytes::len).sum()
 }
 
+#[async_trait]
 impl Actor for TopicActor {
     type Msg = TopicMessage;
     type State = TopicState;

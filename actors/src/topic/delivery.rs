@@ -37,6 +37,7 @@ pub(crate) struct DeliveryState {
     _renewal: Timer,
 }
 
+#[async_trait]
 impl Actor for DeliveryActor {
     type Msg = DeliveryMessage;
     type State = DeliveryState;
