@@ -1,0 +1,3 @@
+fn main() -> Result<(), gristmill_build::Error> {
+    gristmill_build::compile(&["account.proto"])
+}
