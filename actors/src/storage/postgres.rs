@@ -3,7 +3,6 @@
 mod abandoned;
 mod address;
 mod connections;
-mod crypto;
 mod durability;
 mod failure;
 mod hosts;

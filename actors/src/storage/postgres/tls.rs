@@ -118,7 +118,7 @@ impl Tls {
     }
 
     fn client_config(&self, host: &str) -> Result<ClientConfig, String> {
-        let provider = super::crypto::provider();
+        let provider = Arc::new(gristmill_transport::crypto_provider());
         let host = (self.mode == Mode::VerifyFull).then(|| host.to_owned());
         if host.as_deref() == Some("") {
             return Err("sslmode=verify-full needs a host name to check: add host to hostaddr".into());

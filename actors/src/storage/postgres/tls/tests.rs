@@ -25,7 +25,7 @@ fn certificate() -> CertificateDer<'static> {
 /// Returns the name that the server was asked for.
 async fn handshake(address: &str, seed: u8) -> Result<Option<String>, Error> {
     const ED25519_PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
-    let provider = super::super::crypto::provider();
+    let provider = Arc::new(gristmill_transport::crypto_provider());
     let key = PrivatePkcs8KeyDer::from([&ED25519_PKCS8[..], &[seed; 32]].concat());
     let identity = CertifiedKey::new(vec![certificate()], provider.key_provider.load_private_key(key.into()).unwrap());
     let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
