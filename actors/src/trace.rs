@@ -31,7 +31,7 @@ pub trait Propagator: Debug + Send + Sync + 'static {
     }
 
     /// As [`set_parent`](Self::set_parent), with the caller's `tracestate`, which may be empty. The default ignores it.
-    fn set_parent_with_state(&self, span: &Span, traceparent: &str, tracestate: &str) {
+    fn set_parent_with_tracestate(&self, span: &Span, traceparent: &str, tracestate: &str) {
         let _ = tracestate;
         self.set_parent(span, traceparent);
     }
@@ -108,7 +108,7 @@ impl CallSpan {
         let (Relation::ChildOf(cause) | Relation::LinkedTo(cause)) = relation;
         match (relation, w3c::split(cause)) {
             (_, ("", _)) => {}
-            (Relation::ChildOf(_), (parent, state)) => propagator.set_parent_with_state(&span, parent, state),
+            (Relation::ChildOf(_), (parent, state)) => propagator.set_parent_with_tracestate(&span, parent, state),
             (Relation::LinkedTo(_), (parent, state)) => propagator.add_link(&span, parent, state),
         }
         let traceparent = propagator.traceparent(&span)?;

@@ -42,14 +42,14 @@ impl Propagator for OpenTelemetry {
     }
 
     fn set_parent(&self, span: &Span, traceparent: &str) {
-        self.set_parent_with_state(span, traceparent, "");
+        self.set_parent_with_tracestate(span, traceparent, "");
     }
 
     fn tracestate(&self, span: &Span) -> Option<String> {
         Some(span.context().span().span_context().trace_state().header())
     }
 
-    fn set_parent_with_state(&self, span: &Span, traceparent: &str, tracestate: &str) {
+    fn set_parent_with_tracestate(&self, span: &Span, traceparent: &str, tracestate: &str) {
         if let Some(parent) = extract(traceparent, tracestate) {
             // Fails for a span that is not exported.
             _ = span.set_parent(parent);
