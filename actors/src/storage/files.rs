@@ -11,8 +11,8 @@ use crate::storage::StorageError;
 pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
     let name = path.to_string_lossy();
     // Version 0.1.1 created files with such names.
-    let is_uri = ["file:", "sqlite:"].iter().any(|scheme| name.starts_with(scheme)) && !path.is_file();
-    if name.is_empty() || name == ":memory:" || is_uri {
+    let is_uri = ["file:", "sqlite:"].iter().any(|scheme| name.starts_with(scheme));
+    if name.is_empty() || (name == ":memory:" || is_uri) && !path.is_file() {
         return Err(StorageError::Failed(format!(
             "{name:?} is not the path of a file, and URIs and in-memory databases are not supported: pass a path such \
             as ./shop.db, or use MemoryStorage"

@@ -64,6 +64,14 @@ async fn rebuilding_a_table_keeps_its_children() {
 }
 
 #[tokio::test]
+async fn scripts_that_leave_the_transaction_first_still_work() {
+    let shop = Shop::new("script-leaves").await;
+    shop.run("COMMIT; VACUUM; BEGIN").await;
+    shop.run(&format!("COMMIT; PRAGMA foreign_keys = OFF; BEGIN; {REBUILD}")).await;
+    assert_eq!(shop.orders().await, 3);
+}
+
+#[tokio::test]
 async fn a_dump_is_restored() {
     let shop = Shop::new("dump").await;
     let dump = "PRAGMA foreign_keys=OFF;

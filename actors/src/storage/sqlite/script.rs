@@ -33,7 +33,14 @@ pub(super) fn run(path: &Path, text: &str) -> Result<(), StorageError> {
         let line = 1 + text.bytes().take(statement.offset).filter(|byte| *byte == b'\n').count();
         failed(format_args!("line {line} of the script: {}", file::told(path, &error)))
     };
-    let statements = syntax::statements(text).map_err(failed)?;
+    let mut statements = syntax::statements(text).map_err(failed)?;
+    // `COMMIT; …; BEGIN` is how a script for 0.1.1 runs statements that need to be outside a transaction.
+    if statements.first().is_some_and(|first| first.has(0, &["COMMIT"]))
+        && let Some(begin) = statements.iter().position(|statement| statement.has(0, &["BEGIN"]))
+    {
+        statements.remove(begin);
+        statements.remove(0);
+    }
     let connection = file::connect(path).map_err(of_file)?;
     if let [only] = statements.as_slice()
         && is_maintenance(only)
