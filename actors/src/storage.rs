@@ -185,8 +185,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoSql)))
     }
 
-    /// Returns warnings about the configuration of the database, a sentence for each: above all, settings under which it
-    /// can lose a confirmed commit. A member checks at its start and every few seconds, logs each new warning, and
+    /// Returns warnings about the configuration of the database, a sentence for each: above all, settings under which
+    /// it can lose a confirmed commit. A member checks at its start and every few seconds, logs each new warning, and
     /// reports them in [`Health::warnings`](crate::Health::warnings).
     ///
     /// Fails with [`StorageError::Invalid`] if the storage cannot work at all. Then a member does not start.

@@ -95,8 +95,8 @@ impl PostgresStorage {
     /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
     /// starts. Members that do so at the same time wait for each other.
     ///
-    /// What they do to their session, such as `SET search_path`, has no effect on other work. A `COMMIT` among them ends
-    /// the transaction, and that wait with it.
+    /// What they do to their session, such as `SET search_path`, has no effect on other work. A `COMMIT` among them
+    /// ends the transaction, and other members do not wait for the statements after it.
     ///
     /// # Errors
     /// A statement has failed, or they have taken more than a minute.
@@ -104,8 +104,8 @@ impl PostgresStorage {
         self.database.run(Script::new(statements)).await.map_err(as_failed)
     }
 
-    /// Turns off the warnings about settings under which the server can lose commits. Use it when you know better than
-    /// they do: its asynchronous standbys are never promoted, or its disks are replicated and protect it otherwise.
+    /// Turns off the warnings about settings under which the server can lose commits. Use it if they do not apply: for
+    /// example, if the asynchronous standbys are never promoted, or the disks are replicated synchronously.
     #[must_use]
     pub const fn without_durability_warnings(mut self) -> Self {
         self.warns_of_durability = false;

@@ -244,7 +244,9 @@ async fn saving_continues_when_all_busy_connections_fall_silent() {
     let write = |method| storage.replace_reminder(&grain, method, None, Some(reminder(method, 1)));
     let cut = async {
         let waiting = "SELECT FROM pg_locks WHERE relation = 'gristmill_reminders'::regclass AND NOT granted";
+        let began = Instant::now();
         while other.query(waiting, &[]).await.unwrap().len() < 3 {
+            assert!(began.elapsed() < Duration::from_secs(60), "the three statements never wait together");
             sleep(Duration::from_millis(10)).await;
         }
         silence.send(()).unwrap();

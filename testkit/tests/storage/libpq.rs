@@ -185,7 +185,6 @@ impl Clients {
             "neither" => (refuses, !connects),
             "refused" => (refuses, connects),
             "differs" => (reaches && !warns, !is_same),
-            "weaker" => (reaches && warns, connects && !is_same),
             other => panic!("unknown class {other}"),
         };
         if ours && (theirs || self.version < case.since) && !log.contains(SECRET) {

@@ -80,6 +80,12 @@ impl Server {
             println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
             return None;
         };
+        for variable in ["PGHOSTADDR", "PGSERVICE"] {
+            assert!(
+                std::env::var_os(variable).is_none(),
+                "unset {variable}: it would send the tests to another server"
+            );
+        }
         // The server of tests that have just ended may still remove its folder.
         let port = free_port();
         let folder = Folder::new(&format!("{name}-{port}"));

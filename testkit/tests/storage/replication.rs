@@ -142,7 +142,7 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
         let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
         let operator = until("a commit waits", async || !admin.query(cancel, &[]).await.unwrap().is_empty());
         let (outcome, ()) = tokio::join!(storage.commit(&commit), operator);
-        assert!(matches!(outcome, Err(StorageError::Failed(_))), "{outcome:?}");
+        assert!(matches!(&outcome, Err(StorageError::Failed(text)) if text.contains("cancelled")), "{outcome:?}");
     }
 }
 

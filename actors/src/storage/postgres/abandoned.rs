@@ -76,7 +76,7 @@ impl Abandoned {
         state.is_monitored
     }
 
-    /// The number of those that write.
+    /// The number of abandoned transactions that write.
     pub(super) fn writers(&self) -> usize {
         lock(&self.state).entries.iter().filter(|entry| entry.permits.writes()).count()
     }
@@ -91,7 +91,7 @@ impl Abandoned {
         }
     }
 
-    /// If a check is due, forgets those that have ended, and cancels those that read or wait for a lock.
+    /// If a check is due, forgets the transactions that have ended, and cancels those that read or wait for a lock.
     ///
     /// # Errors
     /// The connection has failed.
@@ -131,7 +131,7 @@ impl Abandoned {
         Ok(())
     }
 
-    /// The number of each, and whether it writes.
+    /// If a check is due, returns the number of each abandoned transaction and whether it writes.
     fn take_due(&self) -> Option<Vec<(u64, bool)>> {
         let mut state = lock(&self.state);
         let next = state.next_check.as_mut().filter(|next| **next <= Instant::now())?;

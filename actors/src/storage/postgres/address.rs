@@ -66,6 +66,10 @@ impl Address {
     pub(super) fn read(address: &str, environment: &Environment) -> Result<Self, String> {
         let mut parameters = syntax::parse(address)?;
         parameters.complete(environment)?;
+        // It usually comes from a variable that was not set, and must not create tables on a server by chance.
+        if address.trim().is_empty() && parameters.text("host").or(parameters.text("hostaddr")).is_none() {
+            return Err("an empty address is not supported without PGHOST: write postgres:// for the defaults".into());
+        }
         refuse_unsupported(&parameters)?;
         let tls = Tls::new(&parameters, environment)?;
         let password_file = parameters.text("passfile").map(PathBuf::from).or_else(|| environment.password_file());

@@ -180,7 +180,7 @@ impl Connections {
             biased;
             permit = Arc::clone(&self.writers).acquire_owned() => Ok(permit.ok()),
             () = blocked => {
-                let text = "earlier commits got no answer: the server is unreachable, or waits for a synchronous standby";
+                let text = "earlier commits got no answer: the server is down, or waits for a synchronous standby";
                 Err(Refused { why: Why::Down, text: text.into() })
             }
         }

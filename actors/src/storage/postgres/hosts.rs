@@ -181,10 +181,7 @@ impl Hosts {
         let (second, label) = match (mode, handshake.outcome()) {
             (Mode::Allow, _) if is_rejected => (SslMode::Require, "with TLS"),
             (Mode::Prefer, Some(Outcome::Encrypted)) if is_rejected => (SslMode::Disable, "without TLS"),
-            // Unlike in libpq, only a program that never mentions TLS may go without it after a failed handshake.
-            (Mode::Prefer, Some(Outcome::Failed)) if !self.address.tls.is_configured => {
-                (SslMode::Disable, "without TLS")
-            }
+            // libpq, which supports more algorithms, might encrypt this connection.
             (Mode::Prefer, Some(Outcome::Failed)) => {
                 refused.text +=
                     ". Falling back to plain text after this is not supported: fix it, or set sslmode=disable";
@@ -240,7 +237,7 @@ async fn connect(config: &Config, handshake: &Handshake) -> Result<Open, Error> 
     let (client, mut connection) = config.connect(handshake.clone()).await?;
     let is_unreplicated = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_unreplicated);
-    // Statements that wait for an answer are told how it has ended.
+    // An error of the connection also fails the statements in flight, which report it.
     let task = tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
             let AsyncMessage::Notice(notice) = message else { continue };

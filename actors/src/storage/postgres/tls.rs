@@ -43,8 +43,6 @@ pub(super) enum Mode {
 #[derive(Clone)]
 pub(super) struct Tls {
     pub(super) mode: Mode,
-    /// The address or the environment has a parameter for TLS.
-    pub(super) is_configured: bool,
     roots: Roots,
     crl: Option<PathBuf>,
     crl_directory: Option<PathBuf>,
@@ -102,7 +100,6 @@ impl Tls {
         let sends_certificate = parameters.choice("sslcertmode", &[("disable", false), ("allow", true)])?;
         Ok(Self {
             mode,
-            is_configured: parameters.mentions_tls(),
             roots,
             crl: file("sslcrl", "root.crl").filter(|_| has_crl),
             crl_directory,

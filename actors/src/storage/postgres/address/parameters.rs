@@ -104,11 +104,6 @@ impl Parameters {
         Ok(choices.iter().find(|(value, _)| self.get(keyword) == Some(value)).map(|(_, meaning)| *meaning))
     }
 
-    /// Whether any parameter for TLS is set.
-    pub(in crate::storage::postgres) fn mentions_tls(&self) -> bool {
-        self.values.keys().any(|keyword| keyword.starts_with("ssl"))
-    }
-
     pub(super) fn restrict(&self, keyword: &str, supported: &[&str]) -> Result<(), String> {
         match self.get(keyword) {
             Some(value) if !supported.contains(&value) => {

@@ -11,10 +11,13 @@ pub(super) fn parse(address: &str) -> Result<Parameters, String> {
     match address.strip_prefix("postgresql://").or_else(|| address.strip_prefix("postgres://")) {
         Some(rest) => uri(rest, &mut parameters)?,
         None if address.contains('=') => keywords(address, &mut parameters)?,
-        // As the name of a database, a mistyped URI would go to the default server and into error messages.
-        None if address.contains([':', '@']) => return Err("a URI must start with postgres://".into()),
         None if address.is_empty() => {}
-        None => parameters.set("dbname", address.into())?,
+        // For psql this is the name of a database. A mistyped URI would go to the default server, and into its log.
+        None => {
+            return Err("a bare database name is not supported: an address must start with postgres://, or be a list \
+                of keyword=value such as dbname=shop"
+                .into());
+        }
     }
     Ok(parameters)
 }

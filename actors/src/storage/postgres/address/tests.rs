@@ -17,7 +17,7 @@ fn missing_hosts_and_ports_have_defaults() {
     let socket = |directory: &str, port| (Route::Socket(directory.into()), port);
     let variables = [("PGHOST", "other"), ("PGPORT", "7")];
     for (address, variables, expected) in [
-        ("", &[][..], vec![socket("/sockets", 5432)]),
+        ("postgres://", &[][..], vec![socket("/sockets", 5432)]),
         ("postgres:///shop", &[], vec![socket("/sockets", 5432)]),
         ("postgres://one", &variables, vec![name("one", 7)]),
         // An empty value or element selects the built-in default, not the variable.
@@ -34,8 +34,16 @@ fn missing_hosts_and_ports_have_defaults() {
 }
 
 #[test]
+fn mistakes_do_not_reach_the_default_server() {
+    for (address, advice) in [("", "empty address"), ("no address", "bare database name"), ("shop", "dbname=shop")] {
+        let error = read(address, &[]).map(drop).unwrap_err();
+        assert!(error.contains(advice), "{address}: {error}");
+    }
+}
+
+#[test]
 fn user_and_database_default_to_the_process_user() {
-    let config = config("");
+    let config = config("postgres://");
     assert_eq!((config.get_user(), config.get_dbname()), (Some("me"), Some("me")));
 }
 
@@ -54,8 +62,8 @@ fn time_limits_have_the_units_of_libpq() {
     assert_eq!((given.get_keepalives_interval(), given.get_keepalives_retries()), (Some(seconds(5)), Some(3)));
     assert_eq!(given.get_tcp_user_timeout(), Some(&Duration::from_millis(1500)));
     assert!(!config("keepalives=0").get_keepalives());
-    assert_eq!(config("keepalives_count=0 keepalives_interval=-1 tcp_user_timeout=0"), config(""));
-    for (address, limit) in [("connect_timeout=7", 7), ("connect_timeout=0", 3), ("", 3)] {
+    assert_eq!(config("keepalives_count=0 keepalives_interval=-1 tcp_user_timeout=0"), config("postgres://"));
+    for (address, limit) in [("connect_timeout=7", 7), ("connect_timeout=0", 3), ("postgres://", 3)] {
         assert_eq!(read(address, &[]).unwrap().timeout, seconds(limit));
     }
 }
@@ -107,7 +115,7 @@ fn mistyped_addresses_do_not_reveal_passwords() {
 fn password_file_is_read_for_each_connection() {
     use std::os::unix::fs::PermissionsExt as _;
     let file = std::env::temp_dir().join(format!("gristmill-pgpass-{}", std::process::id()));
-    let address = read("", &[("PGPASSFILE", file.to_str().unwrap())]).unwrap();
+    let address = read("postgres://", &[("PGPASSFILE", file.to_str().unwrap())]).unwrap();
     for password in ["one", "two"] {
         std::fs::write(&file, format!("localhost:5432:me:me:{password}")).unwrap();
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
