@@ -105,7 +105,7 @@ impl Drop for HostedCall {
             return;
         }
         if let Some(Unhandled { actor, messages }) = &mut *lock(left) {
-            if ending.has_begun() || actor.get_status() >= ActorStatus::Draining {
+            if ending.has_begun() || actor.get_status() >= ActorStatus::Stopping {
                 messages.insert(place.1, envelope);
             }
             return;
@@ -224,7 +224,7 @@ where
             envelope.reply.take().answer(Err(GrainError::new(ErrorCode::Unimplemented, problem)));
             return Ok(());
         }
-        let Some(admission) = self.mailbox.ending.admit() else {
+        let Some(_admission) = self.mailbox.ending.admit() else {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         };
         let waiting = self.mailbox.waiting.fetch_add(1, Ordering::Relaxed);
@@ -235,9 +235,8 @@ where
         self.idle_sweeps.store(0, Ordering::Relaxed);
         if let Err(returned) = self.actor.cast(A::Msg::from(HostedCall(Some((envelope, place))))) {
             // It has ended by itself. Dropping the message tells the caller.
+            lock(&self.mailbox.ending.reason).get_or_insert(DeactivationReason::Stopped);
             drop(returned);
-            drop(admission);
-            self.mailbox.ending.begin(DeactivationReason::Stopped);
         }
         Ok(())
     }
@@ -332,6 +331,17 @@ async fn within<T>(
     done.unwrap_or_else(|_| Err(TookTooLong(limit).into()))
 }
 
+/// Notices a kill during `post_start`, after which ractor drops the mailbox before it changes the status.
+struct EndOnDrop<'a>(Option<&'a Ending>);
+
+impl Drop for EndOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(ending) = self.0 {
+            ending.begin(DeactivationReason::Stopped);
+        }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("it took longer than {0:?}")]
 struct TookTooLong(Duration);
@@ -368,7 +378,10 @@ impl<A: Actor> Actor for Watched<A> {
     }
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
-        self.watch(async { self.actor.post_start(myself, state).await }).await
+        let mut killed = EndOnDrop(Some(&self.ending));
+        let done = self.watch(async { self.actor.post_start(myself, state).await }).await;
+        killed.0 = None;
+        done
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {

@@ -371,7 +371,7 @@ async fn an_actor_that_fails_during_a_delivery_keeps_order() {
     seen.has(&cluster, 5).await;
 }
 
-/// Kills itself after each note.
+/// Kills itself after each note, and its first activation while it starts.
 struct Killed(Arc<Seen>);
 
 impl Actor for Killed {
@@ -380,6 +380,15 @@ impl Actor for Killed {
     type Arguments = Arc<GrainContext>;
 
     async fn pre_start(&self, _: ActorRef<HostedCall>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
+        Ok(())
+    }
+
+    async fn post_start(&self, myself: ActorRef<HostedCall>, (): &mut ()) -> Result<(), ActorProcessingErr> {
+        if self.0.activations.fetch_add(1, Ordering::SeqCst) == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            myself.kill();
+            std::future::pending::<()>().await;
+        }
         Ok(())
     }
 
@@ -408,6 +417,42 @@ async fn a_killed_actor_leaves_notices_to_the_next_activation() {
         grain.notify::<u64>(number).await.unwrap();
     }
     seen.has(&cluster, 10).await;
+}
+
+/// Drains itself, and drops each message unopened.
+struct Ignoring(Arc<Seen>);
+
+impl Actor for Ignoring {
+    type Msg = HostedCall;
+    type State = ();
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(&self, _: ActorRef<HostedCall>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
+        // A loop would never let the paused clock advance.
+        assert!(self.0.activations.fetch_add(1, Ordering::SeqCst) < 10);
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<HostedCall>,
+        _call: HostedCall,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        Ok(myself.drain().map_err(|error| error.to_string())?)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_notice_that_an_actor_drops_is_not_delivered_again() {
+    let seen = Arc::new(Seen::default());
+    let shared = Arc::clone(&seen);
+    let kind = Kind::actor("ignoring", move || Ignoring(Arc::clone(&shared)));
+    let cluster = TestCluster::builder().members(1).kind(kind).start().await;
+    cluster.member(0).context().grain(("ignoring", "a")).notify(1_u64).await.unwrap();
+    // The paused clock advances only when nothing is left to do.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(seen.activations.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test(start_paused = true)]
