@@ -50,6 +50,10 @@ unique_subject = no
 policy = policy
 [policy]
 commonName = supplied
+[partial]
+issuingDistributionPoint = @only
+[only]
+onlyCA = TRUE
 END
 : > index
 ca() {
@@ -84,6 +88,8 @@ issue expired-self db.test expired-self "$CA $NAME" $PAST
 issue client-only db.test client-only "$NAME extendedKeyUsage=clientAuth"
 issue wrong-usage db.test root "$NAME keyUsage=cRLSign"
 issue critical db.test critical "$NAME 1.2.3.4=critical,DER:0500"
+issue netscape db.test root "$NAME nsCertType=client"
+issue proxy db.test root proxyCertInfo=language:id-ppl-anyLanguage
 issue ca-as-server db.test root "$CA $NAME"
 issue bare db.test intermediate $NAME
 issue chain db.test intermediate $NAME
@@ -111,6 +117,7 @@ cat carol.crt >> carol-signed.crt
 ca root -revoke revoked.crt
 ca root -gencrl -out root.crl
 ca root -gencrl -crl_lastupdate 20200101000000Z -crl_nextupdate 20200102000000Z -out stale.crl
+ca root -gencrl -crlexts partial -out partial.crl
 ca other -gencrl -out other.crl
 ca intermediate -gencrl -out both.crl
 cat root.crl >> both.crl

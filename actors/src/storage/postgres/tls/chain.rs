@@ -28,8 +28,8 @@ pub(super) struct Search<'a> {
 impl<'a> Search<'a> {
     /// The chain, from the server's certificate to the root.
     pub(super) fn run(&self, server: &'a Certificate<'a>) -> Result<Vec<&'a Certificate<'a>>, Rejection> {
-        if server.key_usage.is_some_and(|usage| usage & USAGE_TLS == 0) {
-            return Err(untrusted(server, "has a key usage that excludes TLS"));
+        if server.has_other_type || server.key_usage.is_some_and(|usage| usage & USAGE_TLS == 0) {
+            return Err(untrusted(server, "has a key usage or a type that excludes TLS servers"));
         }
         let (mut chain, mut budget) = (vec![server], MAX_SIGNATURES);
         self.extend(server, &mut chain, &mut budget)?;

@@ -33,6 +33,8 @@ pub(super) struct Certificate<'a> {
     pub(super) key_usage: Option<u8>,
     /// It has an extended key usage without `serverAuth`.
     pub(super) excludes_servers: bool,
+    /// It has a Netscape certificate type without `server`. For a CA that does not count.
+    pub(super) has_other_type: bool,
     pub(super) has_name_constraints: bool,
     pub(super) has_unknown_critical_extension: bool,
     alternative_names: Reader<'a>,
@@ -137,6 +139,8 @@ impl<'a> Certificate<'a> {
 
     fn add_extension(&mut self, id: &[u8], is_critical: bool, mut value: Reader<'a>) -> Option<()> {
         const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+        const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1, 1];
+        const PROXY: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 14];
         match id.strip_prefix(&[0x55, 0x1d]) {
             Some([14]) => self.key_id = value.read(OCTET_STRING),
             Some([15]) => self.key_usage = Some(*value.read(BIT_STRING)?.get(1)?),
@@ -159,7 +163,8 @@ impl<'a> Certificate<'a> {
             Some([31 | 32 | 33 | 36 | 54]) => {}
             Some([35]) => self.issuer_key_id = value.sequence()?.read(0x80),
             Some([37]) => self.excludes_servers = !value.sequence()?.any(|(_, purpose)| purpose == SERVER_AUTH),
-            _ => self.has_unknown_critical_extension |= is_critical,
+            _ if id == NETSCAPE_TYPE => self.has_other_type = value.read(BIT_STRING)?.get(1)? & 0x40 == 0,
+            _ => self.has_unknown_critical_extension |= is_critical || id == PROXY,
         }
         Some(())
     }
@@ -174,7 +179,9 @@ impl<'a> Crl<'a> {
         while !entries.0.is_empty() {
             serials.push(entries.sequence()?.read(INTEGER)?);
         }
-        let is_partial = extensions(fields, 0xa0)?.iter().any(|(_, is_critical, _)| *is_critical);
+        // The delta indicator and the issuing distribution point, which should be critical.
+        let limits = |id: &[u8]| matches!(id, [0x55, 0x1d, 27 | 28]);
+        let is_partial = extensions(fields, 0xa0)?.iter().any(|(id, is_critical, _)| *is_critical || limits(id));
         Some(Self { signed, issuer, this_update, next_update, serials, is_partial })
     }
 }
