@@ -51,6 +51,8 @@ pub struct PostgresStorage {
     queries: Arc<Semaphore>,
     /// Databases of before may have none, and not allow to make them.
     has_rows: bool,
+    /// The schema of its tables when it connected.
+    schema: Arc<str>,
     warns_of_durability: bool,
 }
 
@@ -116,8 +118,9 @@ impl PostgresStorage {
         let queries = Arc::new(Semaphore::new(connections.most().div_ceil(2)));
         let database = Arc::new(Database::new(connections));
         let has_rows = schema::prepare(&database).await.map_err(as_failed)?;
+        let schema = schema::in_use(&database).await.map_err(as_failed)?.unwrap_or_default().into();
         let (commits, scans) = Default::default();
-        Ok(Self { database, commits, scans, queries, has_rows, warns_of_durability: true })
+        Ok(Self { database, commits, scans, queries, has_rows, schema, warns_of_durability: true })
     }
 
     async fn read(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
@@ -398,6 +401,7 @@ impl GrainStorage for PostgresStorage {
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
         Box::pin(async move {
+            schema::check_unchanged(&self.database, &self.schema).await?;
             let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
             if self.warns_of_durability {
                 warnings.extend(durability::warnings(&self.database).await?);
@@ -407,9 +411,9 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
-        // The value of a new sequence is 1 before its first use, too.
-        const RAISE: &str = "SELECT CASE WHEN is_called OR $1 > 0
-            THEN setval('gristmill_appended', GREATEST(last_value, $1)) ELSE 0 END FROM gristmill_appended";
+        // The value of a new sequence is 1 before its first use, too. A needless `setval` could undo a `nextval`.
+        const RAISE: &str = "SELECT CASE WHEN $1 > last THEN setval('gristmill_appended', $1) ELSE last END
+            FROM (SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM gristmill_appended) AS counter (last)";
         Box::pin(async move {
             if !self.has_rows {
                 return Err(StorageError::NoTurns);

@@ -9,7 +9,7 @@ use gristmill::{
     ClusterIdentity, Commit, ErrorCode, GrainStorage, NewState, Order, PostgresStorage, RequestError, RowChange,
     StateChange, StorageError,
 };
-use tokio::io::{copy, copy_bidirectional, sink};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -270,6 +270,37 @@ async fn saving_goes_on_after_connections_fall_silent() {
     let took = save_at_last(&storage, "a").await;
     println!("saved after {took:?}");
     assert_eq!(save(&storage, "b").await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn saving_continues_after_silence_within_a_statement() {
+    const LAST: u8 = 0xfe;
+    let Some(server) = Server::shared().await else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (own, port) = (listener.local_addr().unwrap().port(), server.port);
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let (mut answers, mut server) = TcpStream::connect(("127.0.0.1", port)).await.unwrap().into_split();
+                let (mut requests, mut client) = client.into_split();
+                tokio::spawn(async move { copy(&mut answers, &mut client).await });
+                let mut buffer = vec![0; 65_536];
+                while let Ok(read @ 1..) = requests.read(&mut buffer).await {
+                    let cut = buffer[..read].windows(16).position(|bytes| bytes == [LAST; 16]);
+                    drop(server.write_all(&buffer[..cut.unwrap_or(read)]).await);
+                    if cut.is_some() {
+                        // Nothing more arrives, not even the end of the connection.
+                        std::future::pending::<()>().await;
+                    }
+                }
+            });
+        }
+    });
+    let url = server.create("half_sent", "").await.replace(&port.to_string(), &own.to_string()) + "?sslmode=disable";
+    let storage = PostgresStorage::builder(&url).connections(2).connect().await.unwrap();
+    let saved = storage.replace(&ClusterIdentity::new("account", "cut"), None, Some(record(1, &[LAST; 100]))).await;
+    assert!(matches!(saved, Err(StorageError::Failed(_))), "{saved:?}");
+    save_at_last(&storage, "a").await;
 }
 
 /// Passes connections on to a server, until it is aborted.

@@ -135,7 +135,8 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
     let Some(primary) = Server::start_with("cancelled", "synchronous_standby_names=absent").await else { return };
     let url = primary.url("postgres");
     PostgresStorage::connect(&format!("{url}?options=-csynchronous_commit%3Dlocal")).await.unwrap();
-    let (storage, admin) = (PostgresStorage::connect(&url).await.unwrap(), primary.session("postgres").await);
+    let quiet = format!("{url}?options=-cclient_min_messages%3Derror");
+    let (storage, admin) = (PostgresStorage::connect(&quiet).await.unwrap(), primary.session("postgres").await);
     for sql in [vec![], vec![Sql::new("SELECT 1")]] {
         let mut commit = Commit::new(None, vec![("key".into(), RowChange::Append("x".into()))]);
         commit.sql = sql;
@@ -144,6 +145,21 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
         let (outcome, ()) = tokio::join!(storage.commit(&commit), operator);
         assert!(matches!(&outcome, Err(StorageError::Failed(text)) if text.contains("cancelled")), "{outcome:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
+    let Some(primary) = Server::start("demoted").await else { return };
+    let (standby, admin) = (primary.standby().await, primary.session("postgres").await);
+    configure(&admin, "synchronous_standby_names", "*").await;
+    until_standby_is(&admin, "sync").await;
+    let storage = PostgresStorage::builder(&both(&primary, &standby)).connections(2).connect().await.unwrap();
+    promote(&standby).await;
+    assert!(matches!(save(&storage, "waits").await, Err(StorageError::Failed(_))));
+    // The connection of this read leads to the old primary.
+    assert_eq!(storage.load(&ClusterIdentity::new("account", "waits")).await, Ok(None));
+    configure(&admin, "default_transaction_read_only", "on").await;
+    save_at_last(&storage, "later").await;
 }
 
 /// Writes in each way that there is, until the future is dropped. Without the standby no write may succeed.

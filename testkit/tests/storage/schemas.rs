@@ -58,10 +58,50 @@ async fn a_schema_that_is_created_later_hides_no_state() {
         let storage = PostgresStorage::connect(&url).await.unwrap();
         save(&storage, "alice").await.unwrap();
         storage.execute_batch(script).await.unwrap();
-        let restarted = PostgresStorage::connect(&url).await.unwrap();
+        // The same path, as `ALTER ROLE` spells it.
+        let restarted = PostgresStorage::connect(&url.replace("app,public", "app,%5C%20public")).await.unwrap();
         assert!(has(&restarted, "alice").await, "{script}");
         assert_eq!(restarted.count_rows(b"s"..b"t").await, Ok(1), "{script}");
     }
+}
+
+#[tokio::test]
+async fn tables_that_hide_those_in_use_are_reported() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("hidden", "").await;
+    let first = PostgresStorage::connect(&url).await.unwrap();
+    first.execute_batch("CREATE SCHEMA test").await.unwrap();
+    assert!(first.check_configuration().await.is_ok());
+    PostgresStorage::connect(&with_path(&url, "test")).await.unwrap();
+    let error = first.check_configuration().await.unwrap_err().to_string();
+    assert!(error.contains("those of the schema test: put public first"), "{error}");
+}
+
+#[tokio::test]
+async fn a_schema_without_usage_is_not_skipped() {
+    let Some(server) = Server::shared().await else { return };
+    let url = with_path(&server.create("no_usage", "").await, "%22My,Shop%22,public");
+    let admin = server.session("no_usage").await;
+    let setup = r#"CREATE SCHEMA "My,Shop"; CREATE ROLE outsider LOGIN; GRANT CREATE ON SCHEMA public TO outsider"#;
+    admin.batch_execute(setup).await.unwrap();
+    save(&PostgresStorage::connect(&url).await.unwrap(), "alice").await.unwrap();
+    let url = url.replace("test@", "outsider@");
+    // The statements work in a session with another path.
+    let grant = async |message: String| admin.batch_execute(message.split_once("run: ").unwrap().1).await.unwrap();
+    grant(refusal(&url).await).await;
+    let storage = PostgresStorage::connect(&url).await.unwrap();
+    grant(storage.check_configuration().await.unwrap_err().to_string()).await;
+    assert!(has(&storage, "alice").await);
+}
+
+#[tokio::test]
+async fn tables_that_were_moved_in_part_are_refused() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("half_moved", "").await;
+    let script = "CREATE SCHEMA shop; ALTER TABLE gristmill_state SET SCHEMA shop";
+    PostgresStorage::connect(&url).await.unwrap().execute_batch(script).await.unwrap();
+    let error = refusal(&with_path(&url, "shop,public")).await;
+    assert!(error.contains("split between the schemas shop and public"), "{error}");
 }
 
 #[tokio::test]
@@ -123,6 +163,16 @@ async fn missing_privileges_are_named_with_their_grants() {
     }
     assert_eq!(storage.check_configuration().await, Ok(vec![]));
     save(&storage, "alice").await.unwrap();
+    admin.batch_execute("ALTER TABLE gristmill_state ENABLE ROW LEVEL SECURITY").await.unwrap();
+    grant(&storage.check_configuration().await.unwrap_err().to_string()).await;
+    assert!(has(&storage, "alice").await);
+    // Reading the counter must not set it, which could undo what a member does concurrently.
+    admin.batch_execute("GRANT SELECT ON gristmill_appended TO limited").await.unwrap();
+    assert_eq!(storage.appended(0).await, Ok(1));
+
+    admin.batch_execute("REVOKE SELECT ON pg_stat_activity FROM PUBLIC").await.unwrap();
+    let warnings = PostgresStorage::connect(&limited).await.unwrap().check_configuration().await.unwrap().concat();
+    assert!(warnings.contains("fsync is off") && warnings.contains("go unnoticed"), "{warnings}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

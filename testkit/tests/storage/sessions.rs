@@ -40,6 +40,8 @@ async fn sql_leaves_the_session_unchanged(storage: &PostgresStorage, role: &str)
         (&set_role, true),
         (&set_user, true),
         ("CREATE TEMP TABLE scratch (); LISTEN news; SELECT pg_advisory_lock(1)", true),
+        ("PREPARE seed AS SELECT 1", true),
+        ("PREPARE seed AS SELECT 2", true),
         ("BEGIN; SET search_path = ''; COMMIT; SET TimeZone = 'Asia/Tokyo'", true),
         ("BEGIN; INSERT INTO notes VALUES ('the script has no COMMIT')", true),
         ("SELECT pg_advisory_lock(1); INSERT INTO notes VALUES ('undone'); SELECT 1 / 0", false),
@@ -55,6 +57,8 @@ async fn sql_leaves_the_session_unchanged(storage: &PostgresStorage, role: &str)
         one_row(storage, statement).await;
         assert_eq!(session().await, before, "in a query: {statement}");
     }
+    execute(storage, Sql::new("UPDATE pg_settings SET setting = '' WHERE name = 'search_path'")).await.unwrap();
+    assert_eq!(session().await, before, "after an update of pg_settings");
     let notes = one_row(storage, "SELECT string_agg(text, ', ') AS notes FROM notes").await;
     assert_eq!(notes.get::<String>("notes").unwrap(), "the script has no COMMIT");
     save(storage, "alice").await.unwrap();
@@ -91,6 +95,27 @@ async fn sql_leaves_what_the_hook_of_a_pool_has_set() {
     let storage = PostgresStorage::with_pool(pool.build().unwrap()).await.unwrap();
     assert!(one_row(&storage, SESSION).await.get::<String>("session").unwrap().contains("Europe/Oslo off shop"));
     sql_leaves_the_session_unchanged(&storage, "of_pool").await;
+}
+
+#[tokio::test]
+async fn a_failed_reset_does_not_undo_or_repeat_the_commit() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("reset_fails", "").await;
+    // The reset calls this function.
+    let setup = "CREATE ROLE unlucky LOGIN; GRANT ALL ON SCHEMA public TO unlucky;
+        REVOKE ALL ON FUNCTION pg_advisory_unlock_all FROM PUBLIC;
+        CREATE TABLE payments AS SELECT 0 AS count; GRANT ALL ON payments TO unlucky";
+    PostgresStorage::connect(&url).await.unwrap().execute_batch(setup).await.unwrap();
+    server
+        .session("reset_fails")
+        .await
+        .batch_execute("GRANT ALL ON ALL TABLES IN SCHEMA public TO unlucky")
+        .await
+        .unwrap();
+    let storage = PostgresStorage::connect(&url.replace("test@", "unlucky@")).await.unwrap();
+    let pay = Sql::new("UPDATE payments SET count = count + 1 WHERE set_config('app.user', 'a', false) = 'a'");
+    assert_eq!(execute(&storage, pay).await, Ok(()));
+    assert_eq!(one_row(&storage, "SELECT count FROM payments").await.get("count"), Ok(1));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::connections::Permits;
@@ -19,6 +20,12 @@ use crate::sync::lock;
 
 /// The time between two checks of the server.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A session that waits for this process, whose packets were lost, ignores a cancellation.
+const STOP: &str = "CASE
+    WHEN wait_event_type = 'Client' THEN pg_terminate_backend(pid)
+    WHEN wait_event_type = 'Lock' OR NOT writes THEN pg_cancel_backend(pid)
+END";
 
 pub(super) struct Abandoned {
     /// The beginning of all comments of this process.
@@ -91,34 +98,37 @@ impl Abandoned {
         }
     }
 
-    /// If a check is due, forgets the transactions that have ended, and cancels those that read or wait for a lock.
+    /// If a check is due, forgets the transactions that have ended, and stops those that can be stopped safely.
     ///
     /// # Errors
     /// The connection has failed.
     pub(super) async fn check(&self, client: &Client, tag: &Tag) -> Result<(), Failure> {
         let Some(asked) = self.take_due() else { return Ok(()) };
         let values: Vec<_> = asked.iter().map(|(number, writes)| format!("({number}, {writes})")).collect();
-        // After SET ROLE the statements of the login role would be hidden.
-        let text = format!(
-            "{}SET LOCAL ROLE NONE;
-            SELECT number, CASE WHEN NOT writes OR wait_event_type = 'Lock' THEN pg_cancel_backend(pid) END
-            FROM (VALUES {}) AS abandoned (number, writes)
-            JOIN pg_stat_activity ON state = 'active' AND starts_with(query, '{}' || number || ' ')",
-            tag.comment,
-            values.join(", "),
-            self.prefix
-        );
-        let found = match in_time(Statement::limit(0), client.simple_query(&text)).await?.map_err(Failure::from) {
-            Ok(found) => found,
-            Err(failure) if failure.closes => return Err(failure),
-            // This user may not ask. To wait for an answer would stop all writes for good.
-            Err(_) => Vec::new(),
+        let select = async |what: &str| {
+            // After SET ROLE the statements of the login role would be hidden.
+            let text = format!(
+                "{}SET LOCAL ROLE NONE; SELECT {what} FROM (VALUES {}) AS abandoned (number, writes)
+                JOIN pg_stat_activity ON state <> 'idle' AND starts_with(query, '{}' || number || ' ')",
+                tag.comment,
+                values.join(", "),
+                self.prefix
+            );
+            match in_time(Statement::limit(0), client.simple_query(&text)).await? {
+                Ok(found) => Ok(found),
+                // Members warn of this. To wait for the privilege would stop all writes for good.
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(Vec::new()),
+                Err(error) => Err(Failure::from(error)),
+            }
         };
         let number = |message: &SimpleQueryMessage| match message {
             SimpleQueryMessage::Row(row) => row.get(0)?.parse::<u64>().ok(),
             _ => None,
         };
-        let running: Vec<_> = found.iter().filter_map(number).collect();
+        let running: Vec<_> = select("number").await?.iter().filter_map(number).collect();
+        if !running.is_empty() {
+            select(STOP).await?;
+        }
         let mut state = lock(&self.state);
         state.entries.retain_mut(|entry| {
             let runs = running.contains(&entry.number);

@@ -118,6 +118,11 @@ impl Connections {
         max_writers(self.most)
     }
 
+    /// Whether abandoned transactions have all rights to write.
+    pub(super) fn are_writes_blocked(&self) -> bool {
+        self.abandoned.writers() >= self.max_writers()
+    }
+
     pub(super) fn are_all_held(&self) -> bool {
         self.slots.available_permits() == 0
     }
@@ -172,7 +177,7 @@ impl Connections {
     /// Waits for the right to write. While abandoned transactions have all of them, the database counts as down.
     async fn writer(&self) -> Result<Option<OwnedSemaphorePermit>, Refused> {
         let blocked = async {
-            while self.abandoned.writers() < self.max_writers() {
+            while !self.are_writes_blocked() {
                 sleep(CHECK_INTERVAL).await;
             }
         };

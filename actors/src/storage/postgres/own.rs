@@ -5,11 +5,12 @@
 
 use std::error::Error as StdError;
 use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
@@ -146,7 +147,14 @@ async fn commit_all(
         None
     };
     let end = format!("{comment}{end}; {reset}");
-    match tokio::join!(client.batch_execute(&end), first_failure) {
+    let ended = async {
+        let mut answers = pin!(client.simple_query_raw(&end).await?);
+        answers.try_next().await?;
+        // The first answer decides. An error of the reset must not make a committed transaction run again.
+        while let Ok(Some(_)) = answers.try_next().await {}
+        Ok::<_, Error>(())
+    };
+    match tokio::join!(ended, first_failure) {
         (Ok(()), failed) => Ok(failed),
         (Err(error), _) => Err(match Failure::from(&error).fault {
             // By a deferred constraint.

@@ -14,7 +14,12 @@ use super::statement::{Access, Job, Statement, TRANSFER};
 use crate::storage::{Sql, StorageError};
 
 const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
-    SELECT pg_catalog.pg_advisory_unlock_all()";
+    SELECT pg_catalog.pg_advisory_unlock_all();
+    DO $reset$ DECLARE prepared TEXT; BEGIN
+        FOR prepared IN SELECT name FROM pg_catalog.pg_prepared_statements WHERE from_sql LOOP
+            EXECUTE pg_catalog.format('DEALLOCATE %I', prepared);
+        END LOOP;
+    END $reset$";
 
 /// Writes the statements that restore what a pooler or the hook of a pool has set.
 const SETTINGS: &str = "SELECT format('SELECT pg_catalog.set_config(%L, %L, false)', name, current_setting(name))
@@ -73,10 +78,12 @@ pub(super) async fn reset(client: &Client, comment: &str) -> Result<String, Fail
     Ok([RESET].into_iter().chain(restore).collect::<Vec<_>>().join("; "))
 }
 
-/// Whether a statement calls a function whose effect outlasts the transaction. A false alarm only costs time.
+/// Whether a statement may have an effect that outlasts the transaction. A false alarm only costs time.
 pub(super) fn outlasts_transaction(sql: &Sql) -> bool {
     let text = sql.text().to_ascii_lowercase();
-    text.contains("advisory_lock") || text.split("set_config").skip(1).any(|call| !is_local(call))
+    text.contains("advisory_lock")
+        || text.contains("pg_settings")
+        || text.split("set_config").skip(1).any(|call| !is_local(call))
 }
 
 /// Whether the arguments of `set_config` at the beginning of the text end with `true`.

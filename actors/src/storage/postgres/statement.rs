@@ -28,6 +28,9 @@ pub(super) const TRANSFER: Duration = Duration::from_secs(60);
 /// How long a check of abandoned transactions waits for a free connection before it makes room for one.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How often the primary is searched for while abandoned transactions block all writes.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
+
 pub(super) type Values = Vec<(Box<dyn ToSql + Sync + Send>, Type)>;
 
 /// A statement with its values.
@@ -158,6 +161,7 @@ impl Database {
 
 /// Checks abandoned transactions when no other statement does. Ends with the last of them, or with the storage.
 async fn monitor(database: Weak<Database>) {
+    let mut reconnected = Instant::now();
     while let Some(database) = database.upgrade().filter(|it| it.connections.abandoned.needs_monitor()) {
         let connections = &database.connections;
         let mut lease = std::pin::pin!(connections.get(Access::Read, Patience::of_caller()));
@@ -171,6 +175,13 @@ async fn monitor(database: Weak<Database>) {
         if let Ok(lease) = lease {
             let tag = connections.abandoned.tag();
             match connections.abandoned.check(lease.client(), &tag).await {
+                // No write can find out that there is a new primary, but a new connection does.
+                Ok(()) if connections.are_writes_blocked() && reconnected.elapsed() >= RECONNECT_INTERVAL => {
+                    // The server needs a moment to end the session.
+                    let _permits = lease.fail();
+                    sleep(CHECK_INTERVAL).await;
+                    reconnected = Instant::now();
+                }
                 Ok(()) => lease.keep(),
                 Err(_) => _ = connections.abandoned.add(&tag, lease.fail()),
             }

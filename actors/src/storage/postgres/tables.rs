@@ -139,7 +139,9 @@ impl Request for Commit {
             values.push(value.map(|value| value.to_vec()));
         }
         Statement {
-            text: "SELECT gristmill_commit_1($1, $2, $3, $4, $5, $6, $7, $8, $9)",
+            // Only a warning shows that the wait for a synchronous standby was cancelled.
+            text: "SELECT set_config('client_min_messages', 'warning', TRUE),
+                gristmill_commit_1($1, $2, $3, $4, $5, $6, $7, $8, $9)",
             values: vec![
                 (Box::new(kinds), Type::TEXT_ARRAY),
                 (Box::new(identities), Type::TEXT_ARRAY),
