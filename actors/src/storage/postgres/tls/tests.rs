@@ -50,7 +50,7 @@ async fn server_must_have_the_key_of_its_certificate() {
 
 #[tokio::test]
 async fn sslsni_decides_whether_the_name_is_sent() {
-    assert_eq!(handshake("", 1).await, Ok(Some("db.test".into())));
+    assert_eq!(handshake("postgres://", 1).await, Ok(Some("db.test".into())));
     assert_eq!(handshake("sslsni=0", 1).await, Ok(None));
 }
 
