@@ -156,7 +156,8 @@ fn main() {
         if wanted("PostgreSQL")
             && let Some(server) = Server::start_with("data", "fsync=on").await
         {
-            let storage = PostgresStorage::connect(&server.create("data", "").await).await.unwrap();
+            let storage =
+                PostgresStorage::connect(&(server.create("data", "").await + "?sslmode=disable")).await.unwrap();
             storage.execute_batch(&before("convert_to(chr(10) || chr(7) || SELLER, 'UTF8')")).await.unwrap();
             measure("PostgreSQL", storage).await;
         }

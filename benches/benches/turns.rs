@@ -88,6 +88,8 @@ struct Sides {
 
 impl Sides {
     async fn start(url: &str) -> Arc<Self> {
+        // Without TLS, as the baseline.
+        let url = &format!("{url}?sslmode=disable");
         let storage = PostgresStorage::builder(url).connections(CONNECTIONS).connect().await.unwrap();
         let config = ClusterConfig::builder("bench").storage(storage.clone()).kind(Ledger::kind(Ledger::default));
         let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();

@@ -28,8 +28,8 @@ impl Database {
         authority.rsplit('@').next().unwrap()
     }
 
-    /// The URL with the address of a proxy. It must not enable TLS, because the proxy inspects the requests.
+    /// The URL with the address of a proxy. It disables TLS, because the proxy inspects the requests.
     pub(crate) fn url_through(&self, proxy: &str) -> String {
-        self.url.replacen(self.address(), proxy, 1)
+        self.url.replacen(self.address(), proxy, 1) + "?sslmode=disable"
     }
 }
