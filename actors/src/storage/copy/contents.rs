@@ -83,7 +83,7 @@ pub(super) fn or_none<T: Default>(read: Result<T, StorageError>) -> Result<T, St
     }
 }
 
-/// How the data of one storage relates to that of another. The greater of two results stands for both.
+/// The result of comparing one storage with another. Results are combined by taking their maximum.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Comparison {
     Empty,
