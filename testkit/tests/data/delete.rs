@@ -232,14 +232,18 @@ impl<'a> Shop<'a> {
 
     /// The rows of all tables that contain this name.
     async fn search(&self, name: &str) -> BTreeSet<String> {
-        let (rows, in_hex) = (dump(self.database).await, hex(name.as_bytes()));
-        rows.into_iter().filter(|row| row.contains(name) || row.contains(&in_hex)).collect()
+        dump(self.database).await.into_iter().filter(|row| mentions(row, name)).collect()
     }
 
+    /// Reads the tables once, because the neighbor's rows can change between two reads.
     async fn assert_deleted(&self) {
-        let (all, neighbor) = (self.search(NAME).await, self.search(NEIGHBOR).await);
-        assert_eq!(Vec::from_iter(all.difference(&neighbor).take(5)), Vec::<&String>::new());
+        let left = self.search(NAME).await.into_iter().filter(|row| !mentions(row, NEIGHBOR));
+        assert_eq!(Vec::from_iter(left.take(5)), Vec::<String>::new());
     }
+}
+
+fn mentions(row: &str, name: &str) -> bool {
+    row.contains(name) || row.contains(&hex(name.as_bytes()))
 }
 
 /// The rows of all tables, with binary values in hexadecimal.
