@@ -1,5 +1,5 @@
 # For `promtool test rules`. Each rule fires for the job "ill", and stays quiet for "well", which comes close.
-rule_files: [../docs/guide/alerts.yml]
+rule_files: [../docs/operations/alerts.yml]
 tests:
   - interval: 1m
     input_series:

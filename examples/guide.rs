@@ -12,31 +12,31 @@ mod guide {
     struct Queries;
     #[doc = include_str!("../docs/guide/tables.md")]
     struct Tables;
-    #[doc = include_str!("../docs/guide/sqlite.md")]
+    #[doc = include_str!("../docs/operations/sqlite.md")]
     struct Sqlite;
-    #[doc = include_str!("../docs/guide/postgres.md")]
+    #[doc = include_str!("../docs/operations/postgres.md")]
     struct Postgres;
-    #[doc = include_str!("../docs/guide/postgres-connections.md")]
+    #[doc = include_str!("../docs/operations/postgres-connections.md")]
     struct PostgresConnections;
-    #[doc = include_str!("../docs/guide/time.md")]
+    #[doc = include_str!("../docs/guide/scheduling.md")]
     struct Time;
     #[doc = include_str!("../docs/guide/errors.md")]
     struct Errors;
     #[doc = include_str!("../docs/guide/testing.md")]
     struct Testing;
-    #[doc = include_str!("../docs/guide/deploying.md")]
+    #[doc = include_str!("../docs/operations/deploying.md")]
     struct Deploying;
-    #[doc = include_str!("../docs/guide/security.md")]
+    #[doc = include_str!("../docs/operations/security.md")]
     struct Security;
-    #[doc = include_str!("../docs/guide/from-protoactor-go.md")]
+    #[doc = include_str!("../docs/migrating/from-protoactor-go.md")]
     struct FromProtoactorGo;
-    #[doc = include_str!("../docs/guide/from-ractor.md")]
+    #[doc = include_str!("../docs/migrating/from-ractor.md")]
     struct FromRactor;
     #[doc = include_str!("../docs/guide/nodes.md")]
     struct Nodes;
     #[doc = include_str!("../docs/guide/topics.md")]
     struct Topics;
-    #[doc = include_str!("../docs/guide/running.md")]
+    #[doc = include_str!("../docs/operations/monitoring.md")]
     struct Running;
     #[doc = include_str!("../docs/guide/grpc.md")]
     struct Grpc;

@@ -20,7 +20,7 @@
 //! | `/`, `/metrics`, `GET /api/…` | the page, metrics for Prometheus, JSON documents | a [`Role::Viewer`] |
 //! | `POST /api/…` | drains a member, lets it host again, ends a grain | a [`Role::Operator`] and a token |
 //!
-//! Nothing runs between requests. `docs/guide/running.md` in the repository says what to look at, and `docs/admin.md`
+//! Nothing runs between requests. `docs/operations/monitoring.md` in the repository says what to look at, and `docs/admin.md`
 //! lists the documents and the metrics.
 
 mod access;

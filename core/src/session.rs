@@ -25,7 +25,7 @@
 //! ([`Event::MetAnother`]); the word of a stranger is never more than a [`Refusal`].
 //!
 //! With TLS the transcript ends with a value that only the two ends of the session have, so no proof can be passed on
-//! to another session. `docs/guide/security.md` says what an attacker can still do.
+//! to another session. `docs/operations/security.md` says what an attacker can still do.
 //!
 //! The shell draws the nonce, sends each [`Effect::Send`], decodes at most 4 KiB for each frame, answers
 //! [`Effect::Admit`], and gives up after a deadline of its choice.

@@ -25,7 +25,7 @@
 //! Partitions; members that were declared dead and still run; grains that outlast the grace of a shutdown; newcomers
 //! that do not know each other yet when all other members are gone.
 //!
-//! The simulator checks it in random histories: see `docs/simulation.md`.
+//! The simulator checks it in random histories: see `docs/internals/simulation.md`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

@@ -207,24 +207,24 @@ fn deploy(mut platform: Platform<'_>) {
 
 #[test]
 fn the_guide_shows_the_deployment() {
-    let manifest = include_str!("../../../docs/guide/kubernetes/deployment.yaml");
-    assert!(include_str!("../../../docs/guide/deploying.md").contains(manifest));
+    let manifest = include_str!("../../../docs/operations/kubernetes/deployment.yaml");
+    assert!(include_str!("../../../docs/operations/deploying.md").contains(manifest));
 }
 
 #[test]
 fn the_deployment_of_the_guide_works() {
-    on_platform(include_str!("../../../docs/guide/kubernetes/deployment.yaml"), deploy);
+    on_platform(include_str!("../../../docs/operations/kubernetes/deployment.yaml"), deploy);
 }
 
 #[test]
 fn the_stateful_set_of_the_guide_works() {
-    on_platform(include_str!("../../../docs/guide/kubernetes/statefulset.yaml"), deploy);
+    on_platform(include_str!("../../../docs/operations/kubernetes/statefulset.yaml"), deploy);
 }
 
 /// Each pod has a name of its own, which is published when the pod is ready, and the next one starts then.
 #[test]
 fn the_first_pod_starts_before_any_name_exists() {
-    let manifest = include_str!("../../../docs/guide/kubernetes/statefulset.yaml")
+    let manifest = include_str!("../../../docs/operations/kubernetes/statefulset.yaml")
         .replace("publishNotReadyAddresses: true", "publishNotReadyAddresses: false")
         .replace("podManagementPolicy: Parallel", "podManagementPolicy: OrderedReady")
         .replace("shop:7711", "shop-0.shop:7711,shop-1.shop:7711");

@@ -179,7 +179,7 @@ async fn missing_privileges_are_named_with_their_grants() {
 async fn the_privileges_of_the_guide_are_enough() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("guide", "").await;
-    let guide = include_str!("../../../docs/guide/postgres.md");
+    let guide = include_str!("../../../docs/operations/postgres.md");
     let mut scripts = guide.split("```sql\n").skip(1).map(|block| block.split_once("```").unwrap().0);
     let admin = server.session("guide").await;
     admin.batch_execute("CREATE ROLE shop LOGIN; CREATE ROLE shop_member LOGIN").await.unwrap();
