@@ -1,4 +1,4 @@
-//! One node of a cluster, from its start to its end.
+//! Layer 9: one node of a cluster, from its start to its end.
 //!
 //! [`ClusterActor`] is the root: spawn it like any ractor actor and ask it for a [`ClusterContext`], or call
 //! [`ClusterActor::start_member`], which does both. It starts the parts in the order listener, gossip, member list,
@@ -7,12 +7,10 @@
 //! opposite order, within a bounded time even if no peer answers.
 
 mod actor;
-mod agreement;
-mod claim;
-mod life;
+pub(crate) mod config;
+mod instance;
 mod rejoin;
-mod router;
-mod storage_check;
+mod settings_check;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +20,13 @@ use ractor::{Actor, ActorRef, RpcReplyPort, SpawnErr};
 use tokio::sync::SetOnce;
 
 pub use self::actor::ClusterState;
-#[cfg(test)]
-pub(crate) use self::router::Router;
-use crate::config::{ClusterConfig, ConfigError};
-use crate::context::ClusterContext;
-use crate::event::FenceReason;
+use crate::cluster::config::{ClusterConfig, ConfigError};
+use crate::node::context::ClusterContext;
 use crate::node::{Change, Role};
-use crate::provider::ProviderError;
-use crate::ractor_features::local_message;
+use crate::runtime::ractor_features::local_message;
+use crate::runtime::tasks::TaskPanic;
+use crate::system::provider::ProviderError;
+use crate::telemetry::event::FenceReason;
 
 /// The root actor of a node. Spawn it with [`ClusterArguments`].
 #[derive(Debug, Clone, Copy, Default)]
@@ -84,16 +81,18 @@ local_message!(ClusterMessage);
 #[derive(Debug)]
 pub struct Internal(News);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 enum News {
     /// This node was fenced: it shuts down at once or rejoins, as configured.
     Fenced,
-    /// An operator has ordered another life.
+    /// An operator has ordered another instance.
     Change(Change),
     /// The task that rejoins has ended.
     Rejoined,
     /// The task that stops all parts has ended.
     Stopped,
+    /// The server for health checks has panicked.
+    Panicked(TaskPanic),
 }
 
 impl ClusterMessage {

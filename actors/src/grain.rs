@@ -1,4 +1,4 @@
-//! Grains: what users write, and what runs them.
+//! Layer 7: grains: what users write, and what runs them.
 //!
 //! A grain is an actor that exists by name: a message to a [`ClusterIdentity`] finds it activated on the member that
 //! owns the identity. An activation handles one message at a time. It runs in a light cell:
@@ -12,12 +12,18 @@
 //!        └────────► Gone                   Gone: only now may the identity be activated again
 //! ```
 //!
-//! The rest of a node knows a cell only by its [`Door`](crate::call::Door). [`Kind::actor`] hosts a ractor actor behind
-//! the same door.
+//! The rest of a node knows a cell only by its [`ActivationHandle`](crate::call::ActivationHandle). [`Kind::actor`] hosts a ractor actor behind
+//! the same handle.
 
 mod cell;
+pub(crate) mod durable;
+#[doc(hidden)]
+pub mod generated;
 mod hosted;
 mod kind;
+mod schedule;
+pub(crate) mod service;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -28,19 +34,21 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
+use gristmill_storage::internal::since_1970;
+use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 pub use self::hosted::{Answer, HostedCall};
-pub use self::kind::{Kind, OnPanic};
-use crate::ClusterContext;
+pub use self::kind::Kind;
+pub use self::settings::OnPanic;
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::read_error;
+use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{Call, Envelope, GrainError, Reply};
+use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
-use crate::record::Outcome;
-use crate::storage::{Sql, SqlRow, StorageError};
-use crate::sync::lock;
-use crate::timer::since_1970;
-use crate::trace::{CallSpan, Relation, Side};
+use crate::runtime::sync::lock;
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -50,7 +58,7 @@ pub use gristmill_core::placement::DeactivationReason;
 ///
 /// The node that activates it calls, in this order: the kind's factory, [`on_activate`](Self::on_activate), then
 /// [`receive`](Self::receive) for each message, and [`on_deactivate`](Self::on_deactivate) at the end of a drained
-/// life. A panic in any of them is caught; see [`OnPanic`].
+/// instance. A panic in any of them is caught; see [`OnPanic`].
 pub trait Grain: Send + 'static {
     /// Runs before the first message. An error, or a panic, fails the activation and is told to every waiting caller.
     /// After [`Unavailable`](crate::ErrorCode) or `Aborted`, which includes state that could not be loaded, the callers
@@ -231,7 +239,7 @@ impl GrainContext {
     /// # Errors
     /// [`StorageError::Statement`] if it is wrong or would change something; else see [`StorageError`].
     pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, StorageError> {
-        self.driver().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(StorageError::of_reading)
+        self.driver().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(read_error)
     }
 
     /// The context of one turn, which has begun.
@@ -251,7 +259,7 @@ impl GrainContext {
     /// The span in which a message is handled.
     #[inline]
     fn span(&self, message: &Envelope) -> Option<Box<CallSpan>> {
-        self.cluster.life().config.propagator.as_ref()?;
+        self.cluster.instance().config.propagator.as_ref()?;
         let side = if message.origin.deadline.is_some() { Side::Server } else { Side::Consumer };
         let link = self.known_driver().and_then(|driver| driver.turn(|turn| turn.trace_link.take())?);
         let relation = link.as_deref().map_or(Relation::ChildOf(message.origin.trace()), Relation::LinkedTo);
@@ -260,7 +268,7 @@ impl GrainContext {
 
     /// Writes down an error of this grain, for operators.
     fn failed(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
-        self.cluster.life().records.failures.add(&self.identity, method, outcome, error);
+        self.cluster.instance().telemetry.failure(&self.identity, method, outcome, error);
         span.inspect(|span| span.failed(outcome, error));
     }
 

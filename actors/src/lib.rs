@@ -74,7 +74,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Of two macros with one name, `macro_use` takes the last. So `#[async_trait]` is that of ractor if its feature
-// `async-trait` is enabled, and otherwise changes nothing. See `ractor_features`.
+// `async-trait` is enabled, and otherwise changes nothing. See `runtime::ractor_features`.
 #[allow(unused_imports, reason = "shadowed with the feature")]
 #[macro_use(async_trait)]
 extern crate gristmill_macros as _;
@@ -82,140 +82,60 @@ extern crate gristmill_macros as _;
 #[macro_use]
 extern crate ractor as _;
 
-mod address;
+// The layers, lowest first. A module imports only from those before it; `tests/layers.rs` checks this.
+mod runtime;
+
 mod call;
-mod cluster;
-mod config;
-mod context;
-mod event;
-mod find;
-#[doc(hidden)]
-pub mod generated;
-mod gossip;
-mod grain;
-mod health;
-mod index;
-mod indexer;
-mod inquiry;
-mod key;
-mod kinds;
-mod member_list;
-mod metrics;
+
+mod telemetry;
+
 mod node;
-mod operator;
-mod persistence;
-mod pid_cache;
-mod placement;
-mod provider;
-mod ractor_features;
-mod record;
-mod reminder;
-mod remoting;
-pub mod report;
+
 mod request;
-mod rows;
-mod service;
-mod settings;
-mod state;
-mod storage;
-mod sync;
+
+mod persistence;
+
+mod grain;
+
+mod system;
+
+mod cluster;
+
+mod api;
+
 #[cfg(test)]
 mod test_node;
-mod timer;
-mod topic;
-mod trace;
-mod turn;
 
-pub use call::{Call, DecodeError, ErrorCode, GrainError, NamedMessage, Reply};
-pub use cluster::{
-    Cluster, ClusterActor, ClusterArguments, ClusterMessage, ClusterState, Shutdown, ShutdownError, StartError,
-};
-pub use config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
-pub use context::{ClusterContext, NotRunning, Unhealthy};
-pub use event::{ClusterEvent, EventStream, FenceReason, Operation, TopologyApplyError, TopologyPart};
-pub use find::{Find, FindError, Page};
-pub use gossip::{ClusterGossip, ConsensusError, ConsensusHandle, GossipError, GossipUpdate, GossipUpdates};
-pub use grain::{Answer, DeactivationReason, Grain, GrainContext, HostedCall, Kind, OnPanic};
 #[doc(inline)]
-pub use gristmill_core::gossip::SetRefusal;
-#[doc(inline)]
-pub use gristmill_core::membership::{
-    Accusation, Downing, Evidence, Explanation, Fence, JoinError, QuarantineReason, RefusedBecause, SeedFailure,
-    SuspicionOutcome,
-};
-#[doc(inline)]
-pub use gristmill_core::request::{NotDeliveredReason, Unresolved};
-#[doc(inline)]
-pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
-#[doc(inline)]
-pub use gristmill_core::topology::{InvalidTopology, Topology, TopologyUpdated};
-#[doc(inline)]
-pub use gristmill_core::transaction::DurableCallStatus;
-#[doc(inline)]
-pub use gristmill_core::{Address, KindName, Member, MemberStatus, Timestamp};
 pub use gristmill_macros::grain;
 #[doc(inline)]
-pub use gristmill_messages::{
-    ActivationEpoch, ActivationId, ClusterIdentity, InvalidId, InvalidIdentity, MemberId, TopologyHash, TopologyVersion,
-};
-#[doc(inline)]
-pub use gristmill_transport::{Certificates, MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig};
-pub use health::Health;
-pub use index::Index;
-pub use key::{Key, TupleKey};
-pub use metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
-pub use node::MemberInfo;
-pub use operator::{DrainPlan, Operator, OperatorError, Returned};
-pub use persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
-pub use provider::{ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList};
-pub use request::{GrainClient, GrainRef, RequestError, Undelivered};
-pub use rows::Rows;
-pub use service::ProtoService;
-pub use settings::{OnEviction, Timing};
-pub use state::State;
-/// Needs the feature `sqlite`.
-///
-#[cfg(feature = "sqlite")]
-pub use storage::SqliteStorage;
-pub use storage::{
-    Commit, FromSqlValue, GrainStorage, MemoryStorage, NewState, Order, Record, Reminder, RowChange, Sql, SqlRow,
-    SqlValue, StateChange, StorageError, StorageFuture, copy_storage,
-};
-/// Needs the feature `postgres`.
-///
-#[cfg(feature = "postgres")]
-pub use storage::{PostgresBuilder, PostgresStorage};
-/// Needs the feature `redb`.
-///
-#[cfg(feature = "redb")]
-pub use storage::{RedbBuilder, RedbStorage};
-pub use topic::Subscription;
-pub use trace::Propagator;
-pub use turn::{GrainCall, Later, Sent, Turn};
+pub use gristmill_messages::ClusterIdentity;
 // Their types are in public signatures.
 pub use {prost, prost_types, ractor};
 
-/// The parts of a [`Timing`], to change one of its presets.
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use gristmill::timing::{MembershipConfig, RetryPolicy};
-/// use gristmill::{ClusterConfig, Timing};
-///
-/// let membership = MembershipConfig { join_timeout: Duration::from_secs(60), ..MembershipConfig::lan() };
-/// let retry = RetryPolicy { max: Duration::from_millis(500), ..RetryPolicy::lan() };
-/// let timing = Timing { membership, retry, ..Timing::lan() };
-/// assert!(ClusterConfig::builder("shop").timing(timing).build().is_ok());
-/// ```
-pub mod timing {
-    #[doc(inline)]
-    pub use gristmill_core::gossip::Config as GossipConfig;
-    #[doc(inline)]
-    pub use gristmill_core::membership::Config as MembershipConfig;
-    #[doc(inline)]
-    pub use gristmill_core::request::RetryPolicy;
-}
+pub use self::api::{
+    calls, discovery, durable, hosting, membership, monitoring, network, pubsub, query, storage, timing,
+};
+// Every item of these modules is available at the root too, where it is hidden to keep the front page short.
+#[doc(hidden)]
+pub use self::api::{
+    calls::*, discovery::*, durable::*, hosting::*, membership::*, monitoring::*, network::*, pubsub::*, query::*,
+    storage::*,
+};
+pub use self::call::request_error::RequestError;
+pub use self::call::{Call, ErrorCode, GrainError, Reply};
+pub use self::cluster::config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
+pub use self::cluster::{Cluster, ClusterActor, Shutdown, ShutdownError, StartError};
+pub use self::grain::durable::rows::Rows;
+pub use self::grain::durable::state::State;
+pub use self::grain::durable::turn::Turn;
+#[doc(hidden)]
+pub use self::grain::generated;
+pub use self::grain::{Grain, GrainContext, Kind};
+pub use self::node::context::ClusterContext;
+pub use self::node::settings::Timing;
+pub use self::request::{GrainClient, GrainRef};
+pub use self::system::admin::report;
 
 /// Runs the code of the README.
 #[cfg(doctest)]

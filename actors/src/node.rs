@@ -1,14 +1,15 @@
-//! What the parts of one node share: tables that are read in place, and the inboxes and messages of the actors.
+//! Layer 4: what the parts of one node share: tables that are read in place, and the inboxes and messages of the actors.
 //!
 //! It imports no actor, so that each actor can be read without the others.
 
-mod backlog;
+pub(crate) mod context;
 mod inbox;
-mod lease;
+pub(crate) mod index;
 mod message;
-mod pid_cache;
-mod send_queue;
-mod under_way;
+pub(crate) mod peers;
+pub(crate) mod settings;
+pub(crate) mod store;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,25 +28,28 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::backlog::{Backlog, Late};
 pub(crate) use self::inbox::{Inbox, PLACES, PeerRequest, not_delivered};
-pub(crate) use self::lease::Lease;
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
     Answered, Applied, DeliveryMessage, GossipMessage, MemberListMessage, NotFollowed, NotJoined, PidCacheMessage,
     PlacementMessage, Published, Update, Values,
 };
-pub(crate) use self::pid_cache::{Pid, PidCache, Place};
-pub(crate) use self::send_queue::{Begun, Dequeued, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent};
-pub(crate) use self::under_way::Entered;
-use self::under_way::UnderWay;
-use crate::call::{Door, Ended};
-use crate::event::{ClusterEvent, Events, FenceReason};
-use crate::kinds::DRAINED;
-use crate::metrics::Metrics;
-use crate::record::Records;
-use crate::remoting::Remoting;
-use crate::settings::Settings;
+pub(crate) use self::tables::backlog::{Backlog, Late};
+pub(crate) use self::tables::in_flight::Entered;
+use self::tables::in_flight::InFlight;
+pub(crate) use self::tables::lease::Lease;
+pub(crate) use self::tables::locations::{Pid, PidCache, Place};
+pub(crate) use self::tables::send_queue::{
+    Begun, Dequeued, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
+};
+use crate::call::request_error::RequestError;
+use crate::call::reserved::DRAINED;
+use crate::call::{ActivationHandle, Ended};
+use crate::node::peers::Peers;
+use crate::node::settings::Settings;
+use crate::telemetry::Telemetry;
+use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
+use crate::telemetry::statistics::Statistics;
 
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +70,7 @@ pub(crate) struct Block {
 /// A publication that waits to be sent to its topic.
 pub(crate) struct Publication {
     pub(crate) batch: Vec<u8>,
-    pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, crate::RequestError>>,
+    pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, RequestError>>,
 }
 
 /// One node of a cluster.
@@ -82,15 +86,13 @@ pub(crate) struct Node {
     /// Changes when the placement has applied a new view.
     pub(crate) view_applied: watch::Sender<()>,
     /// The running grains; written by the directory alone.
-    pub(crate) doors: DashMap<ActivationId, Arc<dyn Door>, FxBuildHasher>,
+    pub(crate) activations: DashMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) backlog: Backlog,
     pub(crate) send_queues: SendQueues,
-    pub(crate) remoting: Remoting,
-    pub(crate) events: Events,
-    pub(crate) metrics: Metrics,
-    pub(crate) records: Arc<Records>,
-    pub(crate) under_way: UnderWay,
+    pub(crate) peers: Peers,
+    pub(crate) telemetry: Telemetry,
+    pub(crate) in_flight: InFlight,
     /// The runtime of the node's start, where its grains run.
     pub(crate) runtime: Handle,
     /// For the blocked members of the view; written by the member list alone, before the view.
@@ -118,9 +120,9 @@ pub(crate) struct Node {
     stopping: AtomicBool,
     /// It hands over its grains before it stops, as in a graceful shutdown.
     pub(crate) drains: AtomicBool,
-    /// It is being drained, or is to host again: another life follows this one.
+    /// It is being drained, or is to host again: another instance follows this one.
     pub(crate) returns: AtomicBool,
-    /// The next life of this node, with another id.
+    /// The next instance of this node, with another id.
     successor: OnceLock<Arc<Node>>,
 }
 
@@ -128,7 +130,7 @@ pub(crate) struct Node {
 pub(crate) struct Parts {
     /// Tells the root that this node was fenced.
     pub(crate) fenced: Box<dyn Fn() + Send + Sync>,
-    /// Tells the root to begin another life.
+    /// Tells the root to begin another instance.
     pub(crate) change: Box<dyn Fn(Change) + Send + Sync>,
     pub(crate) member_list: Inbox<MemberListMessage>,
     pub(crate) gossip: Inbox<GossipMessage>,
@@ -138,11 +140,11 @@ pub(crate) struct Parts {
     pub(crate) delivery: Inbox<DeliveryMessage>,
 }
 
-/// What a member is to be in its next life.
+/// What a member is to be in its next instance.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Change {
     pub(crate) hosts: bool,
-    /// For the grains of this life, and for its calls.
+    /// For the grains of this instance, and for its calls.
     pub(crate) grace: Duration,
 }
 
@@ -187,9 +189,9 @@ impl Node {
         me: Member,
         role: Role,
         config: Settings,
-        remoting: Remoting,
+        peers: Peers,
         events: Events,
-        records: Arc<Records>,
+        records: Arc<Statistics>,
     ) -> Self {
         let (metrics, without_storage) = (config.metrics, config.storage.is_none());
         Self {
@@ -203,13 +205,11 @@ impl Node {
             lease: Lease::new(),
             view: ArcSwap::default(),
             view_applied: watch::Sender::default(),
-            doors: DashMap::default(),
-            remoting,
-            events,
+            activations: DashMap::default(),
+            peers,
             runtime: Handle::current(),
-            metrics: Metrics::new(metrics),
-            records,
-            under_way: UnderWay::default(),
+            telemetry: Telemetry::new(metrics, events, records),
+            in_flight: InFlight::default(),
             returns: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
@@ -243,13 +243,13 @@ impl Node {
     }
 
     /// A running grain of this node.
-    pub(crate) fn door(&self, activation: ActivationId) -> Option<Arc<dyn Door>> {
-        Some(Arc::clone(&*self.doors.get(&activation)?))
+    pub(crate) fn activation_handle(&self, activation: ActivationId) -> Option<Arc<dyn ActivationHandle>> {
+        Some(Arc::clone(&*self.activations.get(&activation)?))
     }
 
     /// The address of a running grain of this node.
     pub(crate) fn local_pid(&self, activation: ActivationId) -> Option<Pid> {
-        Some(Pid::Local { activation, door: self.door(activation)? })
+        Some(Pid::Local { activation, handle: self.activation_handle(activation)? })
     }
 
     /// Adds an activation to the PID cache from outside the PID cache actor.
@@ -258,7 +258,7 @@ impl Node {
         self.pids.insert(identity, pid.clone());
         // If the activation or its member is gone by now, the cache may have been cleared before the insertion.
         let exists = match &pid {
-            Pid::Local { activation, .. } => self.doors.contains_key(activation),
+            Pid::Local { activation, .. } => self.activations.contains_key(activation),
             Pid::Remote { endpoint, .. } => self.view.load().topology().member(endpoint.peer()).is_some(),
         };
         if !exists {
@@ -300,7 +300,7 @@ impl Node {
     pub(crate) fn set_isolated(&self, reason: Option<String>) {
         let event = if reason.is_some() { ClusterEvent::Isolated } else { ClusterEvent::IsolationEnded };
         self.isolated.store(reason.map(Arc::new));
-        self.events.publish(event);
+        self.telemetry.event(event);
     }
 
     /// Why no member is reached, if none is.
@@ -322,7 +322,7 @@ impl Node {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Leads holders of this life to the next one. Called once in each life.
+    /// Leads holders of this instance to the next one. Called once in each instance.
     pub(crate) fn succeeded_by(&self, next: &Arc<Self>) {
         if self.successor.set(Arc::clone(next)).is_err() {
             tracing::error!("a node was succeeded twice");
@@ -355,7 +355,7 @@ impl fmt::Debug for Node {
 
 /// Answers a message that its actor does not know.
 pub(crate) fn refuse_unknown(node: &Node, request: PeerRequest) {
-    node.metrics.malformed.add_one();
+    node.telemetry.metrics.malformed.add_one();
     let detail = format!("unexpected {}", request.name());
     request.refuse(NotDeliveredReason::Malformed, detail);
 }

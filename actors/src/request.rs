@@ -1,15 +1,15 @@
-//! Calls to grains.
+//! Layer 5: calls to grains.
 //!
 //! A [`GrainRef`] begins a [`delivery`], which makes an [`attempt`], and may [`retry`] it. A message that has to
 //! wait does so in a [`send_queue`], and after a move of its grain also for a [`flush`]; both preserve the order.
 
 mod attempt;
-mod backlog;
 mod delivery;
-mod error;
 mod flush;
 mod message;
 mod observed;
+mod redeliver;
+mod resolve;
 mod retry;
 mod send_queue;
 
@@ -29,17 +29,17 @@ use smol_str::SmolStr;
 use tokio::sync::watch;
 
 use self::attempt::Expect;
-pub(crate) use self::backlog::serve_backlog;
-pub use self::error::{RequestError, Undelivered};
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
 pub(crate) use self::message::Typed;
 use self::message::{Encoded, Outgoing};
+pub(crate) use self::redeliver::serve_backlog;
+use crate::call::outcome::Outcome;
+use crate::call::request_error::{RequestError, Undelivered};
+use crate::call::trace::w3c;
 use crate::call::{Earlier, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running};
-use crate::context::ClusterContext;
+use crate::node::context::ClusterContext;
 use crate::node::{Pid, Place};
-use crate::record;
-use crate::timer::deadline_in;
-use crate::trace::w3c;
+use crate::runtime::timer::deadline_in;
 
 impl ClusterContext {
     /// A reference to a grain, to call it repeatedly or with options.
@@ -274,7 +274,7 @@ impl GrainRef {
         }
         let request = DeactivationRequest { cluster_identity: Some((*self.identity).clone()) };
         let deadline = deadline_in(self.timeout.unwrap_or(node.config.request_timeout));
-        let asked = node.remoting.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
+        let asked = node.peers.ask(&owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
         asked.map_err(|error| RequestError::UnknownOutcome { detail: error.to_string() })
     }
 
@@ -312,7 +312,7 @@ impl GrainRef {
     /// It has no deadline, because reading the clock would take a large part of the time.
     fn tell_at_once(&self, outgoing: &impl Outgoing) -> bool {
         let node = self.cluster.node();
-        if node.config.propagator.is_some() || node.under_way.is_closed() {
+        if node.config.propagator.is_some() || node.in_flight.is_closed() {
             return false;
         }
         let kept = self.kept.as_ref().map(ArcSwapOption::load);
@@ -323,9 +323,9 @@ impl GrainRef {
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
         let context = Running::context_for(self.cluster.id(), &self.identity, false, &self.trace).unwrap_or_default();
         let told = match &place.pid {
-            Pid::Local { door, .. } => {
+            Pid::Local { handle, .. } => {
                 let origin = Origin { deadline: None, context };
-                door.deliver(Envelope { message, data, origin, reply: ReplyTo::default() }).is_ok()
+                handle.deliver(Envelope { message, data, origin, reply: ReplyTo::default() }).is_ok()
             }
             Pid::Remote { endpoint, activation } => {
                 let target = Target::Activation(*activation);
@@ -338,8 +338,8 @@ impl GrainRef {
             }
         };
         if told {
-            node.metrics.requests.add_one();
-            self.tally(node, outgoing.name()).inspect(|tally| tally.add(record::Outcome::Sent, None));
+            node.telemetry.metrics.requests.add_one();
+            self.tally(node, outgoing.name()).inspect(|tally| tally.add(Outcome::Sent, None));
         }
         told
     }

@@ -8,12 +8,12 @@ use gristmill_transport::{Local, LocalPeer};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 
-use crate::cluster::Router;
-use crate::config::ClusterConfig;
+use crate::cluster::config::ClusterConfig;
 use crate::grain::Kind;
+use crate::node::peers::Peers;
 use crate::node::{Activator, Inbox, Node, Parts, PlacementMessage, Role};
-use crate::placement::Directory;
-use crate::remoting::Remoting;
+use crate::system::placement::Directory;
+use crate::system::remoting::Router;
 
 /// An actor that passes on each message.
 struct Sink<M>(mpsc::UnboundedSender<M>);
@@ -48,7 +48,7 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let cluster = config.settings.name.clone();
     let peer = LocalPeer { cluster, member: me.id, address: Some(me.address.clone()), secret: Default::default() };
     let local = Local::new(peer, config.transport.clone()).unwrap();
-    let remoting = Remoting::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
+    let remoting = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
     let (settings, events) = (config.settings.clone(), config.events.clone());
     Arc::new(Node::new(me, Role::Member, settings, remoting, events, Arc::default()))
 }
@@ -70,7 +70,7 @@ pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
 /// A node whose placement is the test.
 pub(crate) async fn node(kinds: Vec<Kind>) -> (Arc<Node>, Arc<Directory>, mpsc::UnboundedReceiver<PlacementMessage>) {
     let node = alone();
-    let directory = Arc::new(Directory::new(&node, kinds));
+    let directory = Arc::new(Directory::new(&node, kinds).0);
     let (placement, reports) = sink().await;
     node.connect(Parts { placement, ..parts(Arc::<Directory>::clone(&directory)).await });
     (node, directory, reports)

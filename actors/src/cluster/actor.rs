@@ -4,20 +4,22 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt as _;
 use gristmill_messages::MemberId;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::cluster::life::{Life, cut_off};
+use crate::cluster::config::ClusterConfig;
+use crate::cluster::instance::{Instance, cut_off};
 use crate::cluster::rejoin::{Next, Rejoin};
 use crate::cluster::{
     ClusterActor, ClusterArguments, ClusterMessage, End, Internal, News, Shutdown, ShutdownError, StartError,
 };
-use crate::config::ClusterConfig;
-use crate::context::ClusterContext;
-use crate::event::{ClusterEvent, Events};
-use crate::health::{self, Health};
+use crate::node::context::ClusterContext;
+use crate::node::settings::OnEviction;
 use crate::node::{Change, Role};
-use crate::settings::OnEviction;
+use crate::runtime::tasks::Tasks;
+use crate::system::admin::health;
+use crate::system::admin::health::Health;
+use crate::telemetry::event::{ClusterEvent, Events};
 
 /// The state of a [`ClusterActor`], which is private to it.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub struct ClusterState {
     events: Events,
     health: Health,
     /// Answers health checks.
-    checks: JoinSet<()>,
+    checks: Tasks,
     end: End,
     /// Answered when the node has ended.
     waiting: Vec<RpcReplyPort<Result<(), ShutdownError>>>,
@@ -37,7 +39,7 @@ pub struct ClusterState {
 
 #[derive(Debug)]
 enum Phase {
-    Running(Box<Life>),
+    Running(Box<Instance>),
     /// Between two lives, until [`News::Rejoined`]. The guards are those of [`Rejoin`].
     Rejoining {
         next: JoinHandle<Next>,
@@ -64,37 +66,37 @@ impl Actor for ClusterActor {
         let events = config.events.another();
         let config = ClusterConfig { events: events.clone(), ..config };
         let health = config.health();
-        health.set(health::Life::Starting);
+        health.set(health::Phase::Starting);
         let failed = |error: StartError| {
-            health.set(health::Life::Ended);
+            health.set(health::Phase::Ended);
             events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
             Err(error.into())
         };
-        let checks = match &config.health_checks {
-            Some(address) => health.serve(&*config.network, address.as_str()).await.map_err(|source| (address, source)),
-            None => Ok(JoinSet::new()),
-        };
-        let mut checks = match checks {
-            Ok(checks) => checks,
-            Err((address, source)) => return failed(StartError::Listen { address: address.to_string(), source }),
-        };
-        let mut life = match Life::listen(config, role, true, Arc::default()).await {
-            Ok(life) => life,
+        let mut checks = Tasks::default();
+        if let Some(address) = &config.health_checks {
+            let report = |panic| ClusterMessage::Internal(Internal(News::Panicked(panic)));
+            match config.network.listen(address.as_str()).await {
+                Ok(listener) => checks.spawn("health check server", health.clone().serve(listener), &myself, report),
+                Err(source) => return failed(StartError::Listen { address: address.to_string(), source }),
+            }
+        }
+        let mut instance = match Instance::listen(&myself, config, role, true, Arc::default()).await {
+            Ok(instance) => instance,
             Err(error) => return failed(error),
         };
-        if let Err(error) = life.join(&myself, &[], None).await {
-            drop(life.stop().await);
+        if let Err(error) = instance.join(&myself, &[], None).await {
+            drop(instance.stop().await);
             checks.shutdown().await;
             return failed(error);
         }
-        events.publish(ClusterEvent::Started { member: life.node.me.id });
-        let context = ClusterContext::new(Arc::clone(&life.node));
-        health.set(health::Life::Running(context.clone()));
+        events.publish(ClusterEvent::Started { member: instance.node.me.id });
+        let context = ClusterContext::new(Arc::clone(&instance.node));
+        health.set(health::Phase::Running(context.clone()));
         if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
             tracing::info!("this node has found no other member and formed a new cluster");
         }
         Ok(ClusterState {
-            phase: Phase::Running(Box::new(life)),
+            phase: Phase::Running(Box::new(instance)),
             next_change: None,
             context,
             events,
@@ -125,6 +127,7 @@ impl Actor for ClusterActor {
                 News::Change(change) => state.change(myself, change),
                 News::Rejoined => state.rejoined(myself).await,
                 News::Stopped => myself.stop(None),
+                News::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
             },
         }
         Ok(())
@@ -155,8 +158,8 @@ impl Actor for ClusterActor {
         event: SupervisionEvent,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        if let (SupervisionEvent::ActorFailed(cell, error), Phase::Running(life)) = (event, &state.phase) {
-            let part = life.part(&cell).unwrap_or("unknown");
+        if let (SupervisionEvent::ActorFailed(cell, error), Phase::Running(instance)) = (event, &state.phase) {
+            let part = instance.part(&cell).unwrap_or("unknown");
             state.part_failed(&myself, part, error.to_string());
         }
         Ok(())
@@ -164,10 +167,12 @@ impl Actor for ClusterActor {
 }
 
 impl ClusterState {
-    /// Whether an eviction leads to another life. While the node rejoins, it is a stale one.
+    /// Whether an eviction leads to another instance. While the node rejoins, it is a stale one.
     fn rejoins(&self) -> bool {
         match &self.phase {
-            Phase::Running(life) => life.node.fenced().is_some() && life.node.config.on_eviction == OnEviction::Rejoin,
+            Phase::Running(instance) => {
+                instance.node.fenced().is_some() && instance.node.config.on_eviction == OnEviction::Rejoin
+            }
             Phase::Rejoining { .. } => true,
             Phase::Ending(..) | Phase::Over => false,
         }
@@ -175,13 +180,13 @@ impl ClusterState {
 
     fn change(&mut self, myself: ActorRef<ClusterMessage>, change: Change) {
         match &self.phase {
-            Phase::Running(life) if life.node.hosts() != change.hosts && life.node.fenced().is_none() => {
-                life.node.returns.store(true, Ordering::SeqCst);
+            Phase::Running(instance) if instance.node.hosts() != change.hosts && instance.node.fenced().is_none() => {
+                instance.node.returns.store(true, Ordering::SeqCst);
                 self.rejoin(myself, Some(change));
             }
-            // Others know the next life before this actor does.
+            // Others know the next instance before this actor does.
             Phase::Rejoining { .. } => self.next_change = Some(change),
-            Phase::Running(life) if life.node.fenced().is_some() => self.next_change = Some(change),
+            Phase::Running(instance) if instance.node.fenced().is_some() => self.next_change = Some(change),
             Phase::Running(_) | Phase::Ending(..) | Phase::Over => {}
         }
     }
@@ -189,15 +194,15 @@ impl ClusterState {
     /// After an eviction, or for a change. Runs in a task, so that a shutdown can end it.
     fn rejoin(&mut self, root: ActorRef<ClusterMessage>, change: Option<Change>) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Running(life) if change.is_some() || life.node.fenced().is_some() => {
-                let (told, old) = (Told(root.clone(), News::Rejoined), life.node.me.id);
+            Phase::Running(instance) if change.is_some() || instance.node.fenced().is_some() => {
+                let (told, old) = (Told(root.clone(), News::Rejoined), instance.node.me.id);
                 let rejoin = Rejoin { root, end: CancellationToken::new(), hurry: CancellationToken::new() };
                 let (end, hurry) = (rejoin.end.clone().drop_guard(), rejoin.hurry.clone().drop_guard());
                 let next = tokio::spawn(async move {
                     let _told = told;
                     match change {
-                        Some(change) => rejoin.after_drain(life, change).await,
-                        None => rejoin.after_eviction(life).await,
+                        Some(change) => rejoin.after_drain(instance, change).await,
+                        None => rejoin.after_eviction(instance).await,
                     }
                 });
                 Phase::Rejoining { next, old, end, hurry }
@@ -210,20 +215,20 @@ impl ClusterState {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Rejoining { next, old, .. } => match next.await {
                 Ok(Ok(Some(next))) => {
-                    next.node.events.publish(ClusterEvent::Rejoined { old, new: next.node.me.id });
+                    next.node.telemetry.event(ClusterEvent::Rejoined { old, new: next.node.me.id });
                     Phase::Running(next)
                 }
-                // It has panicked: only a shutdown cancels it, which has taken this life.
+                // It has panicked: only a shutdown cancels it, which has taken this instance.
                 Ok(_) | Err(_) => Phase::Over,
             },
             phase => phase,
         };
         match &self.phase {
-            Phase::Running(life) => {
-                if let Some(part) = life.ended_part() {
+            Phase::Running(instance) => {
+                if let Some(part) = instance.ended_part() {
                     self.part_failed(&myself, part, "it ended while the node joined again".into());
-                } else if life.node.fenced().is_some() {
-                    // Before this life was known here.
+                } else if instance.node.fenced().is_some() {
+                    // Before this instance was known here.
                     drop(myself.cast(ClusterMessage::FENCED));
                 } else if let Some(change) = self.next_change.take() {
                     self.change(myself, change);
@@ -244,8 +249,8 @@ impl ClusterState {
     fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown, cause: Result<(), ShutdownError>) {
         let hurried = CancellationToken::new();
         self.context.node().returns.store(false, Ordering::SeqCst);
-        let life = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Running(life) => std::future::ready(Ok(Some(life))).boxed(),
+        let instance = match std::mem::replace(&mut self.phase, Phase::Over) {
+            Phase::Running(instance) => std::future::ready(Ok(Some(instance))).boxed(),
             Phase::Rejoining { mut next, end, hurry, .. } => {
                 drop(end);
                 let grace = tokio::time::timeout(how.grace.unwrap_or_default(), hurried.clone().cancelled_owned());
@@ -269,16 +274,16 @@ impl ClusterState {
         let drain = how.grace.map(|_| hurried.clone().drop_guard());
         let stopped = tokio::spawn(async move {
             let _told = told;
-            let Some(mut life) = life.await? else { return cause };
+            let Some(mut instance) = instance.await? else { return cause };
             let drained = match how.grace {
-                Some(grace) => match hurried.run_until_cancelled(life.drain(grace)).await {
+                Some(grace) => match hurried.run_until_cancelled(instance.drain(grace)).await {
                     Some(drained) => drained,
-                    None => cut_off(life.node.doors.len()),
+                    None => cut_off(instance.node.activations.len()),
                 },
                 None => Ok(()),
             };
-            let stopped = life.stop().await;
-            let node = &life.node;
+            let stopped = instance.stop().await;
+            let node = &instance.node;
             let fenced = node.fenced().map_or(Ok(()), |reason| Err(ShutdownError::Fenced(reason.clone())));
             let displaced =
                 node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
@@ -289,7 +294,7 @@ impl ClusterState {
 
     /// Publishes how the node has ended; only the first call counts.
     fn over(&self, how: Result<(), ShutdownError>) {
-        self.health.set(health::Life::Ended);
+        self.health.set(health::Phase::Ended);
         self.events.publish_last(match &how {
             Ok(()) => ClusterEvent::Shutdown,
             Err(error) => ClusterEvent::ShutdownFailed { reason: error.to_string() },
@@ -303,7 +308,7 @@ struct Told(ActorRef<ClusterMessage>, News);
 
 impl Drop for Told {
     fn drop(&mut self) {
-        drop(self.0.cast(ClusterMessage::Internal(Internal(self.1))));
+        drop(self.0.cast(ClusterMessage::Internal(Internal(std::mem::replace(&mut self.1, News::Stopped)))));
     }
 }
 

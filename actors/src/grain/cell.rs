@@ -4,7 +4,7 @@
 //! for messages until a sweep finds the grain idle.
 //!
 //! Calls of this node need no timer of their own. While a caller has to wait, the placement knows the earliest deadline
-//! of the cell, and [asks](Door::expire) for what has expired.
+//! of the cell, and [asks](ActivationHandle::expire) for what has expired.
 
 mod mailbox;
 mod task;
@@ -25,10 +25,10 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use self::mailbox::{Work, expire};
-use crate::call::{Door, Envelope, Glance, Refused};
-use crate::grain::kind::KindSettings;
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
+use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
-use crate::sync::lock;
+use crate::runtime::sync::lock;
 
 /// Tasks that a grain gets before it keeps one. A grain that is called now and then goes cold at once, so that a
 /// million of those cost no million tasks.
@@ -79,7 +79,7 @@ enum Start<G> {
 }
 
 impl<G: Grain> Cell<G> {
-    /// The activation [begins](Door::begin) with the first message at the latest.
+    /// The activation [begins](ActivationHandle::begin) with the first message at the latest.
     pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: Make<G>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -139,7 +139,7 @@ impl<G: Grain> Cell<G> {
     fn give_back(&self, queue: impl Iterator<Item = Envelope>) -> Vec<Envelope> {
         let (one_way, calls): (Vec<_>, _) =
             queue.filter(|envelope| !envelope.is_hint()).partition(Envelope::is_one_way);
-        self.context.cluster.life().backlog.give_back(&self.context.identity, one_way);
+        self.context.cluster.instance().backlog.give_back(&self.context.identity, one_way);
         calls
     }
 
@@ -204,16 +204,16 @@ impl<G> Inner<G> {
     }
 }
 
-impl<G: Grain> Door for Cell<G> {
+impl<G: Grain> ActivationHandle for Cell<G> {
     fn identity(&self) -> &Arc<ClusterIdentity> {
         &self.context.identity
     }
 
-    fn glance(&self) -> Glance {
+    fn status(&self) -> ActivationStatus {
         let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
         let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
         let mailbox = self.settings.mailbox;
-        Glance { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy: inner.is_busy() }
+        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy: inner.is_busy() }
     }
 
     fn begin(&self) {

@@ -12,19 +12,22 @@ use futures_util::FutureExt;
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::StorageError;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
-use crate::call::{Call, Door, Ended, Envelope, ErrorCode, Glance, GrainError, Refused, Reply, ReplyTo};
+use crate::call::outcome::Outcome;
+use crate::call::request_error::RequestError;
+use crate::call::trace::CallSpan;
+use crate::call::{
+    ActivationHandle, ActivationStatus, Call, Ended, Envelope, ErrorCode, GrainError, Refused, Reply, ReplyTo,
+};
 use crate::grain::GrainContext;
-use crate::grain::kind::KindSettings;
-use crate::ractor_features::local_message;
-use crate::record::Outcome;
-use crate::request::{RequestError, serve_backlog};
-use crate::storage::StorageError;
-use crate::sync::lock;
-use crate::trace::CallSpan;
+use crate::grain::settings::KindSettings;
+use crate::request::serve_backlog;
+use crate::runtime::ractor_features::local_message;
+use crate::runtime::sync::lock;
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped unopened, the caller is told that it was not
 /// handled.
@@ -46,7 +49,7 @@ pub struct Answer {
     span: Option<Box<CallSpan>>,
 }
 
-/// What is known of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. With only the door's
+/// What is known of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. With only the handle's
 /// left, the actor is idle.
 type Mailbox = Arc<Mail>;
 
@@ -112,8 +115,8 @@ impl Drop for HostedCall {
         }
         // It has outlived its activation.
         let GrainContext { cluster, identity, .. } = &**context;
-        cluster.life().backlog.add(identity, envelope);
-        serve_backlog(cluster.life(), identity);
+        cluster.instance().backlog.add(identity, envelope);
+        serve_backlog(cluster.instance(), identity);
     }
 }
 
@@ -132,8 +135,8 @@ impl Answer {
     }
 }
 
-/// The door of a hosted actor. A ractor mailbox has neither bound nor length, so messages are counted here.
-pub(super) struct HostedDoor<A: Actor> {
+/// The handle of a hosted actor. A ractor mailbox has neither bound nor length, so messages are counted here.
+pub(super) struct HostedHandle<A: Actor> {
     actor: ActorRef<A::Msg>,
     settings: Arc<KindSettings>,
     mailbox: Mailbox,
@@ -172,7 +175,7 @@ impl Ending {
     }
 }
 
-impl<A> HostedDoor<A>
+impl<A> HostedHandle<A>
 where
     A: Actor<Arguments = Arc<GrainContext>>,
     A::Msg: From<HostedCall>,
@@ -208,9 +211,9 @@ where
             context.end_work().await;
             // In one piece, and before the next activation can get later messages.
             let left = lock(&leaves).take().map(|left| left.messages).unwrap_or_default();
-            cluster.life().backlog.give_back(&context.identity, left.into_values());
+            cluster.instance().backlog.give_back(&context.identity, left.into_values());
             cluster.ended(ended);
-            serve_backlog(cluster.life(), &context.identity);
+            serve_backlog(cluster.instance(), &context.identity);
         });
         let (waiting, taken) = (AtomicUsize::new(0), AtomicU64::new(0));
         let mail = Mail { waiting, taken, ending, left, context: this };
@@ -242,7 +245,7 @@ where
     }
 }
 
-impl<A> Door for HostedDoor<A>
+impl<A> ActivationHandle for HostedHandle<A>
 where
     A: Actor<Arguments = Arc<GrainContext>>,
     A::Msg: From<HostedCall>,
@@ -251,10 +254,10 @@ where
         &self.mailbox.context.identity
     }
 
-    fn glance(&self) -> Glance {
+    fn status(&self) -> ActivationStatus {
         let (Mail { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
         let (waiting, mailbox) = (waiting.load(Ordering::Relaxed), self.settings.mailbox);
-        Glance { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy }
+        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy }
     }
 
     fn needs_timers(&self) -> bool {
@@ -409,9 +412,9 @@ impl<A: Actor> Actor for Watched<A> {
     }
 }
 
-impl<A: Actor> fmt::Debug for HostedDoor<A> {
+impl<A: Actor> fmt::Debug for HostedHandle<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HostedDoor").field("actor", &self.actor.get_id()).finish_non_exhaustive()
+        f.debug_struct("HostedHandle").field("actor", &self.actor.get_id()).finish_non_exhaustive()
     }
 }
 

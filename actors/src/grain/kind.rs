@@ -5,27 +5,17 @@ use std::time::Duration;
 
 use gristmill_core::KindName;
 
-use crate::call::Door;
+use crate::call::ActivationHandle;
 use crate::grain::cell::{Cell, Make};
-use crate::grain::hosted::{HostedCall, HostedDoor};
+use crate::grain::hosted::{HostedCall, HostedHandle};
+use crate::grain::settings::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext};
-use crate::index::{AnyIndex, Index};
-use crate::key::Key;
+use crate::node::index::key::Key;
+use crate::node::index::{AnyIndex, Index};
 use crate::request::GrainClient;
 
 /// A guess: 100 KiB of small messages.
 const DEFAULT_MAILBOX: usize = 1_000;
-
-/// What happens to an activation after a panic in `receive`. The caller is answered in either case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum OnPanic {
-    /// The activation ends without `on_deactivate`, since its state may be broken. The next message starts a new one.
-    #[default]
-    Deactivate,
-    /// The activation goes on with the state that the panic left.
-    Keep,
-}
 
 /// A kind of grain that a member hosts: its name, how an activation is made, and its limits.
 #[derive(Clone)]
@@ -36,27 +26,7 @@ pub struct Kind {
     pub(crate) indexes: Vec<AnyIndex>,
 }
 
-type Open = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn Door> + Send + Sync;
-
-/// The limits of a kind, shared by its activations.
-#[derive(Debug, Clone)]
-pub(crate) struct KindSettings {
-    pub(crate) mailbox: usize,
-    pub(crate) on_panic: OnPanic,
-    pub(crate) idle_after: Option<Duration>,
-    pub(crate) activation_timeout: Option<Duration>,
-    pub(crate) turn_timeout: Option<Duration>,
-    /// Whether activations are ractor actors.
-    pub(crate) hosted: bool,
-}
-
-impl KindSettings {
-    /// Whether a grain is idle for too long that got no message for so many sweeps.
-    pub(crate) fn is_idle(&self, sweeps: u32, every: Duration) -> bool {
-        // The first sweep may have come right after a message.
-        self.idle_after.is_some_and(|idle| every.saturating_mul(sweeps.saturating_sub(1)) >= idle)
-    }
-}
+type Open = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
 
 impl Kind {
     /// A kind whose activations are made by `factory`.
@@ -80,10 +50,10 @@ impl Kind {
         A: ractor::Actor<Arguments = Arc<GrainContext>>,
         A::Msg: From<HostedCall>,
     {
-        Self::opened_by(name.into(), true, move |settings, context| HostedDoor::start(settings, context, factory()))
+        Self::opened_by(name.into(), true, move |settings, context| HostedHandle::start(settings, context, factory()))
     }
 
-    fn opened_by<D: Door + 'static>(
+    fn opened_by<D: ActivationHandle + 'static>(
         name: KindName,
         hosted: bool,
         open: impl Fn(Arc<KindSettings>, GrainContext) -> Arc<D> + Send + Sync + 'static,
@@ -100,7 +70,7 @@ impl Kind {
             name,
             indexes: Vec::new(),
             settings: Arc::new(settings),
-            open: Arc::new(move |settings, context| open(settings, context) as Arc<dyn Door>),
+            open: Arc::new(move |settings, context| open(settings, context) as Arc<dyn ActivationHandle>),
         }
     }
 
@@ -180,8 +150,8 @@ impl Kind {
         Arc::clone(&self.settings)
     }
 
-    /// The door of a new activation, which has yet to [begin](Door::begin).
-    pub(crate) fn open(&self, context: GrainContext) -> Arc<dyn Door> {
+    /// The handle of a new activation, which has yet to [begin](ActivationHandle::begin).
+    pub(crate) fn open(&self, context: GrainContext) -> Arc<dyn ActivationHandle> {
         (self.open)(self.settings(), context)
     }
 }

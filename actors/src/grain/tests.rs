@@ -93,7 +93,7 @@ impl Pair {
 
     /// The caller's data connection to the other node, once there is one.
     fn connection(&self) -> Option<Arc<Connection>> {
-        self.node(0).remoting.known(self.nodes[1].1.id())?.connected(Lane::Data)
+        self.node(0).peers.known(self.nodes[1].1.id())?.connected(Lane::Data)
     }
 
     /// Calls to the other node that wait for their answer.

@@ -17,10 +17,10 @@ use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberI
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::event::TopologyApplyError;
 use crate::node::inbox::PeerRequest;
-use crate::node::pid_cache::Pid;
-use crate::ractor_features::local_message;
+use crate::node::tables::locations::Pid;
+use crate::runtime::ractor_features::local_message;
+use crate::telemetry::event::TopologyApplyError;
 
 /// A part's answer when it was handed a topology. Dropped: the part has ended.
 pub(crate) type Applied = oneshot::Sender<Result<(), TopologyApplyError>>;

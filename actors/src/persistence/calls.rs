@@ -8,10 +8,11 @@ use bytes::Bytes;
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{Due, DurableCallStatus, Entry, MAX_DEATHS};
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::{from_hex, hex, wall_clock};
+use gristmill_storage::{Commit, RowChange, StorageError};
 
-use super::store::{scan, wake};
-use crate::ClusterContext;
-use crate::storage::{Commit, RowChange, StorageError, from_hex, hex, wall_clock};
+use super::notify::wake;
+use crate::node::context::ClusterContext;
 
 /// The number of rows that are read at a time, and of calls that `refused_calls` returns.
 const PAGE: usize = 1_000;
@@ -108,7 +109,7 @@ impl DurableCalls {
         for Range { start, end } in tables.iter().map(|table| table.all()) {
             let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
             while let Some(start) = next {
-                let rows = scan(&*storage, start..end.clone(), PAGE).await?;
+                let rows = storage.first_rows(start..end.clone(), PAGE).await?;
                 next = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
                 for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
                     if calls.len() == limit {
@@ -221,7 +222,7 @@ impl DurableCall {
     async fn change(&self, rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let (storage, key) = (self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry.key);
         // A commit only checks keys, and the key of a call that was refused or scheduled again may be the same.
-        let stored = scan(&*storage, keys::with_marker(key), 2).await?;
+        let stored = storage.first_rows(keys::with_marker(key), 2).await?;
         let entry = Entry::all(stored).find(|entry| entry.call == self.entry.call).ok_or(StorageError::StaleWriter)?;
         let rows = rows(&entry);
         if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(None, rows)).await }

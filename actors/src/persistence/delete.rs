@@ -9,8 +9,10 @@ use gristmill_messages::{ActivationEpoch, ActivationId};
 use tokio::sync::oneshot;
 
 use super::Driver;
+use crate::call::request_error::{RequestError, Undelivered};
+use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
-use crate::request::{GrainRef, RequestError, Undelivered};
+use crate::request::GrainRef;
 
 impl GrainRef {
     /// Deletes everything that is stored of this grain, as [`Turn::delete_grain`](crate::Turn::delete_grain) does. It
@@ -37,7 +39,7 @@ impl GrainRef {
         let driver =
             Arc::new(Driver::new(storage, self.cluster().clone(), Arc::new(self.identity().clone()), activation));
         driver.begin_deletion();
-        let prepared = driver.prepare_exclusive().await.map_err(|error| error.of_reading().into());
+        let prepared = driver.prepare_exclusive().await.map_err(|error| read_error(error).into());
         let (caller, answer) = oneshot::channel();
         driver.end_turn(ReplyTo::local(caller), None, prepared.and(Reply::empty()));
         match answer.await.map(|answer| answer.map_err(|unanswered| *unanswered)) {

@@ -12,24 +12,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::transaction::{self, Due, Environment, Event, Machine, Scan, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
+use gristmill_storage::internal::{Priority, wall_clock};
+use gristmill_storage::{GrainStorage, Sql, StorageError};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
 pub(crate) use self::turns::{Keyed, OpenTurn, TurnEnd};
-use super::store::{report, wake};
-use crate::ClusterContext;
-use crate::call::{Earlier, Envelope, ErrorCode, GrainError, Priority, Reply, ReplyTo};
-use crate::record::Outcome;
-use crate::storage::{GrainStorage, Sql, StorageError, wall_clock};
-use crate::sync::lock;
+use super::notify::{report, wake};
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::after_activation;
+use crate::call::{Earlier, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::runtime::sync::lock;
 
 type Input = transaction::Input<Caller, Sql, StorageError>;
 type Effect = transaction::Effect<Caller, Sql, StorageError>;
 
 /// Connects the machine of an activation to the storage backend.
 pub(crate) struct Driver {
-    storage: Arc<dyn GrainStorage>,
+    storage: Store,
     cluster: ClusterContext,
     grain: Arc<ClusterIdentity>,
     activation: ActivationId,
@@ -79,20 +82,20 @@ struct Next {
 
 impl Driver {
     pub(crate) fn new(
-        storage: Arc<dyn GrainStorage>,
+        storage: Store,
         cluster: ClusterContext,
         grain: Arc<ClusterIdentity>,
         (activation, epoch): (ActivationId, ActivationEpoch),
     ) -> Self {
-        let machine = Machine::new(Arc::clone(&grain), cluster.life().me.id, epoch, rand::random());
+        let machine = Machine::new(Arc::clone(&grain), cluster.instance().me.id, epoch, rand::random());
         let inner =
             Inner { machine, earlier: None, turn: None, has_state: false, has_collections: false, must_reload: false };
         let (inner, is_closed, priority) = (Mutex::new(inner), AtomicBool::new(false), OnceLock::new());
         Self { storage, cluster, grain, activation, inner, is_closed, priority }
     }
 
-    pub(crate) fn storage(&self) -> &dyn GrainStorage {
-        &*self.storage
+    pub(crate) fn storage(&self) -> &Store {
+        &self.storage
     }
 
     pub(crate) fn grain(&self) -> &ClusterIdentity {
@@ -144,7 +147,7 @@ impl Driver {
 
     /// The activation has ended. Callers that still wait learn that the outcome is unknown.
     pub(crate) fn abort(self: &Arc<Self>) {
-        let node = self.cluster.life();
+        let node = self.cluster.instance();
         // Only an immediate shutdown is like the death of the process.
         let dies = node.is_stopping() && !node.drains.load(Ordering::SeqCst) && node.fenced().is_none();
         let input = if dies { Input::Abort } else { Input::Close };
@@ -221,7 +224,9 @@ impl Driver {
                 }
                 Effect::Enqueue => {
                     // If the ticket is refused, the activation is ending.
-                    self.cluster.door(self.activation).map(|door| door.deliver_late(Envelope::ticket()));
+                    self.cluster
+                        .activation_handle(self.activation)
+                        .map(|handle| handle.deliver_late(Envelope::ticket()));
                     None
                 }
                 Effect::Reply(caller, verdict) => {
@@ -230,7 +235,7 @@ impl Driver {
                 }
                 Effect::WakeGrain(grain) => {
                     let cluster = self.cluster.clone();
-                    self.cluster.life().runtime.spawn(async move { wake(cluster, grain, &Due::default()).await });
+                    self.cluster.instance().runtime.spawn(async move { wake(cluster, grain, &Due::default()).await });
                     None
                 }
                 Effect::Deactivate => {
@@ -248,15 +253,15 @@ impl Driver {
     }
 
     fn report(&self, event: Event<StorageError>) {
-        let (node, identity) = (self.cluster.life(), &self.grain);
+        let (node, identity) = (self.cluster.instance(), &self.grain);
         let error = match event {
-            Event::Call(event) => return report(&node.metrics, event),
+            Event::Call(event) => return report(node, event),
             Event::ScanFailed(error) => return tracing::warn!(%identity, %error, "durable calls could not be read"),
-            Event::CommitFailed(error) => GrainError::from(error.after_activation()),
+            Event::CommitFailed(error) => GrainError::from(after_activation(error)),
             Event::FoundStale => StorageError::StaleWriter.into(),
         };
         tracing::warn!(%identity, %error, "a grain is deactivated, since its memory may differ from the storage");
-        node.records.failures.add(identity, "", Outcome::Failed, &error);
+        node.telemetry.failure(identity, "", Outcome::Failed, &error);
     }
 }
 
@@ -289,14 +294,14 @@ impl Caller {
                     If both are meant to be the same call, do not send it again with a new key";
                 reply.answer(Err(GrainError::new(ErrorCode::InvalidArgument, problem)));
             }
-            (Waits::Call(reply, _), Verdict::Failed(error)) => reply.answer(Err(error.after_activation().into())),
+            (Waits::Call(reply, _), Verdict::Failed(error)) => reply.answer(Err(after_activation(error).into())),
             (Waits::Call(reply, _), Verdict::Aborted) => {
                 let problem = "nothing was saved, since this activation is stale or has lost an earlier commit";
                 reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
             }
             // Sending fails if the save was dropped.
             (Waits::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
-            (Waits::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(error.after_activation()))),
+            (Waits::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),
             (Waits::Save(done, _), Verdict::Aborted | Verdict::Duplicate(_) | Verdict::KeyReused) => {
                 drop(done.send(Err(StorageError::StaleWriter)));
             }

@@ -12,9 +12,10 @@ use gristmill_messages::ClusterIdentity;
 use prost::Message;
 
 use crate::call::{KEYED, KeyedCall, WAKE};
+use crate::grain::generated;
 use crate::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, Commit, ErrorCode, Grain, GrainContext, GrainError,
-    GrainStorage, Kind, MemoryNetwork, MemoryStorage, Order, Reply, RequestError, RowChange, generated,
+    GrainStorage, Kind, MemoryNetwork, MemoryStorage, Order, Reply, RequestError, RowChange,
 };
 
 /// The number 30.

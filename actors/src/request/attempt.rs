@@ -1,4 +1,4 @@
-//! One attempt: it hands the message to the door of a known grain or to the connection of its member, or else queues
+//! One attempt: it hands the message to the handle of a known grain or to the connection of its member, or else queues
 //! it.
 
 use std::sync::Arc;
@@ -16,14 +16,15 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::message::Outgoing;
+use super::resolve::resolve;
 use super::send_queue::{Reason, Ticket};
 use super::{GrainRef, RequestError, serve_backlog};
 use crate::call::{
-    Answered, Deadline, Door, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
+    ActivationHandle, Answered, Deadline, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo,
+    Unanswered,
 };
+use crate::node::settings::OnEviction;
 use crate::node::{Begun, Node, Pid, Place};
-use crate::pid_cache;
-use crate::settings::OnEviction;
 
 /// What all attempts of a call have in common.
 #[derive(Clone)]
@@ -80,9 +81,9 @@ impl Attempts<'_> {
                     Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
                         Some(Ok(begun)) => return Attempt::Begun(begun),
                         Some(Err(_)) | None => {
-                            if let Ok(Pid::Local { door, .. }) = &found {
+                            if let Ok(Pid::Local { handle, .. }) = &found {
                                 // An early answer leaves that to the first message, which may be cancelled now.
-                                door.begin();
+                                handle.begin();
                             }
                             Reason::Lookup(Box::pin(std::future::ready(found)))
                         }
@@ -109,7 +110,7 @@ impl Attempts<'_> {
     fn send(&mut self, node: &Node, place: &Place, now: Instant) -> Result<Begun, NotBegun> {
         self.tried = Some(place.pid.activation());
         let (endpoint, target) = match &place.pid {
-            Pid::Local { door, .. } => return self.send_here(&**door, now).map_err(NotBegun::Stopped),
+            Pid::Local { handle, .. } => return self.send_here(&**handle, now).map_err(NotBegun::Stopped),
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };
         let GrainRef { identity, hash, .. } = self.grain;
@@ -134,7 +135,7 @@ impl Attempts<'_> {
         }
     }
 
-    pub(super) fn send_here(&self, door: &dyn Door, now: Instant) -> Result<Begun, Stop> {
+    pub(super) fn send_here(&self, handle: &dyn ActivationHandle, now: Instant) -> Result<Begun, Stop> {
         let (deadline, reply, begun) = match self.expect {
             Expect::Reply => {
                 let (caller, answer) = oneshot::channel();
@@ -142,7 +143,7 @@ impl Attempts<'_> {
                 (
                     Some(deadline),
                     ReplyTo::local(caller),
-                    Begun::Called(answer, door.needs_timers() || self.grain.key.is_some()),
+                    Begun::Called(answer, handle.needs_timers() || self.grain.key.is_some()),
                 )
             }
             Expect::Nothing => (None, ReplyTo::default(), Begun::Told),
@@ -152,13 +153,13 @@ impl Attempts<'_> {
         let node = self.grain.cluster.node();
         if node.backlog.has(&self.grain.identity) {
             // An early answer leaves that to the first message.
-            door.begin();
+            handle.begin();
             node.backlog.add(&self.grain.identity, envelope);
             serve_backlog(node, &self.grain.identity);
             // Nothing else enforces the caller's deadline.
             return Ok(if let Begun::Called(answer, _) = begun { Begun::Called(answer, true) } else { begun });
         }
-        let delivered = door.deliver(envelope);
+        let delivered = handle.deliver(envelope);
         delivered.map(|()| begun).map_err(|(reason, _)| Failure::NotDelivered(reason, String::new()).into())
     }
 
@@ -183,7 +184,7 @@ impl GrainRef {
         let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
         Box::pin(async move {
             identity.validate().map_err(|error| Stop::Final(error.into()))?;
-            match pid_cache::resolve(&node, identity, early).await {
+            match resolve(&node, identity, early).await {
                 Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
                 // The node may rejoin before the deadline.
                 None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {

@@ -19,14 +19,14 @@ use super::send_queue::Reason;
 use super::{GrainRef, RequestError};
 use crate::call::{Answered, Earlier, Reply, Running};
 use crate::node::{Begun, Entered};
-use crate::timer::deadline_after;
+use crate::runtime::timer::deadline_after;
 
 /// A message on its way to a grain, however many attempts it takes.
 pub(crate) struct Delivery<'a> {
     waits: Waits<'a>,
     attempts: Attempts<'a>,
     observed: Observed<'a>,
-    _under_way: Option<Entered<'a>>,
+    _in_flight: Option<Entered<'a>>,
 }
 
 enum Waits<'a> {
@@ -46,8 +46,8 @@ impl GrainRef {
 
     pub(super) fn deliver<'a>(&'a self, message: &'a dyn Outgoing, expect: Expect, idempotent: bool) -> Delivery<'a> {
         let (node, now) = (self.cluster.node(), Instant::now());
-        node.metrics.requests.add_one();
-        let (observed, under_way) = (self.observe(node, message.name(), expect, now), node.under_way.enter());
+        node.telemetry.metrics.requests.add_one();
+        let (observed, in_flight) = (self.observe(node, message.name(), expect, now), node.in_flight.enter());
         let inherited = || Some(Running::deadline()?.saturating_duration_since(now));
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
         let (deadline, idempotent) =
@@ -55,7 +55,7 @@ impl GrainRef {
         let mut attempts =
             Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
-        let waits = if under_way.is_none() {
+        let waits = if in_flight.is_none() {
             Waits::failed(RequestError::NotRunning)
         } else if let Err(cycle) = attempts.inherit(trace) {
             Waits::failed(cycle)
@@ -73,7 +73,7 @@ impl GrainRef {
                 },
             }
         };
-        Delivery { waits, attempts, observed, _under_way: under_way }
+        Delivery { waits, attempts, observed, _in_flight: in_flight }
     }
 }
 

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{GrainRef, serve_backlog};
 use crate::call::{Envelope, Origin, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
-use crate::timer::deadline_in;
+use crate::runtime::timer::deadline_in;
 
 /// The name of a [`Flush`], and of its marker in a backlog.
 pub(super) const FLUSH: &str = "+flush";
@@ -61,9 +61,9 @@ pub(super) async fn before_sending(grain: &GrainRef, next: &Pid) {
     if former.is_empty() {
         return;
     }
-    if let Pid::Local { door, .. } = next {
+    if let Pid::Local { handle, .. } = next {
         // After an early answer the activation waits for its first message, and the former member waits for it.
-        door.begin();
+        handle.begin();
     }
     let flush = Flush { grain: Some((**identity).clone()), hops: MAX_HOPS };
     for recipient in &former {
@@ -120,7 +120,7 @@ async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
 
 /// Sends a flush and waits for any outcome. It does not dial: order ends with the connection.
 async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
-    if let Some(connection) = node.remoting.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
+    if let Some(connection) = node.peers.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
         let (message, data) = (SmolStr::new_static(FLUSH), Payload::encode(flush));
         drop(connection.call(Request { target: NO_ACTIVATION, message, data, context: None }, deadline).await);
     }

@@ -3,9 +3,10 @@ use tokio::time::Instant;
 use super::attempt::Expect;
 use super::{GrainRef, RequestError};
 use crate::call::Running;
+use crate::call::outcome::Outcome;
+use crate::call::trace::{CallSpan, Relation, Side};
 use crate::node::Node;
-use crate::record::{Outcome, Tally};
-use crate::trace::{CallSpan, Relation, Side};
+use crate::telemetry::statistics::Tally;
 
 /// Counts one call, and has its span. Dropped before it knows the outcome, it counts the call as cancelled.
 pub(super) struct Observed<'a> {
@@ -38,10 +39,10 @@ impl GrainRef {
     /// None for a message of the library itself.
     #[inline]
     pub(super) fn tally<'a>(&self, node: &'a Node, method: &str) -> Option<&'a Tally> {
-        if !node.metrics.is_on() || method.starts_with('+') {
+        if !node.telemetry.metrics.is_on() || method.starts_with('+') {
             return None;
         }
-        node.records.calls.tally(&self.slot, &self.identity, || node.owner(&self.identity).is_some())
+        node.telemetry.statistics.calls.tally(&self.slot, &self.identity, || node.owner(&self.identity).is_some())
     }
 }
 
@@ -65,7 +66,7 @@ impl Observed<'_> {
         }
         // The member of a grain writes down the errors that it returns.
         if self.tally.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
-            grain.cluster.life().records.failures.add(&grain.identity, method, self.outcome, &error);
+            grain.cluster.instance().telemetry.failure(&grain.identity, method, self.outcome, &error);
         }
         error
     }

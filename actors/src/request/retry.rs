@@ -10,7 +10,7 @@ use super::send_queue::Reason;
 use super::{GrainRef, RequestError, Undelivered};
 use crate::call::{ErrorCode, KEYED, Reply};
 use crate::node::{Dequeued, Retries};
-use crate::sync::lock;
+use crate::runtime::sync::lock;
 
 impl Attempts<'_> {
     /// Waits for the end of the first attempt, which was made at `begun`, and makes further ones.
@@ -76,18 +76,18 @@ impl Attempts<'_> {
             kept.store(None);
         }
         if matches!(failure, Failure::Unresolved(_)) {
-            node.metrics.unresolved.add_one();
+            node.telemetry.metrics.unresolved.add_one();
             self.tried.take().into_iter().for_each(|activation| node.pids.remove(self.grain.hash, activation));
         }
         // A one-way message waits for room, which adds no load.
         let may_add_load = || {
             matches!(self.expect, Expect::Nothing)
-                || lock(&node.retry_budget).withdraw(node.clock.now(), node.metrics.requests.get())
+                || lock(&node.retry_budget).withdraw(node.clock.now(), node.telemetry.metrics.requests.get())
         };
         match request.handle(clock.now(), failure, rand::random(), may_add_load) {
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {
-                node.metrics.retries.add_one();
+                node.telemetry.metrics.retries.add_one();
                 if let (true, Some(tried)) = (refresh, self.tried) {
                     node.pids.remove(self.grain.hash, tried);
                 }

@@ -216,8 +216,8 @@ impl QueueSender {
     async fn send_to(&mut self, pid: &Pid, message: &Unsent) -> Result<Begun, Stop> {
         let (name, data, deadline) = (message.name.clone(), message.data.clone(), message.deadline);
         let (endpoint, target) = match pid {
-            Pid::Local { door, .. } => {
-                return self.attempts(message, &Encoded(name, data)).send_here(&**door, Instant::now());
+            Pid::Local { handle, .. } => {
+                return self.attempts(message, &Encoded(name, data)).send_here(&**handle, Instant::now());
             }
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };

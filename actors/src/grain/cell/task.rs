@@ -19,13 +19,16 @@ use tokio::time::Instant;
 use super::mailbox::Overload;
 use super::transactions::Own;
 use super::{BURSTS, Cell, Inner, Start};
-use crate::call::{Call, Deadline, Door as _, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running};
+use crate::call::outcome::Outcome;
+use crate::call::{
+    ActivationHandle as _, Call, Deadline, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running,
+};
 use crate::grain::Grain;
-use crate::grain::kind::OnPanic;
+use crate::grain::settings::OnPanic;
 use crate::persistence::TurnEnd;
-use crate::record::Outcome;
 use crate::request::serve_backlog;
-use crate::sync::lock;
+use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
 
 /// Turns after which a busy grain lets other tasks of its worker run.
 const TURN_BUDGET: u32 = 128;
@@ -71,10 +74,10 @@ impl<G: Grain> Cell<G> {
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
             let end = {
-                let (stopped, mut life) = (&task.cell.stopped, pin!(task.cell.live(start)));
+                let (stopped, mut instance) = (&task.cell.stopped, pin!(task.cell.live(start)));
                 poll_fn(move |cx| match stopped.load(Ordering::Acquire) {
                     true => Poll::Ready(End::Deactivated(DeactivationReason::Unresponsive)),
-                    false => life.as_mut().poll(cx),
+                    false => instance.as_mut().poll(cx),
                 })
                 .await
             };
@@ -176,7 +179,7 @@ impl<G: Grain> Cell<G> {
         broken: Broken,
         grain: &mut Option<Box<G>>,
     ) -> ControlFlow<DeactivationReason> {
-        tracing::warn!(identity = %self.context.identity, message = %message.message, "a grain {broken}");
+        warn_throttled!(self.context.cluster.instance(), identity = %self.context.identity, message = %message.message, "a grain {broken}");
         let code = if broken == Broken::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
         let error = Err(GrainError::new(code, format!("the grain {broken}")));
         if broken == Broken::Panicked && self.settings.on_panic == OnPanic::Keep {
@@ -279,7 +282,7 @@ impl<G: Grain> Cell<G> {
         let mut running = self.running(false);
         let ended = self.run(None, &mut running, || grain.on_deactivate(reason, &self.context));
         if ended.await.is_err() {
-            tracing::warn!(identity = %self.context.identity, "a grain panicked while it was deactivated");
+            warn_throttled!(self.context.cluster.instance(), identity = %self.context.identity, "a grain panicked while it was deactivated");
         }
         if let Some(driver) = self.context.known_driver() {
             driver.close();
@@ -432,6 +435,6 @@ impl<G: Grain> Drop for Task<G> {
         self.start = None;
         cell.close().waker = None;
         cell.context.cluster.ended(ended);
-        serve_backlog(cell.context.cluster.life(), &cell.context.identity);
+        serve_backlog(cell.context.cluster.instance(), &cell.context.identity);
     }
 }

@@ -10,11 +10,10 @@ use tokio::sync::{Barrier, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::*;
-use crate::ClusterContext;
 use crate::call::{Answered, Call, Deadline, Ended, ErrorCode, GrainError, Origin, Reply, ReplyTo, Unanswered};
-use crate::grain::kind::OnPanic;
+use crate::grain::settings::OnPanic;
 use crate::node::{Activator, Node, Parts, PlacementMessage};
-use crate::test_node;
+use crate::{ClusterContext, test_node};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const SLOW: Duration = Duration::from_millis(50);

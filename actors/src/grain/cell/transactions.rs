@@ -7,15 +7,16 @@ use gristmill_core::placement::DeactivationReason;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::transaction::IdempotencyKey;
 use gristmill_messages::Payload;
+use gristmill_storage::StorageError;
 use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
+use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
 use crate::persistence::{Driver, Keyed};
-use crate::storage::StorageError;
-use crate::sync::lock;
+use crate::runtime::sync::lock;
 
 /// The number of idempotency keys that are looked up together.
 const LOOKUP_BATCH: usize = 256;
@@ -55,7 +56,7 @@ impl<G: Grain> Cell<G> {
             let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(Vec::new()) };
             let (reminders, answer) = match prepared {
                 Ok(reminders) => (reminders, answer),
-                Err(error) => (Vec::new(), Err(error.of_reading().into())),
+                Err(error) => (Vec::new(), Err(read_error(error).into())),
             };
             self.end_turn(answer);
             driver.settled().await;

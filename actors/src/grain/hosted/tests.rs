@@ -40,12 +40,12 @@ async fn actor_with_a_call_to_answer_is_not_idle() {
     let other = calls.clone();
     let second = Duration::from_secs(1);
     let settings = Kind::actor("keeper", move || Keeper(other.clone())).idle_after(second).settings();
-    let door = HostedDoor::start(settings, context, Keeper(calls));
-    let sweeps = || [door.sweep(second), door.sweep(second), door.sweep(second)];
+    let handle = HostedHandle::start(settings, context, Keeper(calls));
+    let sweeps = || [handle.sweep(second), handle.sweep(second), handle.sweep(second)];
     assert_eq!(sweeps(), [false, true, true]);
     let deliver = || {
         let (message, data, reply) = ("test".into(), Payload::default(), ReplyTo::default());
-        door.deliver(Envelope { message, data, origin: Origin::default(), reply }).unwrap();
+        handle.deliver(Envelope { message, data, origin: Origin::default(), reply }).unwrap();
     };
 
     deliver();

@@ -1,22 +1,22 @@
 //! The effects that wait for the storage.
 
-use std::future::poll_fn;
 use std::ops::Range;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill_core::transaction::{CommitError, Load, NewState, Scan, StateChange, Write};
+use gristmill_storage::internal::Caller as StorageCaller;
+use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::sleep;
 
 use super::turns::outcome_of_error;
 use super::{Caller, Driver, Input, Waits};
-use crate::call::{Deadline, GrainError, Origin, Running};
-use crate::persistence::store::{caught, scan_all};
-use crate::record::Outcome;
-use crate::storage::{Commit, Sql, StorageError};
+use crate::call::GrainError;
+use crate::call::outcome::Outcome;
+use crate::call::storage_error::changed_nothing;
+use crate::telemetry::warn_throttled;
 
 pub(super) enum Io {
     Flush,
@@ -30,7 +30,7 @@ impl Driver {
     /// Performs an effect in a new task, and then those that follow from it.
     pub(super) fn spawn(self: &Arc<Self>, io: Io) {
         let this = Arc::clone(self);
-        self.cluster.life().runtime.spawn(async move {
+        self.cluster.instance().runtime.spawn(async move {
             let mut next = Some(io);
             while let Some(io) = next {
                 let input = this.perform(io).await;
@@ -40,58 +40,56 @@ impl Driver {
     }
 
     async fn perform(&self, io: Io) -> Input {
-        let running = match &io {
-            Io::Flush => return Input::Flush,
-            Io::Sleep(delay) => return sleep(*delay).map(|()| Input::Timer).await,
-            Io::Commit(_) | Io::Scan(Scan::Commit, ..) | Io::Load(Load::Resolve) => self.budget_of_commit(),
-            Io::Scan(..) => Running { background: Some(Arc::clone(self.priority())), ..self.budget(None) },
-            // It is repeated, so it does not wait for the end of an outage.
-            Io::Load(_) => Running { activates: true, ..self.budget(None) },
-        };
-        let mut running = Some(Box::new(running));
-        let mut performed = pin!(async {
-            match io {
-                Io::Flush => Input::Flush,
-                Io::Sleep(_) => Input::Timer,
-                Io::Commit(write) => Input::Committed(self.commit(write).await),
-                Io::Scan(purpose, ranges, limit) => {
-                    Input::Scanned(purpose, scan_all(&*self.storage, ranges, limit).await.map_err(changed_nothing))
-                }
-                Io::Load(purpose) => {
-                    let record = caught(async { self.storage.load(&self.grain).await }).await.map_err(changed_nothing);
-                    Input::Loaded(purpose, record.map(|record| record.map(|record| record.version)))
-                }
+        match io {
+            Io::Flush => Input::Flush,
+            Io::Sleep(delay) => sleep(delay).map(|()| Input::Timer).await,
+            Io::Commit(write) => Input::Committed(self.commit(write).await),
+            Io::Scan(purpose, ranges, limit) => {
+                let caller = match purpose {
+                    Scan::Commit => self.caller_of_commit(),
+                    _ => StorageCaller {
+                        deadline: None,
+                        is_last_attempt: true,
+                        background: Some(Arc::clone(self.priority())),
+                    },
+                };
+                let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
+                Input::Scanned(purpose, rows.map_err(changed_nothing))
             }
-        });
-        poll_fn(|cx| Running::run(&mut running, || performed.as_mut().poll(cx))).await
+            Io::Load(purpose) => {
+                // Any other load is retried, so it does not wait for the end of an outage.
+                let caller =
+                    if matches!(purpose, Load::Resolve) { self.caller_of_commit() } else { StorageCaller::default() };
+                let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing);
+                Input::Loaded(purpose, record.map(|record| record.map(|record| record.version)))
+            }
+        }
     }
 
     async fn commit(
         &self,
         Write { state, rows, statements: sql }: Write<Sql>,
     ) -> Result<(), CommitError<StorageError>> {
-        let (commit, is_save) = (Commit { state, rows, sql }, self.lock().machine.is_saving());
-        let stored = caught(async {
-            // A storage without transactions has only `replace`.
-            match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
-                Some(StateChange { grain, old, new: NewState::Record(new) }) => {
-                    self.storage.replace(grain, *old, Some(new.clone())).await
-                }
-                Some(StateChange { grain, old, new: NewState::Nothing }) => {
-                    self.storage.replace(grain, *old, None).await
-                }
-                _ => self.storage.commit(&commit).await,
+        let (mut commit, is_save) = (Commit::new(state, rows), self.lock().machine.is_saving());
+        commit.sql = sql;
+        let storage = self.storage.on_behalf_of(self.caller_of_commit());
+        // A storage without transactions has only `replace`.
+        let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
+            Some(StateChange { grain, old, new: NewState::Record(new) }) => {
+                storage.replace(grain, *old, Some(new.clone())).await
             }
-        });
-        stored.await.map_err(|error| match error {
+            Some(StateChange { grain, old, new: NewState::Nothing }) => storage.replace(grain, *old, None).await,
+            _ => storage.commit(&commit).await,
+        };
+        stored.map_err(|error| match error {
             StorageError::StaleWriter => CommitError::Conflict(error),
             StorageError::Constraint { .. } | StorageError::Statement(_) if !commit.sql.is_empty() => {
                 let refusal = GrainError::from(error.clone());
                 if !refusal.is_final() {
                     let statements: Vec<_> = commit.sql.iter().take(10).map(Sql::text).collect();
-                    tracing::warn!(identity = %self.grain, error = %refusal, ?statements, "a turn was not stored");
+                    warn_throttled!(self.cluster.instance(), identity = %self.grain, error = %refusal, ?statements, "a turn was not stored");
                 }
-                self.cluster.life().records.failures.add(&self.grain, "", Outcome::of(&refusal), &refusal);
+                self.cluster.instance().telemetry.failure(&self.grain, "", Outcome::of(&refusal), &refusal);
                 CommitError::Statement(error, outcome_of_error(&refusal))
             }
             StorageError::Unavailable(_) | StorageError::NotSaved(_) | StorageError::NoTurns => {
@@ -102,7 +100,7 @@ impl Driver {
     }
 
     /// A commit may take as long as its most patient caller waits. If none waits, it yields to those that do.
-    fn budget_of_commit(&self) -> Running {
+    fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
         let callers = || inner.machine.committing_for();
         let deadlines = callers().map(|caller| caller.deadline);
@@ -112,17 +110,6 @@ impl Driver {
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
         let activates = is_release || callers().any(|caller| matches!(caller.waits, Waits::Save(_, true)));
-        Running { activates, background, ..self.budget(end) }
+        StorageCaller { deadline: end, is_last_attempt: !activates, background }
     }
-
-    /// Backends read from [`Running`] how long they may wait.
-    fn budget(&self, end: Option<tokio::time::Instant>) -> Running {
-        let origin = Origin { deadline: end.map(|end| Deadline { begin: end, end }), context: None };
-        Running { origin, ..Running::new(Arc::clone(&self.grain), self.cluster.id()) }
-    }
-}
-
-/// A read that has failed leaves no doubt about what is stored.
-fn changed_nothing(error: StorageError) -> StorageError {
-    if let StorageError::Failed(failure) = error { StorageError::Unavailable(failure) } else { error }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::transaction::{Rows, keys};
+use gristmill_storage::{Order, Record, RowChange, Sql, SqlRow, StorageError};
 
 use super::{Driver, Input};
-use crate::storage::{Order, Record, RowChange, Sql, SqlRow, StorageError};
 
 impl Driver {
     /// Loads the record, with the changes of all turns that have ended.

@@ -8,16 +8,17 @@ use gristmill_core::transaction::{
     IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::Payload;
+use gristmill_storage::internal::wall_clock;
+use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Caller, Driver, Input, Next, Waits};
+use crate::call::storage_error::read_error;
+use crate::call::trace::w3c;
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
-use crate::index;
-use crate::persistence::store::{scan, scan_all};
-use crate::storage::{Reminder, RowChange, Sql, StorageError, wall_clock};
-use crate::trace::w3c;
+use crate::node::index;
 
 /// A transactional turn while it runs.
 #[derive(Default)]
@@ -120,7 +121,7 @@ impl Driver {
     /// Looks up the answers for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
         let ranges = self.submit(self.lock(), Input::LookUp(keys)).lookup;
-        let rows = scan_all(&*self.storage, ranges, 1).await.map_err(StorageError::of_reading);
+        let rows = self.storage.first_rows_of_each(ranges, 1).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
         result
@@ -174,9 +175,9 @@ impl Driver {
             return self.learn_version().await.map(|()| Vec::new());
         }
         // A storage without transactions fails here, before it has lost a reminder.
-        self.record_failure(scan(&*self.storage, keys::collections(&self.grain), 1).await)?;
+        self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
-        let indexes = self.cluster.life().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
+        let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
         let entries = index::entries(indexes, &self.grain.identity, record.as_ref());
         self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
         let mut removed = Vec::new();

@@ -1,0 +1,41 @@
+//! How a failure of the storage backend reaches a grain and its caller.
+
+use gristmill_storage::StorageError;
+
+use super::error::{ErrorCode, GrainError};
+use super::running::Running;
+
+/// Converts the error of a read, which cannot have changed anything, for the running grain.
+pub(crate) fn read_error(error: StorageError) -> StorageError {
+    let error = changed_nothing(error);
+    if Running::has_activated() { after_activation(error) } else { error }
+}
+
+/// A failed read leaves no doubt about what is stored.
+pub(crate) fn changed_nothing(error: StorageError) -> StorageError {
+    if let StorageError::Failed(failure) = error { StorageError::Unavailable(failure) } else { error }
+}
+
+/// Converts an error for an active grain, whose call must not be retried because it may have had other effects.
+pub(crate) fn after_activation(error: StorageError) -> StorageError {
+    if let StorageError::Unavailable(failure) = error { StorageError::NotSaved(failure) } else { error }
+}
+
+impl From<StorageError> for GrainError {
+    fn from(error: StorageError) -> Self {
+        let code = match &error {
+            StorageError::Constraint { name, .. } => {
+                return Self::new(ErrorCode::FailedPrecondition, error.to_string()).with("constraint", name);
+            }
+            StorageError::StateTooLarge { limit, .. } => {
+                return Self::internal(&error).with("max_state_size", limit.to_string());
+            }
+            // Not `ErrorCode::Unavailable`, with which the call would be repeated: the grain may have called others.
+            StorageError::StaleWriter | StorageError::NotSaved(_) => ErrorCode::Aborted,
+            StorageError::Unavailable(_) => ErrorCode::Unavailable,
+            StorageError::Failed(_) => ErrorCode::Unknown,
+            _ => ErrorCode::Internal,
+        };
+        Self::new(code, error.to_string())
+    }
+}

@@ -1,0 +1,433 @@
+//! The configuration of a node. A [`ClusterConfig`] is always valid: the builder has checked it.
+
+mod host;
+
+use std::fmt;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::membership::Downing;
+use gristmill_core::topology::Topology;
+use gristmill_core::{Address, KindName};
+use gristmill_storage::GrainStorage;
+use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
+
+pub(crate) use self::host::reachable;
+use crate::call::reserved::{DRAINED, INDEXES, SWEEPER_KIND, TOPIC_KIND};
+use crate::call::trace::Propagator;
+use crate::grain::Kind;
+use crate::node::index::AnyIndex;
+use crate::node::settings::{OnEviction, Settings, Timing};
+use crate::node::store::Store;
+use crate::system::admin::health::Health;
+use crate::system::provider::address::{HOST_AND_PORT, is_certain, is_host_and_port, is_loopback, meant};
+use crate::system::provider::{ClusterProvider, SeedNodes};
+use crate::system::storage::finder::Finder;
+use crate::system::topic;
+use crate::telemetry::event::{EventStream, Events};
+
+const DEFAULT_EVENT_BUFFER: usize = 1_024;
+
+/// Four times the largest message.
+const DEFAULT_MAX_STATE_SIZE: usize = 64 * 1024 * 1024;
+
+/// The configuration of a node, built with [`ClusterConfig::builder`].
+#[derive(Clone)]
+pub struct ClusterConfig {
+    pub(crate) settings: Settings,
+    pub(crate) listen: String,
+    pub(crate) advertise: Option<Address>,
+    pub(crate) weight: NonZeroU32,
+    pub(crate) kinds: Vec<Kind>,
+    pub(crate) provider: Arc<dyn ClusterProvider>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) secret: Option<Secret>,
+    pub(crate) security: Security,
+    pub(crate) transport: TransportConfig,
+    pub(crate) events: Events,
+    pub(crate) health: Health,
+    /// Where health checks are answered.
+    pub(crate) health_checks: Option<Address>,
+}
+
+impl ClusterConfig {
+    /// The configuration of a node of the cluster `name`. Nodes with another name are refused.
+    pub fn builder(name: impl Into<String>) -> ClusterConfigBuilder {
+        ClusterConfigBuilder {
+            config: Self {
+                settings: Settings {
+                    name: name.into(),
+                    version: String::new(),
+                    propagator: None,
+                    timing: Timing::lan(),
+                    downing: Downing::default(),
+                    on_eviction: OnEviction::default(),
+                    request_timeout: Duration::from_secs(5),
+                    pid_cache: NonZeroUsize::new(1_000_000).unwrap_or(NonZeroUsize::MIN),
+                    metrics: true,
+                    storage: None,
+                    max_state_size: DEFAULT_MAX_STATE_SIZE,
+                    indexes: Vec::new(),
+                },
+                listen: "127.0.0.1:0".into(),
+                advertise: None,
+                weight: NonZeroU32::MIN,
+                kinds: Vec::new(),
+                provider: Arc::new(SeedNodes::new(Vec::<Address>::new())),
+                network: Arc::new(TcpNetwork::default()),
+                secret: None,
+                security: Security::default(),
+                transport: TransportConfig::lan(),
+                events: Events::new(DEFAULT_EVENT_BUFFER),
+                health: Health::default(),
+                health_checks: None,
+            },
+            seeds: Vec::new(),
+            blank_secret: false,
+            short_secret: false,
+            insecure: false,
+            custom_network: false,
+            event_buffer: DEFAULT_EVENT_BUFFER,
+        }
+    }
+
+    /// The name of the cluster.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.settings.name
+    }
+
+    /// The events of the node, beginning with its start or failed start.
+    #[must_use]
+    pub fn events(&self) -> EventStream {
+        self.events.subscribe()
+    }
+
+    /// Tells whether the node lives and serves, also while it starts. Of several nodes with this configuration, it
+    /// tells about the last one.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.health.clone()
+    }
+
+    pub(crate) fn kind_names(&self) -> impl Iterator<Item = KindName> + '_ {
+        self.kinds.iter().map(|kind| kind.name().clone())
+    }
+}
+
+impl fmt::Debug for ClusterConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterConfig")
+            .field("name", &self.settings.name)
+            .field("listen", &self.listen)
+            .field("provider", &self.provider)
+            .field("kinds", &self.kinds)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Builds a [`ClusterConfig`].
+#[derive(Debug, Clone)]
+#[must_use = "a builder does nothing until it is built"]
+pub struct ClusterConfigBuilder {
+    config: ClusterConfig,
+    /// Those of the provider, if it has any.
+    seeds: Vec<Address>,
+    blank_secret: bool,
+    short_secret: bool,
+    insecure: bool,
+    custom_network: bool,
+    event_buffer: usize,
+}
+
+impl ClusterConfigBuilder {
+    /// The address at which a member listens, as `host:port`; default `127.0.0.1:0`. Port 0 means any free port.
+    /// Clients do not listen.
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.config.listen = meant(&address.into()).as_str().into();
+        self
+    }
+
+    /// The address at which other members reach this one. Default: the one that was bound, or the host's own if that
+    /// was `0.0.0.0` or `[::]`.
+    pub fn advertise(mut self, address: impl Into<Address>) -> Self {
+        self.config.advertise = Some(meant(address.into().as_str()));
+        self
+    }
+
+    /// Answers the health checks of a container platform at this address, from the start on: `GET /alive` whether the
+    /// process should go on, `GET /ready` whether the node [serves](Health::ready). An empty one is none, the default.
+    pub fn health_checks(mut self, address: impl Into<String>) -> Self {
+        self.config.health_checks = Some(meant(&address.into())).filter(|address| !address.as_str().is_empty());
+        self
+    }
+
+    /// Joins through these [`SeedNodes`], each as `host:port`; the same on all members, the seeds included. The first
+    /// running one forms the cluster when there is none. One name may stand for all members. One text may have several
+    /// addresses, with commas.
+    pub fn seeds<A: Into<Address>>(self, addresses: impl IntoIterator<Item = A>) -> Self {
+        let seeds = SeedNodes::new(addresses);
+        Self { seeds: seeds.addresses().to_vec(), ..self.provider(seeds) }
+    }
+
+    /// Finds the other members. Default: [`SeedNodes`] without any seed, so that the node forms a cluster of its own.
+    pub fn provider(mut self, provider: impl ClusterProvider) -> Self {
+        self.config.provider = Arc::new(provider);
+        self.seeds.clear();
+        self
+    }
+
+    /// Hosts a kind of grain on this member.
+    pub fn kind(mut self, kind: Kind) -> Self {
+        self.config.kinds.push(kind);
+        self
+    }
+
+    /// This member's share of the keys, relative to others; default 1.
+    pub const fn weight(mut self, weight: NonZeroU32) -> Self {
+        self.config.weight = weight;
+        self
+    }
+
+    /// The shared secret of the cluster's nodes. Connections are encrypted with it, apart from those with
+    /// [old nodes](Self::require_encryption), and each handshake proves it without sending it. An empty one is none;
+    /// one of spaces and newlines alone is refused, and one of fewer than 16 bytes gets a warning in the log.
+    pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
+        let secret = secret.as_ref();
+        self.blank_secret = !secret.is_empty() && secret.trim_ascii().is_empty();
+        self.short_secret = (1..16).contains(&secret.len());
+        self.config.secret = Some(Secret::new(secret));
+        self
+    }
+
+    /// The secret that the cluster had before, with which nodes are accepted, too. To change the secret, restart each
+    /// node with both, and then with the new one alone. An empty or blank one is none. Protocol 4 cannot use it.
+    pub fn former_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
+        let secret = Some(secret.as_ref()).filter(|secret| !secret.trim_ascii().is_empty());
+        self.config.security.former_secret = secret.map(Secret::new).unwrap_or_default();
+        self
+    }
+
+    /// Encrypts all connections, and accepts nodes by their certificates. With a [`secret`](Self::secret) as well,
+    /// either is enough. The node does not start with files that its peers would refuse.
+    pub fn certificates(mut self, certificates: Certificates) -> Self {
+        self.config.security.certificates = Some(certificates);
+        self
+    }
+
+    /// Refuses nodes of protocol 4, which does not encrypt. Set it unless such nodes still run: a stranger that claims
+    /// to be one gets a proof from which a weak secret can be guessed.
+    pub const fn require_encryption(mut self) -> Self {
+        self.config.security.requires_encryption = true;
+        self
+    }
+
+    /// Allows an address other than localhost without a [`secret`](Self::secret): any process that can reach it may
+    /// join.
+    pub const fn insecure(mut self) -> Self {
+        self.insecure = true;
+        self
+    }
+
+    /// How fast this node detects and spreads changes; default [`Timing::lan`].
+    pub fn timing(mut self, timing: Timing) -> Self {
+        self.config.settings.timing = timing;
+        self
+    }
+
+    /// What happens in a partition; default [`Downing::KeepMajority`]. All members need the same value.
+    pub const fn downing(mut self, downing: Downing) -> Self {
+        self.config.settings.downing = downing;
+        self
+    }
+
+    /// What this member does after it was evicted; default [`OnEviction::Stop`].
+    pub const fn on_eviction(mut self, what: OnEviction) -> Self {
+        self.config.settings.on_eviction = what;
+        self
+    }
+
+    /// The limits of connections and frames; default [`TransportConfig::lan`].
+    pub const fn transport(mut self, transport: TransportConfig) -> Self {
+        self.config.transport = transport;
+        self
+    }
+
+    /// The default deadline of requests, retries included; default 5 s, as in protoactor.
+    pub const fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.config.settings.request_timeout = timeout;
+        self
+    }
+
+    /// The size of the PID cache, in activations; default 1,000,000. A smaller one causes more lookups.
+    pub const fn pid_cache(mut self, entries: NonZeroUsize) -> Self {
+        self.config.settings.pid_cache = entries;
+        self
+    }
+
+    /// Where grains keep their [`State`](crate::State) and their reminders; default: nowhere. All members of a cluster
+    /// need the same storage, and no other cluster may use it.
+    pub fn storage(mut self, storage: impl GrainStorage) -> Self {
+        self.config.settings.storage = Some(Store::new(storage));
+        self
+    }
+
+    /// The largest encoded [`State`](crate::State) that a grain may save, in bytes. Default 64 MiB.
+    ///
+    /// Each save writes the whole state, takes several times its size in memory, and delays the saves of other grains.
+    /// A larger state that is already stored still loads, and can be saved as long as it does not grow.
+    pub const fn max_state_size(mut self, bytes: usize) -> Self {
+        self.config.settings.max_state_size = bytes;
+        self
+    }
+
+    /// How many events a subscriber may be behind before it loses the oldest; default 1,024.
+    pub const fn event_buffer(mut self, events: NonZeroUsize) -> Self {
+        self.event_buffer = events.get();
+        self
+    }
+
+    /// Whether [metrics](crate::ClusterContext::metrics) are collected; default: yes.
+    pub const fn metrics(mut self, on: bool) -> Self {
+        self.config.settings.metrics = on;
+        self
+    }
+
+    /// The version of your program, such as `env!("CARGO_PKG_VERSION")`, for [reports](crate::system::admin::report). Default: none.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.config.settings.version = version.into();
+        self
+    }
+
+    /// Makes a span for each call of this node, and one for each message that its grains handle. They have the level
+    /// `INFO` and the target `gristmill::trace`. Default: no spans, and a trace context is only passed on.
+    pub fn traces(mut self, propagator: impl Propagator) -> Self {
+        self.config.settings.propagator = Some(Arc::new(propagator));
+        self
+    }
+
+    /// Replaces TCP, for example by a [`MemoryNetwork`](crate::MemoryNetwork) in tests. The builder then does not
+    /// require a [`secret`](Self::secret).
+    pub fn network(mut self, network: Arc<dyn Network>) -> Self {
+        self.config.network = network;
+        self.custom_network = true;
+        self
+    }
+
+    /// Checks the configuration.
+    ///
+    /// # Errors
+    /// The first invalid field.
+    pub fn build(self) -> Result<ClusterConfig, ConfigError> {
+        let Self { mut config, seeds, blank_secret, short_secret, insecure, custom_network, event_buffer } = self;
+        let Settings { name, timing, request_timeout, .. } = &config.settings;
+        check("name", name, is_name(name), NAME_RULE)?;
+        let version = &config.settings.version;
+        check("version", version, version.len() <= 128, "it must have at most 128 bytes")?;
+        let (listen, advertise) = (Address::from(config.listen.as_str()), config.advertise.as_ref());
+        check("listen", &listen, is_host_and_port(&listen), HOST_AND_PORT)?;
+        for (field, address) in
+            advertise.map(|it| ("advertise", it)).into_iter().chain(seeds.iter().map(|it| ("seeds", it)))
+        {
+            check(field, address, is_host_and_port(address), HOST_AND_PORT)?;
+            let rule = "other members cannot connect to it: name a host and a port, or leave it out";
+            check(field, address, is_certain(address), rule)?;
+        }
+        if let Some(address) = &config.health_checks {
+            check("health_checks", address, is_host_and_port(address), HOST_AND_PORT)?;
+        }
+        let is_local = is_loopback(&listen) && advertise.is_none_or(is_loopback);
+        check("secret", "", !blank_secret, "it has only spaces or newlines: is the file or variable filled?")?;
+        let has_secret = config.secret.as_ref().is_some_and(|secret| !secret.is_empty());
+        let encrypts = has_secret || config.security.certificates.is_some();
+        let rule = "it needs a secret or certificates";
+        check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
+        check("former_secret", "set", encrypts || config.security.former_secret.is_empty(), rule)?;
+        if short_secret {
+            tracing::warn!("a secret of fewer than 16 bytes can be guessed: make one with `openssl rand -hex 16`");
+        }
+        let is_secure = is_local || insecure || custom_network || encrypts;
+        check(
+            "secret",
+            "",
+            is_secure,
+            "set one for an address other than localhost, or let any node join with insecure()",
+        )?;
+        check("kind", config.kinds.len(), config.kinds.len() < Topology::MAX_KINDS, "a member hosts at most 1,023")?;
+        for (index, kind) in config.kinds.iter().enumerate() {
+            let name = kind.name().as_str();
+            check("kind", name, is_name(name), NAME_RULE)?;
+            check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
+            check("kind", name, name != SWEEPER_KIND, "this name is reserved for stored calls")?;
+            check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
+            check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
+            let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
+            check("kind", name, is_new, "a member hosts each kind once")?;
+            for index in &kind.indexes {
+                check("index", &index.id, index.id.kind == name, "add it to the kind of its client")?;
+            }
+        }
+        check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
+        check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
+        let intervals = [timing.sweep, timing.rediscovery];
+        check("timing", "0", !intervals.contains(&Duration::ZERO), "sweep and rediscovery must be more than zero")?;
+        validated("timing.membership", timing.membership.validate())?;
+        validated("timing.gossip", timing.gossip.validate())?;
+        validated("timing.retry", timing.retry.validate())?;
+        validated("transport", config.transport.validate())?;
+        config.kinds.push(topic::kind());
+        if config.settings.storage.is_some() {
+            config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));
+        }
+        add_markers(&mut config)?;
+        config.events = Events::new(event_buffer);
+        config.health = Health::default();
+        Ok(config)
+    }
+}
+
+/// Adds the kinds that tell other members which indexes this one has.
+fn add_markers(ClusterConfig { settings, kinds, .. }: &mut ClusterConfig) -> Result<(), ConfigError> {
+    settings.indexes = kinds.iter().flat_map(|kind| kind.indexes.clone()).collect();
+    for AnyIndex { id, .. } in &settings.indexes {
+        let (marker, hosts) = (id.marker(), |name: &str| kinds.iter().any(|kind| kind.name().as_str() == name));
+        check("index", id, settings.storage.is_some(), "the member needs a storage for it")?;
+        let is_valid = !id.name.is_empty() && !id.name.contains(['/', '\0']) && is_name(marker.as_str());
+        check("index", id, is_valid, "it needs a name without a slash, of at most 111 bytes with that of the kind")?;
+        check("index", id, !hosts(marker.as_str()), "each index of a kind needs a name of its own")?;
+        check("index", id, kinds.len() < Topology::MAX_KINDS, "a member has at most 1,022 kinds and indexes")?;
+        kinds.push(Kind::new(marker, || Finder));
+    }
+    Ok(())
+}
+
+const NAME_RULE: &str = "it must have 1 to 128 bytes";
+
+fn check(field: &'static str, value: impl ToString, holds: bool, rule: &'static str) -> Result<(), ConfigError> {
+    if holds { Ok(()) } else { Err(ConfigError { field, value: value.to_string(), rule }) }
+}
+
+fn validated<E: ToString>(field: &'static str, result: Result<(), E>) -> Result<(), ConfigError> {
+    result.map_err(|error| ConfigError { field, value: error.to_string(), rule: "it must be valid" })
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=128).contains(&name.len())
+}
+
+/// An invalid configuration. The caller's fault; nothing was started.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field} is {value:?}: {rule}")]
+#[non_exhaustive]
+pub struct ConfigError {
+    /// The field, named as its builder method.
+    pub field: &'static str,
+    /// Its value.
+    pub value: String,
+    /// The rule that it breaks.
+    pub rule: &'static str,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,63 @@
+//! The address that a member advertises when it is not told.
+
+use std::net::{IpAddr, SocketAddr};
+
+use gristmill_core::Address;
+
+use crate::cluster::config::ConfigError;
+
+/// Where others reach a member that is bound to this address. If it is bound to all interfaces: at the host's own
+/// address, provided that there is only one.
+pub(crate) fn reachable(bound: Address) -> Result<Address, ConfigError> {
+    match bound.as_str().parse::<SocketAddr>() {
+        Ok(socket) if socket.ip().is_unspecified() => {
+            let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+            let ip = only(socket.ip(), interfaces.iter().map(if_addrs::Interface::ip))?;
+            Ok(SocketAddr::new(ip, socket.port()).to_string().into())
+        }
+        _ => Ok(bound),
+    }
+}
+
+/// The only one of a host's addresses at which a listener on all interfaces is reached, IPv4 before IPv6. A host
+/// without a network is reached on loopback.
+fn only(unspecified: IpAddr, addresses: impl Iterator<Item = IpAddr>) -> Result<IpAddr, ConfigError> {
+    let is_global = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => unspecified.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
+    };
+    let mut candidates: Vec<_> = addresses.filter(is_global).collect();
+    candidates.sort_unstable();
+    candidates.dedup();
+    let versions = [IpAddr::is_ipv4, IpAddr::is_ipv6]
+        .map(|is_version: fn(&IpAddr) -> bool| candidates.iter().copied().filter(is_version).collect::<Vec<_>>());
+    match versions.iter().find(|addresses| !addresses.is_empty()).map(Vec::as_slice) {
+        None => Ok([127, 0, 0, 1].into()),
+        Some([ip]) => Ok(*ip),
+        Some(several) => {
+            let value = several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" or ");
+            Err(ConfigError { field: "advertise", value, rule: "choose one, as the host has several addresses" })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(unspecified: &str, host: &[&str]) -> Result<String, String> {
+        let addresses = host.iter().map(|ip| ip.parse().unwrap());
+        let found = only(unspecified.parse().unwrap(), addresses);
+        found.map(|ip| ip.to_string()).map_err(|error| error.value)
+    }
+
+    #[test]
+    fn only_address_of_a_host_is_advertised() {
+        let container = ["127.0.0.1", "::1", "10.1.2.3", "fe80::1", "fd00::7"];
+        assert_eq!(found("0.0.0.0", &container), Ok("10.1.2.3".into()));
+        assert_eq!(found("::", &container), Ok("10.1.2.3".into()));
+        assert_eq!(found("::", &["::1", "fe80::1", "fd00::7"]), Ok("fd00::7".into()));
+        assert_eq!(found("0.0.0.0", &["127.0.0.1"]), Ok("127.0.0.1".into()));
+        assert_eq!(found("0.0.0.0", &["172.17.0.1", "10.1.2.3"]), Err("10.1.2.3 or 172.17.0.1".into()));
+    }
+}

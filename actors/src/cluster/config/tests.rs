@@ -1,0 +1,141 @@
+use gristmill_core::gossip;
+use gristmill_core::placement::{activations, pid_cache};
+
+use super::*;
+use crate::node::Backlog;
+use crate::{Call, Grain, GrainContext, GrainError, Reply};
+
+#[derive(Default)]
+struct Nothing;
+impl Grain for Nothing {
+    async fn receive(&mut self, _: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
+        Reply::empty()
+    }
+}
+
+fn field(builder: ClusterConfigBuilder) -> &'static str {
+    builder.build().expect_err("must be refused").field
+}
+
+#[test]
+fn an_invalid_field_is_named() {
+    let good = || ClusterConfig::builder("shop");
+    assert!(good().build().is_ok());
+    assert_eq!(field(ClusterConfig::builder("")), "name");
+    assert_eq!(field(good().listen("nowhere")), "listen");
+    assert_eq!(field(good().advertise("127.0.0.1")), "advertise");
+    let error = good().seeds(["127.0.0.1:1", "127.0.0.1"]).build().unwrap_err().to_string();
+    assert_eq!(error, r#"seeds is "127.0.0.1": it must be host:port, such as 127.0.0.1:7711"#);
+    assert_eq!(field(good().kind(Kind::new("topic", Nothing::default))), "kind");
+    assert_eq!(field(good().kind(Kind::new("a", Nothing::default)).kind(Kind::new("a", Nothing::default))), "kind");
+    assert_eq!(field(good().request_timeout(Duration::ZERO)), "request_timeout");
+}
+
+#[test]
+fn addresses_that_nobody_can_reach_are_refused() {
+    let secure = || ClusterConfig::builder("shop").secret("s3cret");
+    for address in ["10.1.2.3:0", "0.0.0.0:7711", "tcp://0.0.0.0:7711", "[::]:7711", "https://shop:7711", "shop"] {
+        assert_eq!(field(secure().advertise(address)), "advertise");
+        assert_eq!(field(secure().seeds([address])), "seeds");
+    }
+}
+
+#[test]
+fn addresses_are_understood_as_they_are_meant() {
+    let config = ClusterConfig::builder("shop")
+        .listen(" [::1]:0\n")
+        .advertise("tcp://localhost:7711")
+        .seeds(["tcp://localhost:7711, localhost:7712,", ""])
+        .build()
+        .unwrap();
+    assert_eq!((config.listen.as_str(), config.advertise), ("[::1]:0", Some("localhost:7711".into())));
+    assert_eq!(format!("{:?}", config.provider), format!("{:?}", SeedNodes::new(["localhost:7711", "localhost:7712"])));
+}
+
+#[test]
+fn a_blank_secret_is_refused() {
+    assert_eq!(field(ClusterConfig::builder("shop").secret("\n")), "secret");
+    assert_eq!(field(ClusterConfig::builder("shop").listen("0.0.0.0:0").secret(" \r\n")), "secret");
+}
+
+#[test]
+fn off_loopback_a_secret_is_required() {
+    let open = || ClusterConfig::builder("shop").listen("0.0.0.0:0");
+    assert_eq!(field(open()), "secret");
+    assert!(open().insecure().build().is_ok());
+    assert!(open().secret("s3cret").build().is_ok());
+    assert_eq!(field(open().secret("")), "secret");
+    assert_eq!(field(ClusterConfig::builder("shop").advertise("10.1.2.3:70")), "secret");
+    assert!(ClusterConfig::builder("shop").listen("[::1]:0").build().is_ok());
+}
+
+/// The numbers of a cell of the table: "16 MiB, 8,192" has two.
+fn numbers(cell: &str) -> Vec<u64> {
+    let words: Vec<&str> = cell.split_whitespace().map(|word| word.trim_end_matches([',', ';'])).collect();
+    let number = |(at, word): (usize, &&str)| {
+        let unit = match words.get(at + 1) {
+            Some(&"KiB") => 1024,
+            Some(&"MiB") => 1024 * 1024,
+            _ => 1,
+        };
+        word.replace(',', "").parse::<u64>().ok().map(|number| number * unit)
+    };
+    words.iter().enumerate().filter_map(number).collect()
+}
+
+#[test]
+fn the_documented_bounds_are_those_of_the_code() {
+    let config = ClusterConfig::builder("shop").kind(Kind::new("nothing", Nothing::default)).build().unwrap();
+    let transport = &config.transport;
+    let topics = crate::system::topic::CONFIG;
+    let (activations, lookups) = (activations::Config::lan(), pid_cache::Config::default());
+    let [changes, turns, bytes, calls, key, together] = {
+        use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
+        [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
+    };
+    let expected: [(&str, &[usize]); 23] = [
+        ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
+        ("calls without answer on one connection", &[transport.window]),
+        ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
+        ("a frame", &[transport.frame_limit]),
+        ("a peer that takes no bytes", &[usize::try_from(transport.stall_timeout.as_secs()).unwrap()]),
+        ("accepted sockets", &[transport.max_handshakes, transport.max_connections]),
+        ("messages of peers waiting for one system actor", &[crate::node::PLACES]),
+        ("messages whose grain has ended", &[Backlog::MESSAGES, Backlog::BYTES]),
+        ("activations of one node", &[activations.max_activations, activations.max_waiters]),
+        ("lookups under way", &[lookups.max_lookups, lookups.max_waiters]),
+        ("the state of a grain", &[config.settings.max_state_size]),
+        ("turns of a grain that wait", &[turns, bytes]),
+        ("calls that a turn sends", &[calls, crate::grain::durable::turn::BYTES, key]),
+        ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::KEY]),
+        ("grains on a page", &[crate::persistence::query::PAGE]),
+        ("durable calls that wait", &[together]),
+        ("PID cache", &[config.settings.pid_cache.get()]),
+        (
+            "subscribers, publications",
+            &[topics.max_subscribers, topics.max_publications, crate::system::topic::MAX_BYTES],
+        ),
+        ("messages in a subscriber's stream", &[crate::system::topic::SUBSCRIBER_BUFFER]),
+        ("events that a subscriber", &[DEFAULT_EVENT_BUFFER]),
+        ("members remembered", &[config.settings.timing.membership.max_members]),
+        (
+            "keys of a member in gossip",
+            &[
+                gossip::Gossip::MAX_KEYS,
+                gossip::GossipValue::MAX_BYTES,
+                config.settings.timing.gossip.max_bytes_per_message,
+            ],
+        ),
+        ("updates that a gossip subscriber", &[crate::system::gossip::UPDATES]),
+    ];
+    let semantics = include_str!("../../../semantics.md");
+    let (_, bounds) = semantics.split_once("## Bounds").unwrap();
+    let rows: Vec<&str> = bounds.lines().skip(4).take_while(|line| line.starts_with("| ")).collect();
+    assert_eq!(rows.len(), expected.len());
+    for (row, (what, values)) in rows.into_iter().zip(expected) {
+        let mut cells = row.split('|').skip(1).map(str::trim);
+        let (name, bound) = (cells.next().unwrap(), cells.next().unwrap());
+        assert!(name.starts_with(what), "{name} instead of {what}");
+        assert_eq!(numbers(bound), values.iter().map(|value| *value as u64).collect::<Vec<_>>(), "{name}");
+    }
+}

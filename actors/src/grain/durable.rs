@@ -1,0 +1,5 @@
+//! The persistent data of a grain, and the transaction that changes it.
+
+pub(crate) mod rows;
+pub(crate) mod state;
+pub(crate) mod turn;

@@ -1,0 +1,143 @@
+//! What the code that `#[grain]` writes calls, and the other crates of Gristmill. Not for users.
+//!
+//! A typed call is named after its method, and its reply has no name.
+
+use std::future::pending;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use gristmill_core::transaction::encode_canonical;
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
+use prost::Message;
+use smol_str::SmolStr;
+
+use crate::call::request_error::RequestError;
+use crate::call::{Call, GrainError, Reply};
+use crate::grain::GrainContext;
+use crate::grain::durable::turn::{GrainCall, Turn, is_taken};
+use crate::node::context::ClusterContext;
+use crate::request::{GrainRef, Typed};
+
+/// The context of a grain that a test calls directly.
+pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> GrainContext {
+    // No real activation has this id, so that `GrainContext::stop` ends none.
+    let activation = ActivationId::new(NonZeroU64::MAX);
+    GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
+}
+
+pub use gristmill_core::transaction::sort_maps;
+
+pub use crate::call::trace::w3c::is_traceparent;
+pub use gristmill_storage::internal::jump_clock;
+
+/// What a call takes and returns. Only for its error message.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to a grain",
+    label = "not a message",
+    note = "a message is a struct with `#[derive(Clone, PartialEq, prost::Message)]`, whose fields have numbers as in \
+            `#[prost(string, tag = \"1\")]`",
+    note = "these are messages, too: i32, i64, u32, u64, f32, f64, bool, String, Vec<u8>, Bytes, ()"
+)]
+pub trait GrainMessage: Message + Default {}
+
+#[diagnostic::do_not_recommend]
+impl<M: Message + Default> GrainMessage for M {}
+
+/// What the caller has sent.
+///
+/// # Errors
+/// It does not decode.
+#[inline]
+pub fn message<M: GrainMessage>(call: &Call<'_>) -> Result<M, GrainError> {
+    Ok(call.decode_unnamed()?)
+}
+
+/// The answer to a typed call.
+///
+/// # Errors
+/// None.
+#[inline]
+pub fn reply<M: GrainMessage>(message: &M) -> Result<Reply, GrainError> {
+    Ok(Reply { message: SmolStr::default(), data: Payload::encode(message) })
+}
+
+/// The answer to a call that the grain does not know.
+#[must_use]
+pub fn unknown(call: &Call<'_>, context: &GrainContext) -> GrainError {
+    GrainError::unknown_call(context.identity(), context.cluster().address().as_str(), call.name())
+}
+
+/// What a method gets that takes a turn.
+///
+/// # Errors
+/// The member has no storage.
+pub fn turn(context: &GrainContext) -> Result<Turn, GrainError> {
+    Ok(Turn::begin(context)?)
+}
+
+/// What a method of a client returns.
+pub const fn grain_call<F>(call: F) -> GrainCall<F> {
+    GrainCall::new(call)
+}
+
+/// The `Deref` target of a client `C`, which provides `client.once(key)`.
+///
+/// Programs for 0.1.0 may define their own `once` on a client. That conflicts with a generated inherent method, but
+/// only shadows one that is reached through `Deref`. The target is a trait object so that the client can dereference to
+/// itself, and callers need no import.
+pub trait Keyed<C>: Send + Sync {
+    /// Visible on every client, so its name must not collide with a method of the program.
+    fn __with_key(&self, key: &str) -> C;
+}
+
+impl<C> dyn Keyed<C> {
+    /// The same grain, whose calls run once for this idempotency key, however often they are sent within a day.
+    pub fn once(&self, key: impl AsRef<str>) -> C {
+        self.__with_key(key.as_ref())
+    }
+}
+
+/// Provides `Client::once(&client, key)`, because paths do not follow `Deref`. The macro imports it beside the client.
+pub trait OnceByPath: Keyed<Self> + Sized {
+    /// Takes no `self`, so that it does not make `client.once(…)` ambiguous with an extension trait of the program.
+    fn once(client: &Self, key: impl AsRef<str>) -> Self {
+        client.__with_key(key.as_ref())
+    }
+}
+
+impl<C: Keyed<C>> OnceByPath for C {}
+
+/// Calls a method of a grain.
+///
+/// # Errors
+/// See [`RequestError`].
+pub async fn call<M: GrainMessage, R: GrainMessage>(
+    grain: &GrainRef,
+    method: &'static str,
+    message: &M,
+    idempotent: bool,
+) -> Result<R, RequestError> {
+    if is_taken(grain.identity(), method, message) {
+        return pending().await;
+    }
+    let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
+    let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
+    reply.data.decode().map_err(|error| RequestError::UnexpectedReply {
+        expected: format!("the answer to {method}"),
+        problem: error.to_string(),
+    })
+}
+
+/// Calls a one-way method of a grain.
+///
+/// # Errors
+/// The message was not sent, see [`RequestError`].
+pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, message: &M) -> Result<(), RequestError> {
+    if is_taken(grain.identity(), method, message) {
+        return pending().await;
+    }
+    match grain.canonical(method, || encode_canonical(message)) {
+        Some(keyed) => Box::pin(grain.tell(keyed)).await,
+        None => grain.tell(Typed(method, message)).await,
+    }
+}

@@ -1,0 +1,257 @@
+//! Indexes: values of a grain's state by which it is found.
+//!
+//! Each value of a grain is an *entry*, a row that the commit of its state adds or removes:
+//!
+//! | key | value |
+//! | --- | --- |
+//! | `I`, kind, 0, name of the index, 0, value, name of the grain | the length of the grain's name, in 2 bytes |
+//!
+//! `indexer.rs` adds the entries of states that were saved before, and `find.rs` reads them.
+
+pub(crate) mod key;
+
+use std::any::{Any, type_name};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::topology::Topology;
+use gristmill_core::transaction::keys::behind;
+use gristmill_core::{KindName, Member};
+use gristmill_messages::StableHasher;
+use gristmill_storage::internal::has_state;
+use gristmill_storage::{Record, RowChange};
+use prost::Message;
+
+use crate::call::reserved::INDEXES;
+use crate::node::index::key::{Key, bytes_of};
+
+/// Bytes of a value that sort. A hash stands for the rest, so that an entry fits into an index of PostgreSQL.
+const SORTED: usize = 500;
+
+/// Values by which the grains of a kind are [found](crate::ClusterContext::find). `C` is the client of the kind, `S`
+/// the message of its [`State`](crate::State), and `K` the [value](Key).
+///
+/// ```
+/// # #[gristmill::grain]
+/// # trait Auction {}
+/// #[derive(Clone, PartialEq, prost::Message)]
+/// struct Lot {
+///     #[prost(bool, tag = "1")]
+///     is_running: bool,
+///     #[prost(uint64, tag = "2")]
+///     ends: u64,
+/// }
+///
+/// /// The auctions that run, by their end.
+/// const RUNNING: gristmill::Index<AuctionClient, Lot, u64> =
+///     gristmill::Index::new("running", |lot| lot.is_running.then_some(lot.ends));
+/// ```
+///
+/// Members get it with [`Kind::index`](crate::Kind::index). The function depends on the
+/// state alone, not on a clock. **When you change the function or `K`, change the name, too.**
+pub struct Index<C, S, K> {
+    name: &'static str,
+    values: Values<One<S, K>, Many<S, K>>,
+    client: PhantomData<fn() -> C>,
+}
+
+type One<S, K> = fn(&S) -> Option<K>;
+type Many<S, K> = fn(&S) -> Vec<K>;
+
+#[derive(Clone, Copy)]
+enum Values<O, M> {
+    One(O),
+    Many(M),
+}
+
+impl<C, S, K> Index<C, S, K> {
+    /// An index with one value for each grain. A grain for which `value` returns `None` is not in it.
+    #[must_use]
+    pub const fn new(name: &'static str, value: fn(&S) -> Option<K>) -> Self {
+        Self { name, values: Values::One(value), client: PhantomData }
+    }
+
+    /// An index with any number of values for each grain, such as its tags. A grain is found once for each.
+    #[must_use]
+    pub const fn many(name: &'static str, values: fn(&S) -> Vec<K>) -> Self {
+        Self { name, values: Values::Many(values), client: PhantomData }
+    }
+
+    pub(crate) fn id(&self, kind: &str) -> IndexId {
+        IndexId { kind: kind.into(), name: self.name.into() }
+    }
+}
+
+impl<C, S, K> Clone for Index<C, S, K> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<C, S, K> Copy for Index<C, S, K> {}
+
+impl<C, S, K> fmt::Debug for Index<C, S, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Index").field(&self.name).finish()
+    }
+}
+
+/// Names an index in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct IndexId {
+    pub(crate) kind: String,
+    /// Without a slash.
+    pub(crate) name: String,
+}
+
+impl IndexId {
+    /// The kind without grains that a member hosts to say that it writes the entries.
+    pub(crate) fn marker(&self) -> KindName {
+        format!("{INDEXES}{self}").into()
+    }
+
+    pub(crate) fn parse(marker: &str) -> Option<Self> {
+        let (kind, name) = marker.strip_prefix(INDEXES)?.rsplit_once('/')?;
+        Some(Self { kind: kind.into(), name: name.into() })
+    }
+
+    /// The keys of its entries, which all begin with the start.
+    pub(crate) fn keys(&self) -> Range<Bytes> {
+        let prefix = Bytes::from(format!("I{}\0{}\0", self.kind, self.name));
+        prefix.clone()..behind(&prefix)
+    }
+
+    /// Whether a member has it.
+    pub(crate) fn is_known(&self, topology: &Topology) -> bool {
+        let marker = self.marker();
+        writers(topology).any(|member| member.kinds.contains(&marker))
+    }
+
+    /// A member that saves states of the kind without their entries.
+    pub(crate) fn missing_on<'a>(&self, topology: &'a Topology) -> Option<&'a Member> {
+        let marker = self.marker();
+        writers(topology).find(|member| member.kinds.contains(&*self.kind) && !member.kinds.contains(&marker))
+    }
+}
+
+fn writers(topology: &Topology) -> impl Iterator<Item = &Member> {
+    topology.members().iter().chain(topology.leaving())
+}
+
+impl fmt::Display for IndexId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.name)
+    }
+}
+
+/// An [`Index`] without its types.
+#[derive(Clone)]
+pub(crate) struct AnyIndex {
+    pub(crate) id: IndexId,
+    /// The name of the state's type.
+    pub(crate) state: &'static str,
+    prefix: Bytes,
+    decode: fn(Bytes) -> Option<Box<dyn Any>>,
+    values: Arc<ValuesOfAny>,
+}
+
+type ValuesOfAny = dyn Fn(&dyn Any) -> Vec<Vec<u8>> + Send + Sync;
+
+impl AnyIndex {
+    pub(crate) fn new<C, S: Message + Default + 'static, K: Key + 'static>(kind: &str, index: Index<C, S, K>) -> Self {
+        let (id, values) = (index.id(kind), index.values);
+        let values = move |state: &dyn Any| match (&values, state.downcast_ref()) {
+            (Values::One(value), Some(state)) => value(state).iter().map(value_bytes).collect(),
+            (Values::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),
+            (_, None) => Vec::new(),
+        };
+        let decode = |data| Some(Box::new(S::decode(data).ok()?) as Box<dyn Any>);
+        Self { prefix: id.keys().start, id, state: type_name::<S>(), decode, values: Arc::new(values) }
+    }
+
+    pub(crate) fn can_read(&self, record: &Record) -> bool {
+        (self.decode)(record.data.clone()).is_some()
+    }
+}
+
+impl fmt::Debug for AnyIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
+/// The keys of the entries of a grain with this record, in indexes of its kind.
+pub(crate) fn entries<'a>(
+    indexes: impl IntoIterator<Item = &'a AnyIndex>,
+    grain: &str,
+    record: Option<&Record>,
+) -> BTreeSet<Bytes> {
+    let (mut entries, mut state) = (BTreeSet::new(), None);
+    let Some(record) = record.filter(|record| has_state(record)) else { return entries };
+    for index in indexes {
+        let state = state.get_or_insert_with(|| (index.decode)(record.data.clone()));
+        match state.as_deref().map(|state| catch_unwind(AssertUnwindSafe(|| (index.values)(state)))) {
+            Some(Ok(values)) => {
+                entries.extend(values.iter().map(|value| [&*index.prefix, value, grain.as_bytes()].concat().into()));
+            }
+            // One such state must keep neither its grain from running nor the index from being built.
+            Some(Err(_)) => tracing::error!(index = %index.id, grain, "not in the index, whose function panicked"),
+            None => tracing::error!(index = %index.id, grain, "not in the index, since the state does not decode"),
+        }
+    }
+    entries
+}
+
+/// What turns the `old` entries of a grain into the `new` ones.
+pub(crate) fn changes(grain: &str, old: &BTreeSet<Bytes>, new: &BTreeSet<Bytes>) -> Vec<(Bytes, RowChange)> {
+    old.symmetric_difference(new).map(|entry| (entry.clone(), change(grain, new.contains(entry)))).collect()
+}
+
+/// Adds an entry of a grain, or removes it.
+pub(crate) fn change(grain: &str, exists: bool) -> RowChange {
+    let length = u16::try_from(grain.len()).unwrap_or_default().to_be_bytes();
+    if exists { RowChange::Set(Bytes::copy_from_slice(&length)) } else { RowChange::Clear }
+}
+
+/// The name of the grain in an entry.
+pub(crate) fn grain_of(key: &[u8], value: &[u8]) -> Option<String> {
+    let start = key.len().checked_sub(u16::from_be_bytes(value.try_into().ok()?).into())?;
+    String::from_utf8(key.get(start..)?.into()).ok()
+}
+
+/// The bytes of a value in an entry.
+pub(crate) fn value_bytes(value: &impl Key) -> Vec<u8> {
+    let mut bytes = bytes_of(value);
+    if bytes.len() > SORTED {
+        let hash = StableHasher::mix(StableHasher::new().field(&bytes).finish());
+        bytes.truncate(SORTED);
+        bytes.extend(hash.to_be_bytes());
+    }
+    bytes
+}
+
+/// The bytes with which the values begin that have this first part.
+pub(crate) fn first_bytes(first: &impl Key) -> Vec<u8> {
+    let mut bytes = bytes_of(first);
+    bytes.truncate(SORTED);
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_entries_never_change() {
+        let index = AnyIndex::new("lot", Index::<(), u32, u32>::new("ends", |ends| Some(*ends)));
+        let record = Record { version: 1, schema: 1, data: 258_u32.encode_to_vec().into() };
+        let entry = (Bytes::from("Ilot\0ends\0\0\0\x01\x02vase"), RowChange::Set("\0\x04".into()));
+        assert_eq!(changes("vase", &BTreeSet::new(), &entries([&index], "vase", Some(&record))), [entry]);
+        assert_eq!(index.id.marker().as_str(), "gristmill/index/lot/ends");
+    }
+}

@@ -1,0 +1,372 @@
+use std::error::Error as _;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use std::{fmt, io};
+
+use arc_swap::ArcSwapOption;
+use futures_util::FutureExt as _;
+use gristmill_core::Address;
+use gristmill_messages::MemberId;
+use gristmill_transport::{
+    CallError, ConnectError, Connection, Handler, Lane, Local, Network, PendingCall, RefusalKind, Request,
+};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::runtime::sync::lock;
+
+/// How long a refused connection is reported as refused, which is evidence for the membership.
+const FRESH: Duration = Duration::from_millis(500);
+
+/// Pauses between attempts to connect are random, up to a limit that doubles from the first to the last of these.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// One peer and its connections, which senders read in place.
+pub(crate) struct Endpoint {
+    peer: MemberId,
+    /// Where it listens; none for a client.
+    address: Option<Address>,
+    connections: [ArcSwapOption<Connection>; 2],
+    /// None for a client, which is only reached on the connections that it opened, and once the peer is forgotten.
+    dialing: Mutex<Option<Dialing>>,
+}
+
+struct Dialing {
+    dialer: Arc<Dialer>,
+    lanes: [Attempts; 2],
+}
+
+#[derive(Default)]
+struct Attempts {
+    /// Not empty exactly while an attempt is under way.
+    waiters: Vec<Waiter>,
+    /// Failures since the last connection.
+    failures: u32,
+    failed: Option<Failed>,
+}
+
+type Waiter = oneshot::Sender<Result<Arc<Connection>, ContactError>>;
+
+/// The last failure; no attempt is made `until` then.
+struct Failed {
+    error: ContactError,
+    at: Instant,
+    until: Instant,
+}
+
+/// What all connections of this node have in common.
+pub(super) struct Dialer {
+    pub(super) network: Arc<dyn Network>,
+    pub(super) local: Local,
+    pub(super) handler: Arc<dyn Handler>,
+    /// The node's: its connections outlive the runtime of a caller.
+    pub(super) runtime: Handle,
+}
+
+impl Dialer {
+    /// Whether this node listens, and so needs to reach all others.
+    pub(super) fn is_member(&self) -> bool {
+        self.local.peer().address.is_some()
+    }
+
+    pub(super) async fn dial(
+        &self,
+        address: &Address,
+        lane: Lane,
+        expected: Option<MemberId>,
+    ) -> Result<Connection, ConnectError> {
+        let handler = Arc::clone(&self.handler);
+        gristmill_transport::dial(&*self.network, address.as_str(), lane, expected, &self.local, handler).await
+    }
+}
+
+/// Why a peer was not reached, or did not answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ContactError {
+    /// It may answer another time.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The peer's host has just refused the connection: no process listens there.
+    #[error("{0}")]
+    NobodyListens(String),
+    /// Another member has proven that it listens at the peer's address: the peer's process is gone.
+    #[error("{0} listens at its address")]
+    Superseded(MemberId),
+    /// This node itself listens there.
+    #[error("this node itself listens there")]
+    Itself,
+    /// The peer has declared this node dead.
+    #[error("{0}")]
+    Blocked(String),
+    /// The peer refuses this node as it is configured.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl ContactError {
+    pub(super) fn unreachable(reason: impl fmt::Display) -> Self {
+        Self::Unreachable(reason.to_string())
+    }
+
+    /// The error to report so long after the failure: by then, a process may listen again.
+    fn remembered(&self, after: Duration) -> Self {
+        match self {
+            Self::NobodyListens(reason) if after > FRESH => Self::Unreachable(reason.clone()),
+            other => other.clone(),
+        }
+    }
+}
+
+impl From<ConnectError> for ContactError {
+    fn from(error: ConnectError) -> Self {
+        let with_cause = || error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+        match &error {
+            ConnectError::Unreachable { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
+                Self::NobodyListens(with_cause())
+            }
+            // Behind a proxy, or a name of several hosts, the member that was met tells another address.
+            ConnectError::MetAnother { address, met }
+                if met.address.as_ref().is_some_and(|told| told.as_str() == address) =>
+            {
+                Self::Superseded(met.member)
+            }
+            ConnectError::MetAnother { .. } => Self::unreachable(error),
+            // The peer has proven nothing yet.
+            ConnectError::RefusedByPeer { refusal, .. } if refusal.kind == RefusalKind::WrongMember => {
+                Self::unreachable(refusal)
+            }
+            ConnectError::RefusedByPeer { refusal, .. } if refusal.kind == RefusalKind::Blocked => {
+                Self::Blocked(refusal.to_string())
+            }
+            ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. }
+                if refusal.kind.is_permanent() =>
+            {
+                Self::Refused(refusal.to_string())
+            }
+            _ => Self::Unreachable(with_cause()),
+        }
+    }
+}
+
+impl From<CallError> for ContactError {
+    fn from(error: CallError) -> Self {
+        Self::unreachable(error)
+    }
+}
+
+impl Endpoint {
+    /// The endpoint of a member, which is dialed for the first message.
+    pub(super) fn member(peer: MemberId, address: &Address, dialer: &Arc<Dialer>) -> Arc<Self> {
+        let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default() };
+        let (address, dialing) = (Some(address.clone()), Mutex::new(Some(dialing)));
+        Arc::new(Self { peer, address, connections: Default::default(), dialing })
+    }
+
+    /// The endpoint of a client.
+    pub(super) fn client(peer: MemberId) -> Arc<Self> {
+        Arc::new(Self { peer, address: None, connections: Default::default(), dialing: Mutex::default() })
+    }
+
+    /// Replaces the connection of a lane.
+    pub(super) fn adopt(&self, connection: &Connection) {
+        let before = self.lane(connection.peer().lane).swap(Some(Arc::new(connection.clone())));
+        if let Some(before) = before {
+            before.close("there is a newer connection");
+        }
+    }
+
+    /// Whether the peer listens there.
+    pub(super) fn is_at(&self, address: &Address) -> bool {
+        self.address.as_ref() == Some(address)
+    }
+
+    pub(crate) const fn peer(&self) -> MemberId {
+        self.peer
+    }
+
+    /// The live connection of a lane.
+    pub(crate) fn connected(&self, lane: Lane) -> Option<Arc<Connection>> {
+        self.lane(lane).load_full().filter(|connection| !connection.is_closed())
+    }
+
+    /// Sends a call at once, if there is a live connection with room: see [`Connection::try_send`].
+    #[inline]
+    pub(crate) fn try_call(
+        &self,
+        lane: Lane,
+        request: &Request,
+        deadline: Instant,
+        now: Instant,
+    ) -> Option<Result<Option<PendingCall>, CallError>> {
+        let connection = self.lane(lane).load();
+        connection.as_deref().filter(|connection| !connection.is_closed())?.try_send(request, true, deadline, now)
+    }
+
+    /// The same for a one-way message to a grain: see [`Connection::try_tell`].
+    pub(crate) fn try_tell(
+        &self,
+        lane: Lane,
+        request: &Request,
+        grain: &[u8],
+        time: Option<(Instant, Instant)>,
+    ) -> Option<Result<Option<PendingCall>, CallError>> {
+        let connection = self.lane(lane).load();
+        let connection = connection.as_deref().filter(|connection| !connection.is_closed())?;
+        connection.try_tell(request, grain, time).map(|told| told.map(|()| None))
+    }
+
+    /// Whether there is any connection.
+    pub(crate) fn is_connected(&self) -> bool {
+        [Lane::Data, Lane::Control].into_iter().any(|lane| self.connected(lane).is_some())
+    }
+
+    /// Whether an attempt to connect is under way.
+    pub(super) fn is_dialing(&self) -> bool {
+        self.lock().as_ref().is_some_and(|dialing| dialing.lanes.iter().any(|lane| !lane.waiters.is_empty()))
+    }
+
+    /// A live connection; dials if there is none. During the backoff after a failure, returns its error at once.
+    pub(crate) async fn connection(
+        self: &Arc<Self>,
+        lane: Lane,
+        deadline: Instant,
+    ) -> Result<Arc<Connection>, ContactError> {
+        if let Some(connection) = self.connected(lane) {
+            return Ok(connection);
+        }
+        let (waiter, connected) = oneshot::channel();
+        self.dial(lane, waiter);
+        match tokio::time::timeout_at(deadline, connected).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(ContactError::unreachable("the peer was forgotten")),
+            Err(_) => Err(ContactError::unreachable("no connection in time")),
+        }
+    }
+
+    /// Begins an attempt, unless one is under way. It goes on when its callers give up.
+    fn dial(self: &Arc<Self>, lane: Lane, waiter: Waiter) {
+        let mut dialing = self.lock();
+        let (Some(Dialing { dialer, lanes }), Some(address)) = (&mut *dialing, &self.address) else { return };
+        // An attempt may just have ended.
+        if let Some(connection) = self.connected(lane) {
+            return drop(waiter.send(Ok(connection)));
+        }
+        let (attempts, now) = (pick(lanes.each_mut(), lane), Instant::now());
+        if let Some(failed) = attempts.failed.as_ref().filter(|failed| failed.until > now) {
+            return drop(waiter.send(Err(failed.error.remembered(now - failed.at))));
+        }
+        attempts.waiters.push(waiter);
+        if attempts.waiters.len() > 1 {
+            return;
+        }
+        let (endpoint, peer, address) = (Arc::downgrade(self), self.peer, address.clone());
+        let dialer = Arc::clone(dialer);
+        dialer.runtime.clone().spawn(async move {
+            let dial = AssertUnwindSafe(dialer.dial(&address, lane, Some(peer))).catch_unwind();
+            let dialed = dial.await.map_or_else(
+                |_| Err(ContactError::unreachable("the network panicked")),
+                |dialed| dialed.map_err(ContactError::from),
+            );
+            match (endpoint.upgrade(), dialed) {
+                (Some(endpoint), dialed) => endpoint.dialed(lane, dialed),
+                (None, Ok(connection)) => connection.close("the peer was forgotten"),
+                (None, Err(_)) => {}
+            }
+        });
+    }
+
+    fn dialed(&self, lane: Lane, dialed: Result<Connection, ContactError>) {
+        let mut dialing = self.lock();
+        let Some(Dialing { lanes, .. }) = &mut *dialing else {
+            if let Ok(connection) = dialed {
+                connection.close("the peer was forgotten");
+            }
+            return;
+        };
+        let attempts = pick(lanes.each_mut(), lane);
+        let result = match dialed {
+            Ok(connection) => {
+                attempts.failures = 0;
+                attempts.failed = None;
+                self.adopt(&connection);
+                Ok(Arc::new(connection))
+            }
+            Err(error) => {
+                let (at, pause) = (Instant::now(), longest_pause(attempts.failures).mul_f64(rand::random()));
+                attempts.failures = attempts.failures.saturating_add(1);
+                attempts.failed = Some(Failed { error: error.clone(), at, until: at + pause });
+                Err(error)
+            }
+        };
+        for waiter in attempts.waiters.drain(..) {
+            drop(waiter.send(result.clone()));
+        }
+    }
+
+    /// Closes the connections, and dials no more.
+    pub(super) fn close(&self, reason: &str) {
+        *self.lock() = None;
+        for connection in &self.connections {
+            if let Some(connection) = connection.swap(None) {
+                connection.close(reason);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Dialing>> {
+        lock(&self.dialing)
+    }
+
+    fn lane(&self, lane: Lane) -> &ArcSwapOption<Connection> {
+        pick(self.connections.each_ref(), lane)
+    }
+}
+
+/// Before the next attempt, after so many failures before this one.
+fn longest_pause(failures: u32) -> Duration {
+    LONGEST_PAUSE.min(FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures)))
+}
+
+fn pick<T>([data, control]: [T; 2], lane: Lane) -> T {
+    match lane {
+        Lane::Data => data,
+        Lane::Control => control,
+    }
+}
+
+/// A connection stays open without its handles, so the last user closes it.
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        self.close("the connection is not used any more");
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint").field("peer", &self.peer).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_ten_seconds() {
+        let pauses = [0, 1, 2, 6, 7, u32::MAX].map(|failures| longest_pause(failures).as_millis());
+        assert_eq!(pauses, [100, 200, 400, 6_400, 10_000, 10_000]);
+    }
+
+    #[test]
+    fn an_old_refusal_is_no_evidence() {
+        let refused = ContactError::NobodyListens("refused".into());
+        assert_eq!(refused.remembered(FRESH), refused);
+        let stale = refused.remembered(FRESH + Duration::from_millis(1));
+        assert_eq!(stale, ContactError::Unreachable("refused".into()));
+        let met = ContactError::Superseded(MemberId::new(2));
+        assert_eq!(met.remembered(10 * FRESH), met);
+    }
+}

@@ -1,0 +1,86 @@
+//! The only way from a node to its storage backend.
+
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use gristmill_core::transaction::Rows;
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::Caller;
+use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
+
+use crate::call::Running;
+
+/// Wraps the configured [`GrainStorage`], and has its methods. It tells the backend on whose behalf an operation runs,
+/// by default that of the running grain, and turns a panic of the backend into [`StorageError::Failed`].
+#[derive(Debug, Clone)]
+pub(crate) struct Store {
+    backend: Arc<dyn GrainStorage>,
+    caller: Option<Arc<Caller>>,
+}
+
+macro_rules! forward {
+    ($(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
+        pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<$output, StorageError> {
+            self.run(|| self.backend.$name($($argument),*)).await
+        }
+    )*};
+}
+
+impl Store {
+    pub(crate) fn new(backend: impl GrainStorage) -> Self {
+        Self { backend: Arc::new(backend), caller: None }
+    }
+
+    /// The same backend, for operations on behalf of `caller`.
+    pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
+        Self { backend: Arc::clone(&self.backend), caller: Some(Arc::new(caller)) }
+    }
+
+    pub(crate) fn runs_sql(&self) -> bool {
+        self.backend.runs_sql()
+    }
+
+    forward! {
+        fn load(grain: &ClusterIdentity) -> Option<Record>;
+        fn load_many(kind: &str, names: &[String]) -> Vec<Option<Record>>;
+        fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
+        fn commit(commit: &Commit) -> ();
+        fn scan(keys: Range<&[u8]>, order: Order, limit: usize) -> Rows;
+        fn count_rows(keys: Range<&[u8]>) -> u64;
+        fn names(kind: &str, after: Option<&str>, order: Order, limit: usize) -> Vec<String>;
+        fn count_names(kind: &str) -> u64;
+        fn select(sql: &Sql) -> Vec<SqlRow>;
+        fn reminders(grain: &ClusterIdentity) -> Vec<Reminder>;
+        fn replace_reminder(grain: &ClusterIdentity, method: &str, old: Option<u64>, new: Option<Reminder>) -> ();
+        fn due_reminders(now: u64, again: u64, limit: usize) -> Vec<(ClusterIdentity, Reminder)>;
+        fn check_configuration() -> Vec<String>;
+    }
+
+    /// The first rows of a range.
+    pub(crate) async fn first_rows(&self, keys: Range<Bytes>, limit: usize) -> Result<Rows, StorageError> {
+        self.scan(&keys.start..&keys.end, Order::Ascending, limit).await
+    }
+
+    /// The first rows of each range. The ranges are read concurrently.
+    pub(crate) async fn first_rows_of_each(
+        &self,
+        mut ranges: Vec<Range<Bytes>>,
+        limit: usize,
+    ) -> Result<Rows, StorageError> {
+        if ranges.len() == 1 {
+            return self.first_rows(ranges.remove(0), limit).await;
+        }
+        Ok(try_join_all(ranges.into_iter().map(|keys| self.first_rows(keys, limit))).await?.concat())
+    }
+
+    /// Takes a closure because a backend may read its caller, or panic, before it returns its future.
+    async fn run<'a, T>(&self, begin: impl FnOnce() -> StorageFuture<'a, T>) -> Result<T, StorageError> {
+        let caller = self.caller.as_deref().cloned().unwrap_or_else(Running::storage_caller);
+        let result = caller.scope(AssertUnwindSafe(async { begin().await }).catch_unwind()).await;
+        result.unwrap_or_else(|_| Err(StorageError::Failed("the storage backend panicked".into())))
+    }
+}

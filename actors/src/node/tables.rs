@@ -1,0 +1,7 @@
+//! The tables that requests read and write in place, without a message to an actor.
+
+pub(super) mod backlog;
+pub(super) mod in_flight;
+pub(super) mod lease;
+pub(super) mod locations;
+pub(super) mod send_queue;

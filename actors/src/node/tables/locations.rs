@@ -1,0 +1,344 @@
+//! The PID cache: the known activations of grains, and the activations to which this node has sent one-way messages.
+//!
+//! Invariant: an activation is cached only if its grain has no other [`Recipient`]. A message that finds its grain in
+//! the cache therefore cannot overtake one-way messages that another member is forwarding.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
+
+use dashmap::DashMap;
+use dashmap::mapref::entry::Entry as Slot;
+use fnv::FnvBuildHasher;
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, StableHasher};
+use tokio::time::Instant;
+
+use crate::call::ActivationHandle;
+use crate::node::peers::Endpoint;
+
+/// An activation and the way to it, as of the last lookup.
+#[derive(Debug, Clone)]
+pub(crate) enum Pid {
+    Local { activation: ActivationId, handle: Arc<dyn ActivationHandle> },
+    Remote { activation: ActivationId, endpoint: Arc<Endpoint> },
+}
+
+impl Pid {
+    pub(crate) const fn activation(&self) -> ActivationId {
+        match self {
+            Self::Local { activation, .. } | Self::Remote { activation, .. } => *activation,
+        }
+    }
+}
+
+/// An activation in the cache. References to a grain share it, and learn from it when the cache has forgotten it.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) pid: Pid,
+    /// [`KNOWN`], then possibly [`RECIPIENT`], then [`FORGOTTEN`].
+    state: AtomicU8,
+}
+
+const KNOWN: u8 = 0;
+/// Known, and recorded as a [`Recipient`].
+const RECIPIENT: u8 = 1;
+const FORGOTTEN: u8 = 2;
+
+impl Place {
+    /// Whether the cache still has it.
+    #[inline]
+    pub(crate) fn is_known(&self) -> bool {
+        self.state.load(Ordering::Relaxed) != FORGOTTEN
+    }
+
+    /// Whether a one-way message that was just sent here needs no [`PidCache::add_recipient`]. Checked after sending,
+    /// because another task may have flushed the activation since the sender found it in the cache.
+    #[inline]
+    pub(crate) fn is_recipient(&self) -> bool {
+        self.state.load(Ordering::Acquire) == RECIPIENT
+    }
+}
+
+/// An activation on another member that may hold unhandled one-way messages of this node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Recipient {
+    pub(crate) member: MemberId,
+    activation: ActivationId,
+    /// Renewed by each recorded message, which a flush that began earlier does not cover.
+    sequence: u64,
+    /// Set by the first flush. All flushes end then, so an unreachable member delays the grain only once.
+    pub(crate) flush_deadline: Option<Instant>,
+}
+
+impl Recipient {
+    fn is(&self, pid: &Pid) -> bool {
+        matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == self.member)
+            && pid.activation() == self.activation
+    }
+}
+
+/// Activations by the 64-bit hash of their identity, which callers have at hand. Of two identities with one hash, the
+/// later takes the place, and the other is looked up again.
+#[derive(Debug)]
+pub(crate) struct PidCache {
+    entries: DashMap<u64, Entry, FnvBuildHasher>,
+    /// Spreads the hashes, so that names cannot be made up that all get places next to each other.
+    seed: u64,
+    len: AtomicUsize,
+    capacity: usize,
+    next_sequence: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    identity: Arc<ClusterIdentity>,
+    place: Option<Arc<Place>>,
+    /// Boxed, since most grains receive no one-way messages.
+    recipients: Option<Box<Recipients>>,
+}
+
+#[derive(Debug, Default)]
+struct Recipients {
+    /// At most one for each member.
+    list: Vec<Recipient>,
+    /// The entry has been without a place and unused since the last [sweep](PidCache::sweep).
+    is_stale: bool,
+}
+
+impl Entry {
+    const fn new(identity: Arc<ClusterIdentity>) -> Self {
+        Self { identity, place: None, recipients: None }
+    }
+
+    fn recipients(&self) -> &[Recipient] {
+        self.recipients.as_ref().map_or(&[], |recipients| &recipients.list)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.place.is_none() && self.recipients().is_empty()
+    }
+
+    /// Forgets the place if `condition` holds for it, and returns whether it did.
+    fn forget_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
+        let place = self.place.take_if(|place| condition(&place.pid));
+        place.inspect(|place| place.state.store(FORGOTTEN, Ordering::Relaxed)).is_some()
+    }
+
+    fn add_recipient(&mut self, pid: &Pid, sequence: u64) {
+        let Pid::Remote { activation, endpoint } = pid else { return };
+        let new = Recipient { member: endpoint.peer(), activation: *activation, sequence, flush_deadline: None };
+        let recipients = self.recipients.get_or_insert_default();
+        recipients.is_stale = false;
+        recipients.list.retain(|recipient| recipient.member != new.member);
+        recipients.list.reserve_exact(1);
+        recipients.list.push(new);
+        self.forget_if(|cached| !new.is(cached));
+        if let Some(place) = &self.place {
+            place.state.store(RECIPIENT, Ordering::Release);
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.forget_if(|_| true);
+    }
+}
+
+impl PidCache {
+    pub(crate) fn new(capacity: usize) -> Self {
+        let (len, next_sequence) = (AtomicUsize::new(0), AtomicU64::new(0));
+        Self { entries: DashMap::default(), seed: rand::random(), len, capacity, next_sequence }
+    }
+
+    const fn place(&self, hash: u64) -> u64 {
+        StableHasher::mix(hash ^ self.seed)
+    }
+
+    pub(crate) fn get(&self, hash: u64, identity: &ClusterIdentity) -> Option<Arc<Place>> {
+        self.entries.get(&self.place(hash)).filter(|entry| *entry.identity == *identity)?.place.clone()
+    }
+
+    /// Forgets an activation, unless the identity has another one by now.
+    pub(crate) fn remove(&self, hash: u64, activation: ActivationId) {
+        let removed = self.entries.remove_if_mut(&self.place(hash), |_, entry| {
+            entry.forget_if(|pid| pid.activation() == activation);
+            entry.is_empty()
+        });
+        if removed.is_some() {
+            self.len.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Adds an activation, unless another one has to be flushed first.
+    pub(crate) fn insert(&self, identity: Arc<ClusterIdentity>, pid: Pid) {
+        self.upsert(identity.stable_hash(), identity, |entry| {
+            entry.forget_if(|_| true);
+            if entry.recipients().iter().all(|recipient| recipient.is(&pid)) {
+                entry.place = Some(Arc::new(Place { pid, state: AtomicU8::new(KNOWN) }));
+            }
+        });
+    }
+
+    /// Records that a one-way message was sent to an activation on another member.
+    #[cold]
+    pub(crate) fn add_recipient(&self, hash: u64, identity: &Arc<ClusterIdentity>, pid: &Pid) {
+        self.upsert(hash, Arc::clone(identity), |entry| entry.add_recipient(pid, self.sequence()));
+    }
+
+    /// Returns the recipients that have to be flushed before a message is sent to `next`, each with its deadline.
+    pub(crate) fn begin_flush(
+        &self,
+        hash: u64,
+        identity: &ClusterIdentity,
+        next: &Pid,
+        deadline: impl Fn() -> Instant,
+    ) -> Vec<Recipient> {
+        let entry = self.entries.get_mut(&self.place(hash));
+        let Some(mut entry) = entry.filter(|entry| *entry.identity == *identity) else { return Vec::new() };
+        let all = entry.recipients.iter_mut().flat_map(|recipients| &mut recipients.list);
+        let begin = |recipient: &mut Recipient| {
+            recipient.flush_deadline.get_or_insert_with(&deadline);
+            *recipient
+        };
+        let former: Vec<_> = all.filter(|recipient| !recipient.is(next)).map(begin).collect();
+        // Further messages to a former recipient have to be recorded again.
+        entry.forget_if(|cached| former.iter().any(|recipient| recipient.is(cached)));
+        former
+    }
+
+    /// Replaces the flushed recipients by `next`, whose mailbox may now hold their messages.
+    pub(crate) fn end_flush(&self, hash: u64, identity: &Arc<ClusterIdentity>, flushed: &[Recipient], next: &Pid) {
+        self.upsert(hash, Arc::clone(identity), |entry| {
+            if let Some(recipients) = &mut entry.recipients {
+                recipients.list.retain(|recipient| flushed.iter().all(|it| it.sequence != recipient.sequence));
+            }
+            entry.add_recipient(next, self.sequence());
+        });
+    }
+
+    /// The members that may hold one-way messages of this node to a grain.
+    pub(crate) fn recipients(&self, identity: &ClusterIdentity) -> Vec<MemberId> {
+        let entry = self.entries.get(&self.place(identity.stable_hash())).filter(|entry| *entry.identity == *identity);
+        entry.iter().flat_map(|entry| entry.recipients()).map(|recipient| recipient.member).collect()
+    }
+
+    /// The members that may hold one-way messages of this node to any grain.
+    pub(crate) fn all_recipients(&self) -> BTreeSet<MemberId> {
+        let mut members = BTreeSet::new();
+        for entry in &self.entries {
+            members.extend(entry.recipients().iter().map(|recipient| recipient.member));
+        }
+        members
+    }
+
+    /// Removes the entries that have had no place since the previous sweep.
+    pub(crate) fn sweep(&self) {
+        self.retain(|entry| {
+            let is_cached = entry.place.is_some();
+            let was_stale = entry.recipients.as_mut().is_none_or(|it| std::mem::replace(&mut it.is_stale, !is_cached));
+            is_cached || !was_stale
+        });
+    }
+
+    /// Forgets all activations of a member, and says how many.
+    pub(crate) fn forget_member(&self, member: MemberId) -> usize {
+        let is_there = |pid: &Pid| matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == member);
+        let mut forgotten = 0;
+        self.retain(|entry| {
+            forgotten += usize::from(entry.forget_if(is_there));
+            !entry.is_empty()
+        });
+        forgotten
+    }
+
+    pub(crate) fn clear(&self) {
+        self.retain(|_| false);
+    }
+
+    fn sequence(&self) -> u64 {
+        self.next_sequence.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Changes the entry of an identity, which is created if necessary. A full table first drops one entry in sixteen.
+    fn upsert(&self, hash: u64, identity: Arc<ClusterIdentity>, change: impl FnOnce(&mut Entry)) {
+        if self.len.load(Ordering::Relaxed) >= self.capacity && !self.entries.contains_key(&self.place(hash)) {
+            let mut place = 0_usize;
+            self.retain(|_| {
+                place = place.wrapping_add(1);
+                !place.is_multiple_of(16.min(self.capacity))
+            });
+        }
+        match self.entries.entry(self.place(hash)) {
+            Slot::Occupied(mut slot) => {
+                if slot.get().identity != identity {
+                    slot.insert(Entry::new(identity));
+                }
+                change(slot.get_mut());
+            }
+            Slot::Vacant(slot) => {
+                self.len.fetch_add(1, Ordering::Relaxed);
+                change(&mut slot.insert(Entry::new(identity)));
+            }
+        }
+    }
+
+    fn retain(&self, mut keep: impl FnMut(&mut Entry) -> bool) {
+        let mut removed = 0;
+        self.entries.retain(|_, entry| {
+            let kept = keep(entry);
+            removed += usize::from(!kept);
+            kept
+        });
+        self.len.fetch_sub(removed, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use super::*;
+    use crate::node::Node;
+    use crate::test_node;
+
+    fn pid(node: &Node, member: u128) -> Pid {
+        let endpoint = node.peers.endpoint(MemberId::new(member), &"127.0.0.1:1".into());
+        Pid::Remote { activation: ActivationId::new(NonZeroU64::MIN), endpoint }
+    }
+
+    #[tokio::test]
+    async fn message_sent_during_a_flush_needs_another() {
+        let (node, grain) = (test_node::alone(), Arc::new(ClusterIdentity::new("account", "alice")));
+        let (pids, hash, [old, new]) = (&node.pids, grain.stable_hash(), [2, 3].map(|member| pid(&node, member)));
+        pids.add_recipient(hash, &grain, &old);
+        for is_sent_meanwhile in [true, false] {
+            let former = pids.begin_flush(hash, &grain, &new, Instant::now);
+            assert_eq!(former.iter().map(|recipient| recipient.member).collect::<Vec<_>>(), [MemberId::new(2)]);
+            if is_sent_meanwhile {
+                pids.add_recipient(hash, &grain, &old);
+            }
+            pids.end_flush(hash, &grain, &former, &new);
+            pids.insert(Arc::clone(&grain), new.clone());
+            assert_eq!(pids.get(hash, &grain).is_none(), is_sent_meanwhile);
+        }
+        // A sender that was preempted during the flush.
+        let place = pids.get(hash, &grain).unwrap();
+        pids.add_recipient(hash, &grain, &old);
+        assert!(!place.is_known() && pids.get(hash, &grain).is_none());
+    }
+
+    #[tokio::test]
+    async fn recipient_outlives_its_place_by_one_sweep() {
+        let (node, grain) = (test_node::alone(), Arc::new(ClusterIdentity::new("account", "alice")));
+        let (pids, old) = (&node.pids, pid(&node, 2));
+        pids.insert(Arc::clone(&grain), old.clone());
+        pids.add_recipient(grain.stable_hash(), &grain, &old);
+        (0..3).for_each(|_| pids.sweep());
+        assert_eq!(pids.forget_member(MemberId::new(2)), 1);
+        pids.sweep();
+        assert_eq!(pids.recipients(&grain), [MemberId::new(2)]);
+        pids.sweep();
+        assert_eq!((pids.recipients(&grain), pids.len.load(Ordering::Relaxed)), (vec![], 0));
+    }
+}

@@ -1,0 +1,192 @@
+//! Messages that this node cannot send yet, in one queue for each pair of sending task and grain.
+//!
+//! A queue exists only while a message waits, and then all later messages of that task to that grain join it. Each
+//! message belongs to a future of its caller, which bounds the queue.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_core::RequestId;
+use gristmill_core::request::{Failure, Request};
+use gristmill_messages::remote::RequestContext;
+use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
+use gristmill_transport::PendingCall;
+use rustc_hash::FxBuildHasher;
+use smol_str::SmolStr;
+use tokio::sync::{oneshot, watch};
+use tokio::task;
+use tokio::time::Instant;
+
+use crate::call::{Answered, Earlier};
+use crate::node::Clock;
+use crate::runtime::sync::lock;
+
+/// A call takes a lock only if a grain of its shard has a queue.
+const SHARDS: usize = 256;
+
+/// The send queues of a node.
+pub(crate) struct SendQueues {
+    shards: Box<[Shard; SHARDS]>,
+}
+
+#[derive(Default)]
+struct Shard {
+    /// The number of queues.
+    len: AtomicUsize,
+    queues: Mutex<HashMap<QueueKey, BTreeMap<Position, Queued>, FxBuildHasher>>,
+}
+
+/// The sending task and the grain of a queue.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct QueueKey {
+    /// None in `block_on`.
+    task: Option<task::Id>,
+    hash: u64,
+    grain: Arc<ClusterIdentity>,
+}
+
+/// The time at which the caller began a message, and a tiebreaker. A retry returns to its original position.
+pub(crate) type Position = (Instant, RequestId);
+
+/// A message in a queue.
+pub(crate) struct Queued {
+    pub(crate) message: Unsent,
+    pub(crate) caller: oneshot::Sender<Dequeued>,
+    /// Blocks the queue until the sender is dropped, or until this time.
+    pub(crate) hold: Option<(oneshot::Receiver<()>, Instant)>,
+}
+
+/// An encoded message and the options of its call.
+pub(crate) struct Unsent {
+    pub(crate) name: SmolStr,
+    pub(crate) data: Payload,
+    pub(crate) context: Option<Arc<RequestContext>>,
+    pub(crate) is_call: bool,
+    pub(crate) timeout: Duration,
+    pub(crate) deadline: Instant,
+    /// Commits of the calling grain that must finish first.
+    pub(crate) earlier: Option<watch::Receiver<Earlier>>,
+    pub(crate) retries: Retries,
+    /// The end of the backoff after the last failed attempt.
+    pub(crate) retry_at: Option<Instant>,
+}
+
+/// The retry state of a call, with the clock of the node instance in which the call began.
+#[derive(Clone)]
+pub(crate) struct Retries {
+    pub(crate) request: Request,
+    pub(crate) clock: Clock,
+}
+
+/// The result that a caller receives when its message leaves the queue.
+pub(crate) struct Dequeued {
+    /// The outer error is final. The caller handles the inner one like any failed attempt.
+    pub(crate) result: Result<Result<Begun, Failure>, crate::call::request_error::RequestError>,
+    pub(crate) retries: Retries,
+    /// The activation of the last attempt.
+    pub(crate) tried: Option<ActivationId>,
+}
+
+/// A message that is in a mailbox or in a connection.
+pub(crate) enum Begun {
+    /// A one-way message.
+    Told,
+    /// A call to a grain of this node. The flag says whether the caller needs a timer.
+    Called(oneshot::Receiver<Answered>, bool),
+    /// A call to a grain of another member.
+    Sent(PendingCall),
+}
+
+/// The front of a queue.
+#[expect(clippy::large_enum_variant, reason = "it is only returned, and nearly always ready")]
+pub(crate) enum Front {
+    Ready(Position, Queued),
+    /// The [hold](Queued::hold) of the first message, which stays in the queue.
+    Held(oneshot::Receiver<()>, Instant),
+}
+
+impl QueueKey {
+    /// The key for messages of the current task.
+    pub(crate) fn current(hash: u64, grain: &Arc<ClusterIdentity>) -> Self {
+        Self { task: task::try_id(), hash, grain: Arc::clone(grain) }
+    }
+}
+
+impl Hash for QueueKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.task, self.hash).hash(state);
+    }
+}
+
+impl Default for SendQueues {
+    fn default() -> Self {
+        Self { shards: Box::new(std::array::from_fn(|_| Shard::default())) }
+    }
+}
+
+impl SendQueues {
+    /// Whether earlier messages of the current task to this grain are unsent.
+    #[inline]
+    pub(crate) fn has(&self, hash: u64, grain: &Arc<ClusterIdentity>) -> bool {
+        let shard = self.shard(hash);
+        shard.len.load(Ordering::Acquire) > 0 && shard.has(hash, grain)
+    }
+
+    /// Adds a message. Returns true if the queue is new, in which case the caller has to start its task.
+    pub(crate) fn push(&self, key: &QueueKey, position: Position, message: Queued) -> bool {
+        let shard = self.shard(key.hash);
+        let mut queues = lock(&shard.queues);
+        let before = queues.len();
+        queues.entry(key.clone()).or_default().insert(position, message);
+        shard.len.store(queues.len(), Ordering::Release);
+        queues.len() > before
+    }
+
+    /// Takes the first message, or removes the queue if it is empty.
+    pub(crate) fn pop(&self, key: &QueueKey) -> Option<Front> {
+        let shard = self.shard(key.hash);
+        let mut queues = lock(&shard.queues);
+        let Some(mut first) = queues.get_mut(key)?.first_entry() else {
+            queues.remove(key);
+            shard.len.store(queues.len(), Ordering::Release);
+            return None;
+        };
+        Some(match first.get_mut().hold.take() {
+            Some((released, until)) => Front::Held(released, until),
+            None => Front::Ready(*first.key(), first.remove()),
+        })
+    }
+
+    /// Changes the messages of a queue under its lock.
+    pub(crate) fn update<T>(
+        &self,
+        key: &QueueKey,
+        change: impl FnOnce(&mut BTreeMap<Position, Queued>) -> T,
+    ) -> Option<T> {
+        lock(&self.shard(key.hash).queues).get_mut(key).map(change)
+    }
+
+    /// Removes a queue with all its messages.
+    pub(crate) fn remove(&self, key: &QueueKey) {
+        let shard = self.shard(key.hash);
+        let mut queues = lock(&shard.queues);
+        queues.remove(key);
+        shard.len.store(queues.len(), Ordering::Release);
+    }
+
+    #[inline]
+    #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
+    fn shard(&self, hash: u64) -> &Shard {
+        &self.shards[(hash % SHARDS as u64) as usize]
+    }
+}
+
+impl Shard {
+    #[cold]
+    fn has(&self, hash: u64, grain: &Arc<ClusterIdentity>) -> bool {
+        lock(&self.queues).contains_key(&QueueKey::current(hash, grain))
+    }
+}

@@ -1,0 +1,180 @@
+//! A query as the storage answers it. A node without a storage sends it to a grain on a member that has one.
+
+use bytes::Bytes;
+use gristmill_core::transaction::keys;
+use gristmill_storage::{GrainStorage, Order, StorageError};
+use prost::Message;
+
+use super::PAGE;
+use crate::call::ErrorCode;
+use crate::call::request_error::RequestError;
+use crate::call::reserved::SWEEPER_KIND;
+use crate::node::context::ClusterContext;
+use crate::node::index::{IndexId, grain_of};
+use crate::node::store::Store;
+use crate::persistence::index_status::Status;
+use crate::request::GrainRef;
+use crate::request::Typed;
+
+pub(crate) const METHOD: &str = "find";
+
+/// How many finders share the queries of clients. Each answers one at a time.
+const FINDERS: u8 = 64;
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Question {
+    #[prost(string, tag = "1")]
+    pub(super) kind: String,
+    /// None: all grains of the kind.
+    #[prost(string, optional, tag = "2")]
+    pub(super) index: Option<String>,
+    /// The keys of the entries, up to `end`.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) start: Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(super) end: Bytes,
+    #[prost(bool, tag = "5")]
+    pub(super) descending: bool,
+    /// [`Found::next`] of the page before, or nothing.
+    #[prost(bytes = "vec", tag = "6")]
+    pub(super) after: Vec<u8>,
+    /// None: the grains are counted.
+    #[prost(uint64, optional, tag = "7")]
+    pub(super) limit: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Found {
+    #[prost(string, repeated, tag = "1")]
+    pub(super) names: Vec<String>,
+    /// If more follow: the last name, with its value before it if it is from an index.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub(super) next: Option<Vec<u8>>,
+    #[prost(uint64, tag = "3")]
+    pub(super) count: u64,
+    /// Why the index cannot answer yet.
+    #[prost(string, optional, tag = "4")]
+    pub(super) incomplete: Option<String>,
+}
+
+impl Question {
+    pub(super) fn index_id(&self) -> Option<IndexId> {
+        self.index.clone().map(|name| IndexId { kind: self.kind.clone(), name })
+    }
+
+    pub(super) async fn ask(&self, cluster: &ClusterContext) -> Result<Found, RequestError> {
+        if cluster.storage().is_some() {
+            return self.answer(cluster).await.map_err(|error| RequestError::Rejected(error.into()));
+        }
+        let first = rand::random_range(0..FINDERS);
+        let mut finder = first;
+        loop {
+            let grain = GrainRef::for_one_call(cluster.clone(), (SWEEPER_KIND, finder.to_string()).into());
+            finder = (finder + 1) % FINDERS;
+            match grain.call(&Typed(METHOD, self), true).await {
+                // Its member has an older version.
+                Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
+                reply => {
+                    let unexpected = |error: prost::DecodeError| RequestError::UnexpectedReply {
+                        expected: format!("the answer to {METHOD}"),
+                        problem: error.to_string(),
+                    };
+                    return reply?.data.decode().map_err(unexpected);
+                }
+            }
+        }
+    }
+
+    pub(crate) async fn answer(&self, cluster: &ClusterContext) -> Result<Found, StorageError> {
+        let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+        let Some(index) = self.index_id() else { return self.of_kind(&storage).await };
+        let incomplete = if let Some(member) = index.missing_on(&cluster.topology()) {
+            format!("{} hosts the kind without the index {index}: update this member", member.address)
+        } else if Status::load(&storage, &index).await?.is_complete() {
+            return self.of_index(&storage, &index.keys().start).await;
+        } else {
+            // Fails if the storage cannot build one.
+            storage.names(&self.kind, None, Order::Ascending, 1).await?;
+            format!("{index} is being built")
+        };
+        Ok(Found { incomplete: Some(incomplete), ..Found::default() })
+    }
+
+    async fn of_kind(&self, storage: &Store) -> Result<Found, StorageError> {
+        let Some(limit) = self.page() else { return storage.count_names(&self.kind).await.map(Found::counted) };
+        let after = str::from_utf8(&self.after).ok().filter(|after| !after.is_empty());
+        let mut names = storage.names(&self.kind, after, self.order(), limit + 1).await?;
+        let next = cut(&mut names, limit).map(|last| last.clone().into());
+        Ok(Found { names, next, ..Found::default() })
+    }
+
+    async fn of_index(&self, storage: &Store, prefix: &[u8]) -> Result<Found, StorageError> {
+        let (mut start, mut end) = (self.start.clone(), self.end.clone());
+        let Some(limit) = self.page() else { return storage.count_rows(&start..&end).await.map(Found::counted) };
+        // A cursor may come from a browser: it only narrows the range.
+        let last = [prefix, &self.after].concat();
+        match self.order() {
+            _ if self.after.is_empty() => {}
+            Order::Ascending => start = start.max(keys::after(&last)),
+            Order::Descending => end = end.min(last.into()),
+        }
+        let mut entries = storage.scan(&start..&end, self.order(), limit + 1).await?;
+        let next = cut(&mut entries, limit).and_then(|(key, _)| key.strip_prefix(prefix)).map(Vec::from);
+        let names = entries.iter().filter_map(|(key, value)| grain_of(key, value)).collect();
+        Ok(Found { names, next, ..Found::default() })
+    }
+
+    fn page(&self) -> Option<usize> {
+        self.limit.map(|limit| usize::try_from(limit).unwrap_or(PAGE).min(PAGE))
+    }
+
+    const fn order(&self) -> Order {
+        if self.descending { Order::Descending } else { Order::Ascending }
+    }
+}
+
+impl Found {
+    fn counted(count: u64) -> Self {
+        Self { count, ..Self::default() }
+    }
+}
+
+/// Keeps so many. Returns the last of them if there were more.
+fn cut<T>(found: &mut Vec<T>, limit: usize) -> Option<&T> {
+    let has_more = found.len() > limit;
+    found.truncate(limit);
+    found.last().filter(|_| has_more)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn question_encoding_never_changes() {
+        let question = Question {
+            kind: "lot".into(),
+            index: Some("ends".into()),
+            start: "from".into(),
+            end: "to".into(),
+            descending: true,
+            after: "vase".into(),
+            limit: Some(300),
+        };
+        let golden = b"\x0a\x03lot\x12\x04ends\x1a\x04from\x22\x02to\x28\x01\x32\x04vase\x38\xac\x02";
+        assert_eq!(question.encode_to_vec(), golden);
+        assert_eq!(Question::decode(&golden[..]), Ok(question));
+        // A limit of zero is sent, because no limit asks for a count.
+        assert_eq!(Question { limit: Some(0), ..Question::default() }.encode_to_vec(), b"\x38\0");
+        assert_eq!(METHOD, "find");
+    }
+
+    #[test]
+    fn found_encoding_never_changes() {
+        let names = vec!["lamp".into(), "vase".into()];
+        let found = Found { names, next: Some("next".into()), count: 300, incomplete: Some("why".into()) };
+        let golden = b"\x0a\x04lamp\x0a\x04vase\x12\x04next\x18\xac\x02\x22\x03why";
+        assert_eq!(found.encode_to_vec(), golden);
+        assert_eq!(Found::decode(&golden[..]), Ok(found));
+    }
+}

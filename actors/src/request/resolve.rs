@@ -1,0 +1,54 @@
+//! Locates a grain that is not in the PID cache.
+
+use std::sync::Arc;
+
+use gristmill_core::placement::{Location, Unresolved};
+use gristmill_messages::ClusterIdentity;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::node::{Node, Pid, PidCacheMessage};
+
+/// Finds an activation that is not in the table: by the directory if this node owns it, else by asking the owner. None
+/// when this node has ended. See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
+pub(super) async fn resolve(
+    node: &Arc<Node>,
+    identity: Arc<ClusterIdentity>,
+    early: bool,
+) -> Option<Result<Pid, Unresolved>> {
+    let parts = node.parts()?;
+    if node.view.load().owner(&identity).is_some_and(|owner| owner.id == node.me.id) {
+        let (request, located) = parts.directory.locate(node, Arc::clone(&identity), early);
+        let located = wait(located, || parts.directory.withdraw(node, request)).await?;
+        return Some(located.and_then(|Location { activation, .. }| {
+            let pid = node.local_pid(activation).ok_or(Unresolved::NotOwner)?;
+            node.cache_pid(identity, pid.clone());
+            Ok(pid)
+        }));
+    }
+    let (request, (reply, resolved)) = (node.request_id(), oneshot::channel());
+    parts.pid_cache.send(PidCacheMessage::Resolve(request, Arc::clone(&identity), reply));
+    wait(resolved, || parts.pid_cache.send(PidCacheMessage::Withdraw(request, Arc::clone(&identity)))).await
+}
+
+/// Waits for the answer to a request, and withdraws the request if the caller does not.
+async fn wait<T>(mut answer: oneshot::Receiver<T>, withdraw: impl Fn()) -> Option<T> {
+    // An early answer must not be lost, since the grain begins with the caller's message. A busy task may be made to
+    // wait for an answer that is there, and be dropped meanwhile.
+    match answer.try_recv() {
+        Ok(answer) => return Some(answer),
+        Err(TryRecvError::Closed) => return None,
+        Err(TryRecvError::Empty) => {}
+    }
+    struct Waiting<F: Fn()>(F, bool);
+    impl<F: Fn()> Drop for Waiting<F> {
+        fn drop(&mut self) {
+            if !self.1 {
+                self.0();
+            }
+        }
+    }
+    let mut waiting = Waiting(withdraw, false);
+    let answer = answer.await;
+    waiting.1 = true;
+    answer.ok()
+}

@@ -1,0 +1,45 @@
+//! Supervision of long-running tasks by the actor that owns them.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt as _;
+use ractor::ActorRef;
+use tokio::task::JoinSet;
+
+/// The background tasks of an actor. They are aborted when this is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks(JoinSet<()>);
+
+/// A background task has panicked. The actor that receives this fails with it, and so the node stops.
+#[derive(Debug, thiserror::Error)]
+#[error("the {task} panicked: {message}")]
+pub(crate) struct TaskPanic {
+    task: &'static str,
+    message: String,
+}
+
+impl Tasks {
+    /// Spawns a task. If it panics, `owner` gets the message that `report` makes.
+    pub(crate) fn spawn<M: ractor::Message>(
+        &mut self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+        owner: &ActorRef<M>,
+        report: fn(TaskPanic) -> M,
+    ) {
+        let owner = owner.clone();
+        self.0.spawn(async move {
+            if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+                let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+                let panic = TaskPanic { task: name, message: message.unwrap_or("see the log").into() };
+                // Fails if the owner is stopping anyway.
+                drop(owner.cast(report(panic)));
+            }
+        });
+    }
+
+    /// Aborts the tasks, and waits until they have been dropped.
+    pub(crate) async fn shutdown(&mut self) {
+        self.0.shutdown().await;
+    }
+}

@@ -1,0 +1,59 @@
+//! `fields.txt` shows which field has which number. `BLESS=1` writes it anew: it may only gain fields.
+
+use std::fmt::Debug;
+
+use super::*;
+use crate::system::admin::report::{
+    Activation, CallCounts, Failure, FormerOwner, Minute, Note, Pauses, Sighting, Stored, StoredCall,
+};
+
+/// What a message makes of a field with each of these numbers: the number itself, or text, or an empty message.
+fn fields<M: Message + Default + Debug>(numbers: impl IntoIterator<Item = u8>) -> String {
+    let field = |number: u8| {
+        let key = |sort| {
+            let mut key = Vec::new();
+            prost::encoding::encode_varint(u64::from(number) << 3 | sort, &mut key);
+            key
+        };
+        let forms = [[key(0), vec![number]], [key(2), vec![1, b'a' + number - 1]], [key(2), vec![0]]];
+        forms.map(|form| form.concat()).into_iter().find(|bytes| M::decode(&**bytes).is_ok()).unwrap()
+    };
+    format!("{:?}\n", M::decode(&*numbers.into_iter().flat_map(field).collect::<Vec<_>>()).unwrap())
+}
+
+#[test]
+fn fields_keep_their_numbers() {
+    let all = [
+        fields::<AdminRequest>([1, 2]),
+        fields::<AdminRequest>([3]),
+        fields::<AdminRequest>([4]),
+        fields::<Order>(1..=4),
+        fields::<Order>([5]),
+        fields::<Refusal>([1]),
+        fields::<Wanted>([1]),
+        fields::<Wanted>([2]),
+        fields::<AdminResponse>(2..=4),
+        fields::<NodeReport>(1..=20),
+        fields::<Sighting>(1..=5),
+        fields::<Pauses>(1..=4),
+        fields::<CallCounts>(1..=3),
+        fields::<Minute>(1..=2),
+        fields::<Failure>(1..=7),
+        fields::<Note>(1..=7),
+        fields::<GrainReport>(1..=6),
+        fields::<FormerOwner>(1..=3),
+        fields::<Activation>(1..=5),
+        fields::<Stored>(1..=3),
+        fields::<StoredCall>(1..=5),
+    ];
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(file, all.concat()).unwrap();
+    }
+    assert_eq!(all.concat(), std::fs::read_to_string(file).unwrap());
+}
+
+#[test]
+fn message_names_never_change() {
+    assert_eq!([AdminRequest::full_name(), AdminResponse::full_name()], ["gristmill.Inquiry", "gristmill.Findings"]);
+}

@@ -1,0 +1,264 @@
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use fnv::FnvBuildHasher;
+use gristmill_core::gossip::{
+    Delta, DeltaAck, Effect, Event, Gossip, GossipValue, HEARTBEAT, Input, SetRefusal, TOPOLOGY,
+};
+use gristmill_core::{Outbox, RequestId, Timestamp};
+use gristmill_messages::cluster::{GossipRequest, GossipResponse};
+use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{MemberId, TopologyHash};
+use gristmill_transport::Lane;
+use prost::Message as _;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
+
+use crate::node::peers::ContactError;
+use crate::node::{GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
+use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
+use crate::system::gossip::watchers::Watchers;
+use crate::telemetry::event::{ClusterEvent, TopologyApplyError};
+
+/// Owns the gossip state of this member.
+pub(crate) struct GossipActor;
+
+pub(crate) struct GossipState {
+    node: Arc<Node>,
+    gossip: Gossip,
+    out: Outbox<Effect, Event>,
+    asked: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    watchers: Watchers,
+    /// The hash of the topology, if all active members apply the same.
+    agreed: Option<GossipValue>,
+    /// The topology whose hash was published.
+    told: Option<TopologyHash>,
+    /// When the topology began to differ from the one of the last consensus.
+    unsettled: Option<Timestamp>,
+}
+
+#[async_trait]
+impl Actor for GossipActor {
+    type Msg = GossipMessage;
+    type State = GossipState;
+    type Arguments = Arc<Node>;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<GossipMessage>,
+        node: Arc<Node>,
+    ) -> Result<GossipState, ActorProcessingErr> {
+        node.config.timing.gossip.validate()?;
+        if node.role == Role::Member {
+            myself.send_interval(node.config.timing.gossip.interval, || GossipMessage::Beat);
+        }
+        let gossip = Gossip::new(node.config.timing.gossip.clone(), node.me.id, rand::random());
+        Ok(GossipState {
+            node,
+            gossip,
+            out: Outbox::new(),
+            asked: HashMap::default(),
+            watchers: Watchers::default(),
+            agreed: None,
+            told: None,
+            unsettled: None,
+        })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<GossipMessage>,
+        message: GossipMessage,
+        state: &mut GossipState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            GossipMessage::Start => state.step(&myself, Input::Start),
+            GossipMessage::Stop => {
+                state.step(&myself, Input::Stop);
+                state.look();
+                myself.stop(None);
+            }
+            GossipMessage::TopologyChanged(applied) => drop(applied.send(state.topology_changed(&myself))),
+            GossipMessage::Gossip(input) => state.step(&myself, input),
+            GossipMessage::Timer(epoch) => state.step(&myself, Input::Timer(epoch)),
+            GossipMessage::Beat => state.beat(&myself),
+            GossipMessage::Counted(value) => state.step(&myself, Input::Set { key: HEARTBEAT.into(), value }),
+            GossipMessage::FromPeer(request) => state.receive(&myself, request),
+            GossipMessage::Write { key, value, reply } => {
+                let input = match value {
+                    Some(value) => Input::Set { key, value },
+                    None => Input::Remove { key },
+                };
+                let _ = reply.send(state.write(&myself, input));
+            }
+            GossipMessage::Read { key, reply } => drop(reply.send(state.values(key.as_str()))),
+            GossipMessage::Subscribe { key, reply } => {
+                let values = state.values(key.as_str());
+                drop(reply.send((values, state.watchers.subscribe(key))));
+            }
+            GossipMessage::Watch { key, reply } => drop(reply.send(state.watchers.watch(key, &state.gossip))),
+        }
+        Ok(())
+    }
+}
+
+impl GossipState {
+    /// Counts the grains in a task.
+    fn beat(&self, myself: &ActorRef<GossipMessage>) {
+        let (node, myself) = (Arc::clone(&self.node), myself.clone());
+        tokio::spawn(async move {
+            let Some(parts) = node.parts() else { return };
+            let Some(counts) = parts.placement.ask(PlacementMessage::Count).await else { return };
+            drop(myself.cast(GossipMessage::Counted(heartbeat(counts))));
+        });
+    }
+
+    fn values(&self, key: &str) -> Values {
+        self.gossip.get(key).map(|(member, value)| (member, value.clone())).collect()
+    }
+
+    /// Takes over the members and publishes the topology's hash, in one step, so that no check compares the new members
+    /// with the old hash. A client takes no part in gossip.
+    fn topology_changed(&mut self, myself: &ActorRef<GossipMessage>) -> Result<(), TopologyApplyError> {
+        if self.node.role == Role::Client {
+            return Ok(());
+        }
+        let me = self.node.me.id;
+        let topology = Arc::clone(self.node.view.load().topology());
+        let members = topology.members().iter().map(|member| member.id).filter(|id| *id != me).collect();
+        // The hash does not cover the block list.
+        if self.told.replace(topology.hash()) != Some(topology.hash()) {
+            self.unsettled.get_or_insert_with(|| self.node.clock.now());
+        }
+        self.feed(myself, Input::MembersChanged { members });
+        let told = Input::Set { key: TOPOLOGY.into(), value: topology_value(topology.hash()) };
+        let (refused, _) = self.feed(myself, told);
+        self.look();
+        refused.map_or(Ok(()), |refusal| Err(refusal.into()))
+    }
+
+    fn receive(&mut self, myself: &ActorRef<GossipMessage>, request: PeerRequest) {
+        let metrics = &self.node.telemetry.metrics;
+        metrics.gossip_received_bytes.add(request.len() as u64);
+        let decoded = request.decode::<GossipRequest>().ok().and_then(|delta| Delta::try_from(delta).ok());
+        match decoded.filter(|_| request.is::<GossipRequest>()) {
+            Some(delta) => {
+                metrics.gossip_received_entries.add(delta.entries.len() as u64);
+                let id = self.node.request_id();
+                self.asked.insert(id, request);
+                self.step(myself, Input::Requested { request: id, delta });
+            }
+            None => refuse_unknown(&self.node, request),
+        }
+    }
+
+    fn write(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> Result<(), SetRefusal> {
+        let (refusal, changed) = self.feed(myself, input);
+        if changed {
+            self.look();
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    fn step(&mut self, myself: &ActorRef<GossipMessage>, input: Input) {
+        if self.feed(myself, input).1 {
+            self.look();
+        }
+    }
+
+    /// Feeds the machine. Returns why a write was refused, and whether any value has changed.
+    fn feed(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> (Option<SetRefusal>, bool) {
+        let mut out = std::mem::take(&mut self.out);
+        self.gossip.handle(self.node.clock.now(), input, &mut out);
+        for effect in out.drain_effects() {
+            self.perform(myself, effect);
+        }
+        let (mut refused, mut changed) = (None, false);
+        for event in out.drain_events() {
+            tracing::trace!(?event, "gossip");
+            self.watchers.tell(&event);
+            match event {
+                Event::Updated { .. } | Event::Removed { .. } => changed = true,
+                Event::Purged { .. } => {}
+                // Normal while members join and leave.
+                Event::Refused { .. } => self.node.telemetry.metrics.gossip_refused.add_one(),
+                Event::SetRefused { reason, .. } => refused = Some(reason),
+            }
+        }
+        self.out = out;
+        (refused, changed)
+    }
+
+    /// Looks whether the members agree.
+    fn look(&mut self) {
+        self.watchers.look(&self.gossip);
+        let agreed = self.gossip.consensus(TOPOLOGY);
+        if self.agreed.as_ref() == agreed {
+            return;
+        }
+        self.agreed = agreed.cloned();
+        match &self.agreed {
+            Some(value) => {
+                let Some(hash) = topology_hash(value) else { return };
+                let now = self.node.clock.now();
+                let after = now.since(self.unsettled.take().unwrap_or(now));
+                self.node.telemetry.metrics.topology_convergence.set(after);
+                self.node.telemetry.event(ClusterEvent::TopologyConsensusReached { hash, after });
+            }
+            None => {
+                self.unsettled.get_or_insert_with(|| self.node.clock.now());
+                self.node.telemetry.event(ClusterEvent::TopologyConsensusLost);
+            }
+        }
+    }
+
+    fn perform(&mut self, myself: &ActorRef<GossipMessage>, effect: Effect) {
+        match effect {
+            Effect::Send { to, delta } => {
+                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                tokio::spawn(async move {
+                    let id = delta.id;
+                    let input = match send(&node, to, delta).await {
+                        Ok(ack) => Input::Answered { from: to, ack },
+                        Err(error) => {
+                            node.telemetry.metrics.failed_sends.add_one();
+                            node.telemetry.metrics.gossip_failed_sends.add_one();
+                            tracing::trace!(?to, %error, "gossip was not answered");
+                            Input::Failed { to, delta: id }
+                        }
+                    };
+                    drop(myself.cast(GossipMessage::Gossip(input)));
+                });
+            }
+            Effect::Answer { request, answer } => {
+                if let Some(request) = self.asked.remove(&request) {
+                    match answer {
+                        Ok(ack) => request.answer(&GossipResponse::from(ack)),
+                        Err(refusal) => request.refuse(refusal.into(), refusal.to_string()),
+                    }
+                }
+            }
+            Effect::SetTimer(timer) => {
+                self.node.telemetry.metrics.gossip_rounds.add_one();
+                myself.send_after(timer.after, move || GossipMessage::Timer(timer.epoch));
+            }
+        }
+    }
+}
+
+async fn send(node: &Node, to: MemberId, delta: Delta) -> Result<DeltaAck, ContactError> {
+    let gone = || ContactError::Unreachable("it is not in the topology".into());
+    let member = node.view.load().topology().member(to).cloned().ok_or_else(gone)?;
+    let deadline = Instant::now() + node.config.timing.gossip.request_timeout;
+    node.telemetry.metrics.gossip_sent_entries.add(delta.entries.len() as u64);
+    let request = GossipRequest::from(delta);
+    if node.telemetry.metrics.is_on() {
+        node.telemetry.metrics.gossip_sent_bytes.add(request.encoded_len() as u64);
+    }
+    let response: GossipResponse =
+        node.peers.ask(&member, Lane::Control, SystemActor::Gossip, &request, deadline).await?;
+    Ok(DeltaAck::from(&response))
+}
+
+#[cfg(test)]
+mod tests;

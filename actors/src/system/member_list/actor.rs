@@ -1,0 +1,428 @@
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use fnv::FnvBuildHasher;
+use gristmill_core::membership::{
+    Config, ContactFailure, Effect, Event, Input, JoinAnswer, Membership, Message, Phase, Quarantine, Record,
+    SendFailure,
+};
+use gristmill_core::{Address, MemberStatus, Outbox, RequestId};
+use gristmill_messages::cluster::TopologyRequest;
+use gristmill_messages::membership as wire;
+use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{MemberId, cluster};
+use gristmill_transport::Lane;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use crate::node::peers::ContactError;
+use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::runtime::timer::Timer;
+use crate::system::member_list::publish::publish;
+use crate::telemetry::event::{ClusterEvent, FenceReason};
+
+/// Owns the membership table of a member and publishes its topology.
+pub(crate) struct MemberListActor;
+
+pub(crate) struct MemberListState {
+    node: Arc<Node>,
+    membership: Membership,
+    out: Outbox<Effect, Event>,
+    joins: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    /// Where this node asks to be let in, and has no answer yet.
+    asked: HashSet<Address>,
+    begun: Instant,
+    joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
+    departed: Option<oneshot::Sender<()>>,
+    timer: Timer,
+}
+
+#[async_trait]
+impl Actor for MemberListActor {
+    type Msg = MemberListMessage;
+    type State = MemberListState;
+    type Arguments = Arc<Node>;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<MemberListMessage>,
+        node: Arc<Node>,
+    ) -> Result<MemberListState, ActorProcessingErr> {
+        let config = Config { downing: node.config.downing, ..node.config.timing.membership.clone() };
+        Ok(MemberListState {
+            membership: Membership::new(config, node.me.clone(), rand::random()),
+            out: Outbox::new(),
+            joins: HashMap::default(),
+            asked: HashSet::new(),
+            begun: Instant::now(),
+            joined: None,
+            departed: None,
+            timer: Timer::default(),
+            node,
+        })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<MemberListMessage>,
+        message: MemberListMessage,
+        state: &mut MemberListState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            MemberListMessage::Start { seeds, cut_off, joined } => {
+                state.joined = Some(joined);
+                let input = match cut_off {
+                    None => Input::Start { seeds },
+                    Some((was, members)) => Input::Return { through: seeds, was, members },
+                };
+                state.step(&myself, input);
+            }
+            MemberListMessage::Discovered(addresses) => state.step(&myself, Input::Discovered { addresses }),
+            MemberListMessage::Revisit(_) if state.membership.may_be_forgotten(state.node.clock.now()) => {}
+            MemberListMessage::Revisit(addresses) => {
+                for address in addresses {
+                    let joiner = state.membership.me().clone();
+                    state.perform(&myself, Effect::Join { address, joiner });
+                }
+            }
+            MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
+            MemberListMessage::Membership(input) => {
+                if let Input::JoinAnswered { address, .. } = &input {
+                    state.asked.remove(address);
+                }
+                state.step(&myself, input);
+            }
+            MemberListMessage::FromPeer(request) => state.receive(&myself, request),
+            MemberListMessage::Disconnected(peer) => state.reconnect(&myself, peer),
+            MemberListMessage::Explain(member, reply) => {
+                drop(reply.send(state.membership.explain(member).cloned()));
+            }
+            MemberListMessage::Members(reply) => {
+                let info = |record: &Record| MemberInfo { member: record.member().clone(), status: record.status() };
+                drop(reply.send(state.membership.records().map(info).collect()));
+            }
+            MemberListMessage::Leave => state.step(&myself, Input::Leave),
+            MemberListMessage::Depart(departed) => {
+                state.departed = Some(departed);
+                state.step(&myself, Input::Drained);
+            }
+            // Only a client follows.
+            MemberListMessage::Ask | MemberListMessage::Followed(_) => {}
+        }
+        Ok(())
+    }
+}
+
+impl MemberListState {
+    fn receive(&mut self, myself: &ActorRef<MemberListMessage>, request: PeerRequest) {
+        if request.is::<TopologyRequest>() {
+            return self.answer_topology(request);
+        }
+        if request.is_client {
+            return refuse_unknown(&self.node, request);
+        }
+        if request.is::<wire::JoinRequest>() {
+            let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());
+            // A node joins for itself.
+            match joiner.filter(|joiner| joiner.id() == request.from) {
+                Some(joiner) => {
+                    let id = self.node.request_id();
+                    self.joins.insert(id, request);
+                    self.step(myself, Input::JoinRequested { request: id, joiner });
+                }
+                None => refuse_unknown(&self.node, request),
+            }
+            return;
+        }
+        let message = request.decode::<wire::MembershipMessage>().ok().and_then(|message| message.try_into().ok());
+        match message {
+            Some(message) => self.step(myself, Input::Received { from: request.from, message }),
+            None => refuse_unknown(&self.node, request),
+        }
+    }
+
+    /// Answers a client as soon as the topology is another one than it knows, or after a while with one that has no
+    /// members.
+    fn answer_topology(&self, request: PeerRequest) {
+        let Ok(TopologyRequest { known_hash }) = request.decode() else { return refuse_unknown(&self.node, request) };
+        let (node, mut view) = (Arc::clone(&self.node), self.node.view_applied.subscribe());
+        tokio::spawn(async move {
+            let is_known = || node.view.load().topology().content_hash().get() == known_hash;
+            let changed = async { while is_known() && view.changed().await.is_ok() {} };
+            drop(timeout(node.config.timing.membership.gossip_interval, changed).await);
+            request.answer(&match is_known() {
+                true => cluster::ClusterTopology { topology_hash: known_hash, ..Default::default() },
+                false => node.view.load().topology().as_ref().into(),
+            });
+        });
+    }
+
+    fn step(&mut self, myself: &ActorRef<MemberListMessage>, input: Input) {
+        let mut out = std::mem::take(&mut self.out);
+        self.membership.handle(self.node.clock.now(), input, &mut out);
+        for effect in out.drain_effects() {
+            self.perform(myself, effect);
+        }
+        if let Some(end) = self.membership.lease() {
+            self.node.lease.set(self.node.clock.instant(end));
+        }
+        let changed = !out.is_empty();
+        for event in out.drain_events() {
+            self.happened(event);
+        }
+        self.out = out;
+        if self.node.telemetry.metrics.is_on() {
+            self.count(changed);
+        }
+        // Only now, so that the joiner finds itself in the topology.
+        if self.membership.phase() == Phase::Up
+            && let Some(joined) = self.joined.take()
+        {
+            drop(joined.send(Ok(())));
+        }
+    }
+
+    /// A connection that was lost says nothing; whether the next one is refused does. So it is tried at once.
+    fn reconnect(&self, myself: &ActorRef<MemberListMessage>, peer: MemberId) {
+        let lives = |status| !matches!(status, MemberStatus::Dead | MemberStatus::Removed);
+        let endpoint = self.node.peers.known(peer).filter(|_| self.membership.status(peer).is_some_and(lives));
+        let Some(endpoint) = endpoint else { return };
+        let deadline = Instant::now() + self.node.config.timing.membership.probe_interval;
+        let myself = myself.clone();
+        tokio::spawn(async move {
+            if let Err(error) = endpoint.connection(Lane::Control, deadline).await {
+                drop(myself.cast(MemberListMessage::Membership(failed(peer, &error))));
+            }
+        });
+    }
+
+    /// Copies what the membership has counted into the metrics; the members by state only if they may have changed.
+    fn count(&self, changed: bool) {
+        let (stats, metrics) = (self.membership.stats(), &self.node.telemetry.metrics);
+        metrics.probes.set(stats.probes);
+        metrics.failed_probes.set(stats.failed);
+        metrics.accusations.set(stats.accusations);
+        metrics.refuted_suspicions.set(stats.refuted);
+        metrics.table_comparisons.set(stats.comparisons);
+        metrics.local_health.set(stats.health.into());
+        metrics.probe_round_trip.set(stats.round_trip.unwrap_or_default());
+        metrics.settled_members.set(stats.settled as u64);
+        if !changed {
+            return;
+        }
+        let states = [
+            (MemberStatus::Joining, &metrics.joining_members),
+            (MemberStatus::Up, &metrics.up_members),
+            (MemberStatus::Suspect, &metrics.suspects),
+            (MemberStatus::Leaving, &metrics.leaving_members),
+            (MemberStatus::Dead, &metrics.dead_members),
+        ];
+        for (state, gauge) in states {
+            gauge.set(self.membership.records().filter(|record| record.status() == state).count() as u64);
+        }
+    }
+
+    fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: Effect) {
+        match effect {
+            // A busy member answers late. Asked again, it would have even more to do.
+            Effect::Join { address, .. } if self.asked.contains(&address) => {}
+            Effect::Join { address, joiner } => {
+                self.asked.insert(address.clone());
+                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                let timing = &node.config.timing.membership;
+                let joins = node.view.load().topology().members().is_empty();
+                // While this node joins, each question waits longer than the one before: a seed that is asked by many
+                // nodes comes to it only then.
+                let patience =
+                    if joins { self.begun.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
+                let begun_at = Instant::now();
+                // After this time a host that accepts no connection would have failed.
+                let late = timing.join_timeout * 2 / 3;
+                tokio::spawn(async move {
+                    let answer = {
+                        let mut asked = std::pin::pin!(join(&node, &address, &joiner, begun_at + patience));
+                        loop {
+                            match timeout(late, &mut asked).await {
+                                Ok(answer) => break answer,
+                                Err(_) => drop(myself.cast(MemberListMessage::Busy)),
+                            }
+                        }
+                    };
+                    if joins && answer.is_err() && begun_at.elapsed() > late / 2 && listens(&node, &address).await {
+                        drop(myself.cast(MemberListMessage::Busy));
+                    }
+                    drop(myself.cast(MemberListMessage::Membership(Input::JoinAnswered { address, answer })));
+                });
+            }
+            Effect::AnswerJoin { request, answer } => {
+                if let Some(request) = self.joins.remove(&request) {
+                    request.answer(&wire::JoinResponse::from(&answer));
+                }
+            }
+            Effect::Send { to, address, message } => {
+                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                tokio::spawn(async move {
+                    if let Err(error) = send(&node, to, &address, &message).await {
+                        node.telemetry.metrics.failed_sends.add_one();
+                        if node.view.load().topology().is_blocked(to) {
+                            // It learns that it is dead when it connects again.
+                            node.peers.hang_up(to, "it is blocked");
+                        }
+                        drop(myself.cast(MemberListMessage::Membership(failed(to, &error))));
+                    }
+                });
+            }
+            Effect::SetTimer(timer) => {
+                let fired = Input::Timer(timer.epoch);
+                self.timer.set(myself, timer.after, move || MemberListMessage::Membership(fired));
+            }
+        }
+    }
+
+    fn happened(&mut self, event: Event) {
+        let node = &self.node;
+        let told = match event {
+            Event::TopologyChanged => return self.refresh(),
+            Event::JoinFailed(error) => {
+                if let Some(joined) = self.joined.take() {
+                    drop(joined.send(Err(NotJoined::Member(error))));
+                }
+                return;
+            }
+            Event::Left => {
+                if let Some(departed) = self.departed.take() {
+                    _ = departed.send(());
+                }
+                return;
+            }
+            Event::Fenced(fence) => return self.fence(FenceReason::Partition(fence)),
+            Event::Evicted { by } => return self.fence(FenceReason::DeclaredDead { by }),
+            Event::SenderUnknown { member } => {
+                return tracing::debug!(?member, "ignored a message from a node that is no member");
+            }
+            Event::Joined | Event::NotStarted => return,
+            Event::Isolated => {
+                let silence = node.config.timing.membership.isolated_after;
+                return node.set_isolated(Some(format!("no other member was heard for {silence:?}")));
+            }
+            Event::IsolationEnded => return node.set_isolated(None),
+            Event::StatusChanged { member, from, to, observed_at } => {
+                match to {
+                    MemberStatus::Dead => node.peers.forget(member.id, "it was declared dead"),
+                    MemberStatus::Removed => forget_later(node, member.id),
+                    MemberStatus::Joining | MemberStatus::Up | MemberStatus::Leaving | MemberStatus::Suspect => {}
+                }
+                ClusterEvent::MemberStatusChanged { member, from, to, observed_at }
+            }
+            Event::Quarantined(Quarantine { member, reason, .. }) => {
+                ClusterEvent::MemberQuarantined { member, reason, observed_at: node.clock.now() }
+            }
+            Event::Suspected { member, by, evidence } => ClusterEvent::MemberSuspected { member, by, evidence },
+            Event::SuspicionRefuted { member } => ClusterEvent::SuspicionRefuted { member },
+            Event::EvictionsHalted { suspects } => ClusterEvent::EvictionsHalted { suspects },
+            Event::EvictionsResumed { suspects } => ClusterEvent::EvictionsResumed { suspects },
+            Event::TransitionRefused { member, from, to, reason } => {
+                ClusterEvent::TransitionRefused { member, from, to, reason }
+            }
+        };
+        // What this node learns while it joins is no news.
+        if self.joined.is_none() {
+            log(&told);
+            node.telemetry.events.note_membership(&told);
+        }
+        node.telemetry.event(told);
+    }
+
+    /// Publishes the topology if it is another one now.
+    fn refresh(&self) {
+        let node = &self.node;
+        if let Some(updated) = self.membership.topology_after(node.view.load().topology(), node.clock.now()) {
+            let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
+            node.blocks.store(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
+            publish(node, updated);
+        }
+    }
+
+    /// This node must not serve any more, from this moment on. The rest is the root's.
+    fn fence(&self, reason: FenceReason) {
+        self.node.fence(reason.clone());
+        self.node.telemetry.event(ClusterEvent::Fenced { member: self.node.me.id, reason });
+        if let Some(parts) = self.node.parts() {
+            (parts.fenced)();
+        }
+    }
+}
+
+/// Logs joins, leaves and deaths.
+fn log(event: &ClusterEvent) {
+    match event {
+        ClusterEvent::MemberStatusChanged { member, from, to: MemberStatus::Up, .. }
+            if *from != Some(MemberStatus::Suspect) =>
+        {
+            tracing::info!(member = %member.id, address = %member.address, "a member has joined");
+        }
+        ClusterEvent::MemberStatusChanged { member, to: MemberStatus::Leaving, .. } => {
+            tracing::info!(member = %member.id, address = %member.address, "a member leaves");
+        }
+        ClusterEvent::MemberQuarantined { member, reason, .. } => {
+            tracing::info!(member = %member.id, address = %member.address, %reason, "a member was declared dead");
+        }
+        _ => {}
+    }
+}
+
+/// Forgets a member that has left, once it has had the time to close its connections by itself: its last answers may
+/// be behind the news that it has gone, which came on another lane.
+fn forget_later(node: &Arc<Node>, member: MemberId) {
+    let (after, node) = (node.config.timing.membership.leave_linger, Arc::downgrade(node));
+    tokio::spawn(async move {
+        tokio::time::sleep(after).await;
+        if let Some(node) = node.upgrade() {
+            node.peers.forget(member, "it has left");
+        }
+    });
+}
+
+/// Whether a process listens there: if it has not answered, it is busy.
+async fn listens(node: &Node, address: &Address) -> bool {
+    let connecting = node.peers.network().connect(address.as_str());
+    matches!(timeout(node.config.timing.membership.join_retry_max, connecting).await, Ok(Ok(_)))
+}
+
+async fn join(
+    node: &Node,
+    address: &Address,
+    joiner: &Record,
+    deadline: Instant,
+) -> Result<JoinAnswer, ContactFailure> {
+    let request = wire::JoinRequest::from(joiner);
+    let asked = node.peers.contact::<_, wire::JoinResponse>(address, &request, SystemActor::MemberList, deadline);
+    let (_, response) = asked.await.map_err(|error| match error {
+        ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
+        ContactError::Itself => ContactFailure::Itself,
+        ContactError::NobodyListens(reason) => ContactFailure::Absent(reason),
+        error => ContactFailure::Unreachable(error.to_string()),
+    })?;
+    response
+        .try_into()
+        .map_err(|error: gristmill_core::membership::WireError| ContactFailure::Unreachable(error.to_string()))
+}
+
+/// What a failed send or dial is to the membership.
+fn failed(member: MemberId, error: &ContactError) -> Input {
+    let failure = match error {
+        ContactError::NobodyListens(_) => SendFailure::Refused,
+        ContactError::Superseded(by) => SendFailure::Superseded { by: *by },
+        ContactError::Blocked(_) => SendFailure::Blocked,
+        ContactError::Unreachable(_) | ContactError::Refused(_) | ContactError::Itself => SendFailure::Unreachable,
+    };
+    Input::SendFailed { member, failure }
+}
+
+async fn send(node: &Node, to: MemberId, address: &Address, message: &Message) -> Result<(), ContactError> {
+    let endpoint = node.peers.endpoint(to, address);
+    let deadline = Instant::now() + node.config.timing.membership.probe_interval;
+    let message = wire::MembershipMessage::from(message);
+    node.peers.tell(&endpoint, Lane::Control, SystemActor::MemberList, &message, deadline).await
+}

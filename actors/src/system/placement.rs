@@ -1,0 +1,10 @@
+//! This node's activations: the [`PlacementActor`] starts, drains and stops grains as the machine in
+//! [`gristmill_core::placement::activations`] decides.
+
+mod actor;
+mod directory;
+mod pid_cache;
+
+pub(crate) use self::actor::PlacementActor;
+pub(crate) use self::directory::Directory;
+pub(crate) use self::pid_cache::PidCacheActor;

@@ -1,0 +1,152 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::placement::DeactivationReason;
+use gristmill_core::placement::activations::Input;
+use gristmill_messages::ActivationId;
+use gristmill_messages::cluster::{ActivationRequest, DeactivationRequest, TopologyConfirmationRequest};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
+
+use crate::node::{Activator, Node, PlacementMessage, refuse_unknown};
+use crate::runtime::timer::Timer;
+use crate::system::admin::request as admin_request;
+use crate::system::admin::request::AdminRequest;
+use crate::system::placement::Directory;
+
+/// The longest time that an expiry may outlive its activation.
+const LONGEST: Duration = Duration::from_secs(60);
+
+/// Passes topologies, requests of peers and timers to the [`Directory`].
+pub(crate) struct PlacementActor;
+
+pub(crate) struct PlacementState {
+    node: Arc<Node>,
+    directory: Arc<Directory>,
+    timer: Timer,
+    /// When calls of this node expire, by activation.
+    expiries: BTreeSet<(Instant, ActivationId)>,
+    next_expiry: Timer,
+}
+
+#[async_trait]
+impl Actor for PlacementActor {
+    type Msg = PlacementMessage;
+    type State = PlacementState;
+    type Arguments = (Arc<Node>, Arc<Directory>);
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<PlacementMessage>,
+        (node, directory): (Arc<Node>, Arc<Directory>),
+    ) -> Result<PlacementState, ActorProcessingErr> {
+        myself.send_interval(node.config.timing.sweep, || PlacementMessage::Sweep);
+        let (timer, next_expiry) = (Timer::default(), Timer::default());
+        Ok(PlacementState { node, directory, timer, expiries: BTreeSet::new(), next_expiry })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<PlacementMessage>,
+        message: PlacementMessage,
+        state: &mut PlacementState,
+    ) -> Result<(), ActorProcessingErr> {
+        let PlacementState { node, directory, timer, .. } = state;
+        match message {
+            PlacementMessage::TopologyChanged(rendezvous) => directory.step(node, Input::TopologyChanged(rendezvous)),
+            PlacementMessage::FromPeer(request) if request.is::<ActivationRequest>() => {
+                match request.decode::<ActivationRequest>().map(|request| request.cluster_identity) {
+                    Ok(Some(identity)) if identity.validate().is_ok() => {
+                        directory.locate_for(node, Arc::new(identity), request);
+                    }
+                    Ok(_) | Err(_) => refuse_unknown(node, request),
+                }
+            }
+            PlacementMessage::FromPeer(request) if request.is::<DeactivationRequest>() => {
+                match request.decode::<DeactivationRequest>().map(|request| request.cluster_identity) {
+                    Ok(Some(identity)) => {
+                        directory.deactivate(node, &identity);
+                        request.answer(&());
+                    }
+                    Ok(None) | Err(_) => refuse_unknown(node, request),
+                }
+            }
+            PlacementMessage::FromPeer(request) if request.is::<TopologyConfirmationRequest>() => {
+                match request.decode::<TopologyConfirmationRequest>() {
+                    Ok(question) => directory.confirm_for(node, request, &question),
+                    Err(_) => refuse_unknown(node, request),
+                }
+            }
+            PlacementMessage::FromPeer(request) if request.is::<AdminRequest>() => admin_request::serve(node, request),
+            PlacementMessage::FromPeer(request) => refuse_unknown(node, request),
+            PlacementMessage::Confirmed(member, confirmation) => {
+                directory.step(node, Input::Confirmed(member, confirmation));
+            }
+            PlacementMessage::EndedElsewhere(member, hash, activation, clock) => {
+                directory.step(node, Input::EndedElsewhere(member, hash, activation, clock));
+            }
+            PlacementMessage::Deactivate(activation, reason) => {
+                directory.step(node, Input::Deactivate(activation, reason));
+            }
+            PlacementMessage::ExpireAt(activation, deadline) => state.expire_at(&myself, activation, deadline),
+            PlacementMessage::Expire => state.expire(&myself),
+            PlacementMessage::SetTimer(set) => {
+                timer.set(&myself, set.after, move || PlacementMessage::Timer(set.epoch));
+            }
+            PlacementMessage::Timer(epoch) => directory.step(node, Input::TimerFired(epoch)),
+            PlacementMessage::Sweep => sweep(node, directory),
+            PlacementMessage::ShutDown { grace, reply } => directory.shut_down(node, grace, reply),
+            PlacementMessage::Find(grain, reply) => _ = reply.send(directory.find(&grain)),
+            PlacementMessage::Count(reply) => drop(reply.send(directory.counts())),
+        }
+        Ok(())
+    }
+
+    async fn post_stop(
+        &self,
+        _: ActorRef<PlacementMessage>,
+        state: &mut PlacementState,
+    ) -> Result<(), ActorProcessingErr> {
+        state.directory.close();
+        Ok(())
+    }
+}
+
+impl PlacementState {
+    fn expire_at(&mut self, myself: &ActorRef<PlacementMessage>, activation: ActivationId, deadline: Instant) {
+        let expiry = (deadline.min(Instant::now() + LONGEST), activation);
+        self.expiries.insert(expiry);
+        if self.expiries.first() == Some(&expiry) {
+            self.expire(myself);
+        }
+    }
+
+    /// Ends the calls whose deadline has passed, and sets the timer for the next.
+    fn expire(&mut self, myself: &ActorRef<PlacementMessage>) {
+        let now = Instant::now();
+        while let Some((at, activation)) = self.expiries.first().copied() {
+            if at > now {
+                return self.next_expiry.set(myself, at - now, || PlacementMessage::Expire);
+            }
+            self.expiries.pop_first();
+            if let Some(next) = self.node.activation_handle(activation).and_then(|handle| handle.expire(now)) {
+                self.expiries.insert((next.min(now + LONGEST), activation));
+            }
+        }
+    }
+}
+
+/// Ends idle grains. There may be millions, so this runs beside the runtime's workers.
+fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
+    let (node, directory) = (Arc::clone(node), Arc::clone(directory));
+    tokio::task::spawn_blocking(move || {
+        // The table is locked in parts while it is read, also for those that end.
+        let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
+        for activation in activations {
+            if node.activation_handle(activation).is_some_and(|handle| handle.sweep(node.config.timing.sweep)) {
+                directory.step(&node, Input::Deactivate(activation, DeactivationReason::Idle));
+            }
+        }
+    });
+}

@@ -1,0 +1,422 @@
+//! Keeps the [`Activations`] behind a lock, and performs their effects.
+
+use std::collections::{BTreeMap, HashMap};
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use fnv::FnvBuildHasher;
+use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
+use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::{KindName, Outbox, RequestId};
+use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
+use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
+use gristmill_storage::internal::since_1970;
+use gristmill_transport::Lane;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::call::outcome::Outcome;
+use crate::call::reserved::TOPIC_KIND;
+use crate::call::{ActivationHandle, Ended};
+use crate::grain::{GrainContext, Kind};
+use crate::node::context::ClusterContext;
+use crate::node::{Activator, DeliveryMessage, Node, PLACES, PeerRequest, PlacementMessage};
+use crate::runtime::sync::lock;
+use crate::runtime::timer::deadline_in;
+use crate::telemetry::event::ClusterEvent;
+use crate::telemetry::warn_throttled;
+
+/// Announcements that may wait. Further ones are dropped: a member that misses one learns of the end with its next
+/// request.
+const ANNOUNCEMENTS: usize = 65_536;
+
+/// How long to wait for a member's confirmation. A member with a million grains needs a while for it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Grains that are drained before other tasks run: draining a million at once would need too much memory.
+const DRAINED_TOGETHER: usize = 128;
+
+/// The activations of this node, behind a lock, so that a new one costs no message to an actor. Doors are used after
+/// the lock is free, since there may be many.
+pub(crate) struct Directory {
+    inner: Mutex<Option<Inner>>,
+    /// Whether this node starts grains, or has ended: its start waits for that.
+    serves: watch::Sender<bool>,
+}
+
+struct Inner {
+    activations: Activations,
+    out: Outbox<Effect, Event>,
+    kinds: HashMap<KindName, Kind, FnvBuildHasher>,
+    /// Requests of this node for an activation.
+    locals: HashMap<RequestId, Local, FnvBuildHasher>,
+    /// Requests of peers for an activation or a confirmation.
+    peers: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    /// The members that were asked to confirm this topology. The question lives until it is answered or has failed.
+    asked: (TopologyHash, HashMap<MemberId, Weak<()>, FnvBuildHasher>),
+    shutdown: Option<oneshot::Sender<usize>>,
+    announcements: mpsc::Sender<Announcement>,
+}
+
+/// An activation that has ended, and what the [clock](Activations::clock) was then.
+struct Announcement(Location, Arc<ClusterIdentity>, DeactivationReason, ActivationEpoch);
+
+type Local = (Arc<ClusterIdentity>, oneshot::Sender<Result<Location, Unresolved>>);
+
+/// What to do once the lock is free.
+enum Act {
+    Begin(Arc<dyn ActivationHandle>),
+    Drain(ActivationId, DeactivationReason),
+    Stop(ActivationId),
+    /// A grain that could not even begin to activate.
+    End(Ended),
+    /// A grain that has ended.
+    Forget(ActivationId, Arc<ClusterIdentity>),
+}
+
+impl Directory {
+    /// Nothing is activated before the first topology. The future announces deactivations to the other members.
+    pub(crate) fn new(node: &Arc<Node>, kinds: Vec<Kind>) -> (Self, impl Future<Output = ()> + use<>) {
+        let (announcements, waiting) = mpsc::channel(ANNOUNCEMENTS);
+        let since_1970 = since_1970().saturating_sub(node.clock.now().since_origin());
+        let inner = Inner {
+            activations: Activations::new(Config::lan(), node.me.id, since_1970),
+            out: Outbox::new(),
+            kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
+            locals: HashMap::default(),
+            peers: HashMap::default(),
+            asked: Default::default(),
+            shutdown: None,
+            announcements,
+        };
+        let directory = Self { inner: Mutex::new(Some(inner)), serves: watch::Sender::default() };
+        (directory, announce(Arc::clone(node), waiting))
+    }
+
+    /// Tells a member when this node has the same topology.
+    pub(super) fn confirm_for(&self, node: &Arc<Node>, peer: PeerRequest, question: &TopologyConfirmationRequest) {
+        let (request, member) = (node.request_id(), peer.from);
+        let (topology, clock) = (TopologyHash::new(question.hash), ActivationEpoch::new(question.clock));
+        self.with(node, |inner| {
+            inner.peers.insert(request, peer);
+            inner.step(node, Input::ConfirmationRequested(request, member, topology, clock))
+        });
+    }
+
+    /// Answers a peer's request for an activation, which is started if there is none.
+    pub(super) fn locate_for(&self, node: &Arc<Node>, identity: Arc<ClusterIdentity>, peer: PeerRequest) {
+        if !node.may_activate.load(Ordering::Acquire) {
+            return peer.refuse(NotDeliveredReason::NotStarted, "it does not know yet whether its storage is free");
+        }
+        let request = node.request_id();
+        self.with(node, |inner| {
+            // Room is left for confirmations, which these requests may wait for.
+            if inner.peers.len() >= PLACES / 2 {
+                peer.refuse(NotDeliveredReason::Overloaded, "too many requests for activations wait");
+                return Vec::new();
+            }
+            inner.peers.insert(request, peer);
+            inner.step(node, Input::Requested(request, identity))
+        });
+    }
+
+    pub(super) fn step(&self, node: &Arc<Node>, input: Input) {
+        self.with(node, |inner| inner.step(node, input));
+    }
+
+    fn with(&self, node: &Arc<Node>, step: impl FnOnce(&mut Inner) -> Vec<Act>) {
+        let acts = self.lock().as_mut().map(|inner| {
+            let acts = step(inner);
+            self.serves.send_if_modified(|serves| std::mem::replace(serves, inner.activations.serves()) != *serves);
+            acts
+        });
+        let mut drains = Vec::new();
+        for act in acts.unwrap_or_default() {
+            match act {
+                Act::Begin(handle) => handle.begin(),
+                Act::Drain(activation, reason) => drains.push((activation, reason)),
+                Act::Stop(activation) => {
+                    node.activation_handle(activation).into_iter().for_each(|handle| handle.stop());
+                    drains.push((activation, DeactivationReason::Unresponsive));
+                }
+                Act::End(ended) => self.ended(node, ended),
+                Act::Forget(activation, identity) => {
+                    node.pids.remove(identity.stable_hash(), activation);
+                    if let Some(parts) = node.parts().filter(|_| identity.kind == TOPIC_KIND) {
+                        parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
+                    }
+                }
+            }
+        }
+        if drains.is_empty() {
+            return;
+        }
+        let (runtime, node, mut drains) = (&node.runtime, Arc::clone(node), drains.into_iter());
+        let mut drain_some = move || {
+            for (activation, reason) in drains.by_ref().take(DRAINED_TOGETHER) {
+                node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
+            }
+            drains.len() > 0
+        };
+        if drain_some() {
+            runtime.spawn(async move {
+                while drain_some() {
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
+    }
+
+    /// Drains all grains. `reply` gets the number of those that had to be cut off.
+    pub(super) fn shut_down(&self, node: &Arc<Node>, grace: Duration, reply: oneshot::Sender<usize>) {
+        if let Some(inner) = &mut *self.lock() {
+            inner.shutdown = Some(reply);
+        }
+        self.step(node, Input::ShutDown(grace));
+    }
+
+    pub(super) fn find(&self, grain: &ClusterIdentity) -> Option<ActivationId> {
+        self.lock().as_ref()?.activations.of_identity(grain)
+    }
+
+    /// The number of grains of each kind.
+    pub(super) fn counts(&self) -> BTreeMap<KindName, usize> {
+        let guard = self.lock();
+        let started = guard.iter().flat_map(|inner| inner.activations.started());
+        started.map(|(kind, count)| (kind.clone(), count)).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Inner>> {
+        lock(&self.inner)
+    }
+}
+
+impl Activator for Directory {
+    fn locate(
+        &self,
+        node: &Arc<Node>,
+        identity: Arc<ClusterIdentity>,
+        early: bool,
+    ) -> (RequestId, oneshot::Receiver<Result<Location, Unresolved>>) {
+        let (reply, located) = oneshot::channel();
+        let request = node.request_id();
+        if !node.may_activate.load(Ordering::Acquire) {
+            drop(reply.send(Err(Unresolved::NotStarted)));
+            return (request, located);
+        }
+        self.with(node, |inner| {
+            inner.locals.insert(request, (Arc::clone(&identity), reply));
+            // A ractor actor that fails to start tells only what waits for it here.
+            if !early || inner.kinds.get(identity.kind.as_str()).is_none_or(Kind::is_hosted) {
+                return inner.step(node, Input::Requested(request, identity));
+            }
+            let mut acts = inner.step(node, Input::RequestedEarly(request, identity));
+            acts.retain(|act| !matches!(act, Act::Begin(_)));
+            acts
+        });
+        (request, located)
+    }
+
+    fn withdraw(&self, node: &Arc<Node>, request: RequestId) {
+        self.with(node, |inner| match inner.locals.remove(&request) {
+            Some((identity, _)) => inner.step(node, Input::Withdrawn(request, identity)),
+            None => Vec::new(),
+        });
+    }
+
+    fn serves(&self) -> watch::Receiver<bool> {
+        self.serves.subscribe()
+    }
+
+    fn activated(&self, node: &Arc<Node>, activation: ActivationId) {
+        self.step(node, Input::Activated(activation));
+    }
+
+    fn ended(&self, node: &Arc<Node>, ended: Ended) {
+        let (activation, input) = match ended {
+            Ended::NotActivated(activation, refusal) => (activation, Input::ActivationFailed(activation, refusal)),
+            Ended::Deactivated(activation, reason) => (activation, Input::Ended(activation, reason)),
+        };
+        node.activations.remove(&activation);
+        self.step(node, input);
+    }
+
+    fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity) {
+        self.with(node, |inner| {
+            let activation = inner.activations.of_identity(identity);
+            let end = |activation| inner.step(node, Input::Deactivate(activation, DeactivationReason::Stopped));
+            activation.map(end).unwrap_or_default()
+        });
+    }
+
+    fn halt(&self, node: &Arc<Node>) {
+        self.step(node, Input::Halt);
+    }
+
+    fn close(&self) {
+        let inner = self.lock().take();
+        drop(inner);
+    }
+}
+
+impl Inner {
+    fn step(&mut self, node: &Arc<Node>, input: Input) -> Vec<Act> {
+        let mut out = std::mem::take(&mut self.out);
+        self.activations.handle(node.clock.now(), input, &mut out);
+        node.telemetry.metrics.held_identities.set(self.activations.held() as u64);
+        let acts = out.drain_effects().filter_map(|effect| self.perform(node, effect)).collect();
+        for event in out.drain_events() {
+            self.publish(node, event);
+        }
+        self.out = out;
+        acts
+    }
+
+    fn perform(&mut self, node: &Arc<Node>, effect: Effect) -> Option<Act> {
+        match effect {
+            Effect::Spawn(Location { activation, epoch, .. }, identity) => {
+                let cluster = ClusterContext::new(Arc::clone(node));
+                match self.open(GrainContext::new(identity, activation, epoch, cluster)) {
+                    Ok(handle) => {
+                        node.activations.insert(activation, Arc::clone(&handle));
+                        return Some(Act::Begin(handle));
+                    }
+                    Err(failure) => {
+                        return Some(Act::End(Ended::NotActivated(activation, Unresolved::ActivationFailed(failure))));
+                    }
+                }
+            }
+            Effect::Answer(request, answer) => {
+                if let Some(peer) = self.peers.remove(&request) {
+                    let hash = node.view.load().topology().hash();
+                    peer.answer(&wire::to_response(&answer, &node.me.address, hash));
+                } else if let Some((_, reply)) = self.locals.remove(&request) {
+                    drop(reply.send(answer));
+                }
+            }
+            Effect::AskConfirmation(member) => self.ask_confirmation(node, member),
+            Effect::Confirm(request, confirmation) => {
+                if let Some(peer) = self.peers.remove(&request) {
+                    peer.answer(&TopologyConfirmation::from(&confirmation));
+                }
+            }
+            Effect::Drain(activation, reason) => return Some(Act::Drain(activation, reason)),
+            Effect::Stop(activation) => return Some(Act::Stop(activation)),
+            Effect::Announce(location, identity, reason) => {
+                let ended = Announcement(location, Arc::clone(&identity), reason, self.activations.clock());
+                if self.announcements.try_send(ended).is_err() {
+                    node.telemetry.metrics.failed_sends.add_one();
+                }
+                return Some(Act::Forget(location.activation, identity));
+            }
+            // Sent under the lock, because only the last timer counts.
+            Effect::SetTimer(timer) => tell(node, PlacementMessage::SetTimer(timer)),
+        }
+        None
+    }
+
+    fn ask_confirmation(&mut self, node: &Arc<Node>, member: MemberId) {
+        let view = Arc::clone(node.view.load().topology());
+        let Some(member) = view.member(member).or_else(|| view.leaving().iter().find(|other| other.id == member))
+        else {
+            return;
+        };
+        let (node, member, topology) = (Arc::clone(node), member.clone(), self.activations.topology());
+        if self.asked.0 != topology {
+            self.asked = (topology, HashMap::default());
+        }
+        // A busy member answers late. Asked again, it would have even more to do.
+        let waits = Arc::new(());
+        let before = self.asked.1.insert(member.id, Arc::downgrade(&waits));
+        if let Some(before) = before.filter(|before| before.strong_count() > 0) {
+            self.asked.1.insert(member.id, before);
+            return;
+        }
+        let question = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
+        node.runtime.clone().spawn(async move {
+            let _waits = waits;
+            let deadline = deadline_in(CONFIRMED_WITHIN);
+            let (lane, actor) = (Lane::Control, SystemActor::Placement);
+            let asked = node.peers.ask(&member, lane, actor, &question, deadline).await;
+            let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
+            if let (Some(confirmation), Some(parts)) = (confirmation, node.parts()) {
+                parts.placement.send(PlacementMessage::Confirmed(member.id, confirmation));
+            }
+        });
+    }
+
+    fn open(&self, context: GrainContext) -> Result<Arc<dyn ActivationHandle>, String> {
+        let name = &context.identity.kind;
+        let Some(kind) = self.kinds.get(name.as_str()) else {
+            return Err(format!("the kind {name} is in the topology but not on this member"));
+        };
+        let opened = std::panic::catch_unwind(AssertUnwindSafe(|| kind.open(context)));
+        opened.map_err(|_| "the factory panicked".into())
+    }
+
+    fn publish(&mut self, node: &Node, event: Event) {
+        node.telemetry.metrics.activations.set(self.activations.len() as u64);
+        match event {
+            Event::Started(Location { member, activation, epoch }, identity) => {
+                node.telemetry.event(ClusterEvent::ActivationStarted { identity, member, activation, epoch });
+            }
+            Event::NotStarted(activation, identity, reason) => {
+                // A caller may have known it before it was active.
+                node.pids.remove(identity.stable_hash(), activation);
+                if matches!(reason, Unresolved::ActivationFailed(_) | Unresolved::Unavailable(_)) {
+                    node.telemetry.failure(&identity, "", Outcome::NotDelivered, &reason);
+                }
+                warn_throttled!(node, %identity, %reason, "a grain did not activate");
+            }
+            Event::Terminated(Location { member, activation, epoch }, identity, reason) => {
+                let event = ClusterEvent::ActivationTerminated { identity, member, activation, epoch, reason };
+                node.telemetry.event(event);
+            }
+            Event::Waiting { identities, members, after } => {
+                node.telemetry.event(ClusterEvent::HandoverPending { identities, members, after });
+            }
+            Event::Drained(abandoned) => {
+                if let Some(reply) = self.shutdown.take() {
+                    let _ = reply.send(abandoned);
+                }
+            }
+        }
+    }
+}
+
+/// Tells every other member which activations have ended, so that no cache keeps them.
+async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
+    while let Some(Announcement(location, identity, reason, clock)) = waiting.recv().await {
+        let topology = Arc::clone(node.view.load().topology());
+        if topology.members().iter().all(|member| member.id == node.me.id) {
+            continue;
+        }
+        let message = wire::to_terminated(location, &identity, reason, &node.me.address, clock);
+        for member in topology.members().iter().filter(|member| member.id != node.me.id) {
+            let endpoint = node.peers.endpoint(member.id, &member.address);
+            let deadline = deadline_in(node.config.timing.gossip.request_timeout);
+            let told = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
+            if told.is_err() {
+                node.telemetry.metrics.failed_sends.add_one();
+            }
+        }
+    }
+}
+
+fn tell(node: &Node, message: PlacementMessage) {
+    if let Some(parts) = node.parts() {
+        parts.placement.send(message);
+    }
+}
+
+impl std::fmt::Debug for Directory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Directory").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,200 @@
+//! Looks up where grains are. Every request reads the [`PidCache`](crate::node::PidCache) in place; the
+//! [`PidCacheActor`] adds what is missing, and removes activations that have stopped or whose member has left.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use fnv::FnvBuildHasher;
+use gristmill_core::placement::pid_cache::{Config, Effect, Input, Lookups};
+use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved, wire};
+use gristmill_core::topology::Topology;
+use gristmill_core::{Member, Outbox, RequestId};
+use gristmill_messages::cluster::{ActivationRequest, ActivationResponse, ActivationTerminated};
+use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
+use gristmill_transport::Lane;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
+
+use crate::call::reserved::TOPIC_KIND;
+use crate::node::{DeliveryMessage, Node, Pid, PidCacheMessage, PlacementMessage, refuse_unknown};
+use crate::runtime::timer::deadline_in;
+use crate::telemetry::event::ClusterEvent;
+
+/// Looks up what the table misses, and removes what has ended.
+pub(crate) struct PidCacheActor;
+
+pub(crate) struct PidCacheState {
+    node: Arc<Node>,
+    lookups: Lookups,
+    out: Outbox<Effect, Infallible>,
+    waiting: HashMap<RequestId, oneshot::Sender<Result<Pid, Unresolved>>, FnvBuildHasher>,
+    topology: Arc<Topology>,
+}
+
+#[async_trait]
+impl Actor for PidCacheActor {
+    type Msg = PidCacheMessage;
+    type State = PidCacheState;
+    type Arguments = Arc<Node>;
+
+    async fn pre_start(
+        &self,
+        _: ActorRef<PidCacheMessage>,
+        node: Arc<Node>,
+    ) -> Result<PidCacheState, ActorProcessingErr> {
+        let lookups = Lookups::new(Config::default());
+        let topology = Arc::default();
+        Ok(PidCacheState { node, lookups, out: Outbox::new(), waiting: HashMap::default(), topology })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<PidCacheMessage>,
+        message: PidCacheMessage,
+        state: &mut PidCacheState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            PidCacheMessage::Resolve(request, identity, reply) => {
+                // It may have been resolved while this message waited.
+                if let Some(place) = state.node.pids.get(identity.stable_hash(), &identity) {
+                    drop(reply.send(Ok(place.pid.clone())));
+                    return Ok(());
+                }
+                state.waiting.insert(request, reply);
+                state.step(&myself, Input::Missed(request, identity));
+            }
+            PidCacheMessage::Withdraw(request, identity) => {
+                if state.waiting.remove(&request).is_some() {
+                    state.step(&myself, Input::Withdrawn(request, identity));
+                }
+            }
+            PidCacheMessage::TopologyChanged(rendezvous, applied) => {
+                state.topology_changed(&myself, rendezvous);
+                drop(applied.send(Ok(())));
+            }
+            PidCacheMessage::LookedUp(lookup, identity, result) => {
+                state.step(&myself, Input::LookedUp(lookup, identity, result));
+            }
+            PidCacheMessage::FromPeer(request) => {
+                let terminated =
+                    request.decode::<ActivationTerminated>().ok().filter(|_| request.is::<ActivationTerminated>());
+                match terminated.and_then(|message| wire::from_terminated(message).ok()) {
+                    // A member speaks for its own activations only.
+                    Some((location, identity, reason, clock)) if location.member == request.from => {
+                        state.terminated(location, identity, reason, clock);
+                    }
+                    _ => refuse_unknown(&state.node, request),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl PidCacheState {
+    fn topology_changed(&mut self, myself: &ActorRef<PidCacheMessage>, rendezvous: Arc<Rendezvous>) {
+        let now = Arc::clone(rendezvous.topology());
+        let before = std::mem::replace(&mut self.topology, Arc::clone(&now));
+        self.step(myself, Input::TopologyChanged(rendezvous));
+        for member in before.members().iter().filter(|member| now.member(member.id).is_none()) {
+            let entries = self.node.pids.forget_member(member.id);
+            self.node.telemetry.event(ClusterEvent::PidCacheCleared { member: member.id, entries });
+        }
+        // Last: a subscriber of the event finds neither owners nor activations of the blocked members.
+        let is_new = |member: &&MemberId| before.blocked().binary_search(member).is_err();
+        let entries = now.blocked().iter().filter(is_new).count();
+        if entries > 0 {
+            let blocked = now.blocked().to_vec();
+            self.node.telemetry.event(ClusterEvent::BlockListApplied { entries, blocked });
+        }
+    }
+
+    fn terminated(
+        &self,
+        location: Location,
+        identity: ClusterIdentity,
+        reason: DeactivationReason,
+        clock: ActivationEpoch,
+    ) {
+        let Location { member, activation, epoch } = location;
+        self.node.pids.remove(identity.stable_hash(), activation);
+        if let Some(parts) = self.node.parts() {
+            let hash = identity.stable_hash();
+            parts.placement.send(PlacementMessage::EndedElsewhere(member, hash, activation, clock));
+            if identity.kind == TOPIC_KIND {
+                parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
+            }
+        }
+        if epoch == ActivationEpoch::default() {
+            // It corrects a message that was sent to an activation that had ended before.
+            return;
+        }
+        let identity = Arc::new(identity);
+        self.node.telemetry.event(ClusterEvent::ActivationTerminated { identity, member, activation, epoch, reason });
+    }
+
+    fn step(&mut self, myself: &ActorRef<PidCacheMessage>, input: Input) {
+        let mut out = std::mem::take(&mut self.out);
+        self.lookups.handle(input, &mut out);
+        for effect in out.drain_effects() {
+            self.perform(myself, effect);
+        }
+        self.out = out;
+    }
+
+    fn perform(&mut self, myself: &ActorRef<PidCacheMessage>, effect: Effect) {
+        match effect {
+            Effect::Resolve(lookup, identity, owner) => {
+                let (node, myself) = (Arc::clone(&self.node), myself.clone());
+                tokio::spawn(async move {
+                    let result = match node.parts() {
+                        // It became the owner between the request's look at the topology and this one.
+                        Some(parts) if owner.id == node.me.id => {
+                            let (_, located) = parts.directory.locate(&node, Arc::clone(&identity), false);
+                            located.await.unwrap_or(Err(Unresolved::ShuttingDown))
+                        }
+                        _ => ask_owner(&node, &owner, &identity).await,
+                    };
+                    drop(myself.cast(PidCacheMessage::LookedUp(lookup, identity, result)));
+                });
+            }
+            Effect::Answer(request, answer) => {
+                if let Some(reply) = self.waiting.remove(&request) {
+                    drop(reply.send(answer.and_then(|location| self.pid(location).ok_or(Unresolved::NotOwner))));
+                }
+            }
+            Effect::Insert(identity, location) => {
+                if let Some(pid) = self.pid(location) {
+                    self.node.pids.insert(identity, pid);
+                }
+            }
+        }
+    }
+
+    /// How the activation is reached. None if it, or its member, is gone by now.
+    fn pid(&self, location: Location) -> Option<Pid> {
+        let Location { member, activation, .. } = location;
+        if member == self.node.me.id {
+            return self.node.local_pid(activation);
+        }
+        let view = self.node.view.load();
+        let member = view.topology().member(member)?;
+        Some(Pid::Remote { activation, endpoint: self.node.peers.endpoint(member.id, &member.address) })
+    }
+}
+
+async fn ask_owner(node: &Node, owner: &Member, identity: &ClusterIdentity) -> Result<Location, Unresolved> {
+    let topology_hash = node.view.load().topology().hash().get();
+    let request =
+        ActivationRequest { cluster_identity: Some(identity.clone()), request_id: String::new(), topology_hash };
+    let deadline = deadline_in(node.config.request_timeout);
+    let asked = node.peers.ask(owner, Lane::Control, SystemActor::Placement, &request, deadline).await;
+    let response: ActivationResponse = asked.map_err(|error| Unresolved::Unreachable(error.to_string()))?;
+    let answer = wire::from_response(response).map_err(|error| Unresolved::Unreachable(error.to_string()))?;
+    match answer? {
+        location if location.member == owner.id => Ok(location),
+        other => Err(Unresolved::Unreachable(format!("{} named an activation of {}", owner.id, other.member))),
+    }
+}

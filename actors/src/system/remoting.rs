@@ -1,0 +1,42 @@
+//! Remoting: the connections that carry gossip, membership messages and grain calls between nodes.
+//!
+//! The [`RemotingActor`] owns the listener and the life cycle of the connections. Messages do not pass through it:
+//! senders use the [peer table](crate::node::peers) directly, and the [`Router`] dispatches what arrives in the reader
+//! task of its connection.
+
+mod actor;
+mod router;
+
+pub(crate) use self::actor::{RemotingActor, RemotingArguments};
+pub(crate) use self::router::Router;
+use gristmill_messages::MemberId;
+use gristmill_transport::{CloseReason, Peer};
+use tokio::sync::oneshot;
+
+use crate::runtime::ractor_features::local_message;
+
+/// The reason that peers get when their connections are closed.
+pub(crate) const CLOSING: &str = "this node is shutting down";
+
+/// The mailbox is bounded indirectly: each connection causes two messages, which cost far less than its handshake, and
+/// the [`Router`] throttles refusals.
+pub(crate) enum RemotingMessage {
+    Connected {
+        peer: MemberId,
+        address: String,
+    },
+    Disconnected(Peer, CloseReason),
+    /// A handshake has failed.
+    Refused {
+        from: String,
+        reason: String,
+    },
+    /// Removes former peers from the table.
+    Sweep,
+    /// The task that accepts connections has ended.
+    ListenerDropped,
+    /// Frees the port and closes the inbound connections. Outbound connections stay open until the actor stops.
+    CloseListener(oneshot::Sender<()>),
+}
+
+local_message!(RemotingMessage);

@@ -1,0 +1,210 @@
+use std::sync::{Arc, OnceLock, Weak};
+
+use gristmill_core::placement::{DeactivationReason, Location, wire};
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_messages::remote::SystemActor;
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
+use gristmill_transport::{
+    CloseReason, Connection, Handler, IncomingRequest, Lane, Peer, Refusal, RefusalKind, Target,
+};
+use prost::Message as _;
+use ractor::ActorRef;
+
+use super::RemotingMessage;
+use crate::call::outcome::Outcome;
+use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
+use crate::node::{
+    Block, DeliveryMessage, GossipMessage, MemberListMessage, Node, PidCacheMessage, PlacementMessage, not_delivered,
+};
+use crate::request::{reject_or_flush, serve_backlog};
+use crate::runtime::timer::deadline_in;
+use crate::telemetry::throttle::Throttle;
+
+/// Passes the messages of peers on, in the reader tasks of their connections: to a grain, or to the inbox of a system
+/// actor.
+#[derive(Debug, Default)]
+pub(crate) struct Router {
+    node: Weak<Node>,
+    actor: OnceLock<ActorRef<RemotingMessage>>,
+    /// Unauthenticated peers must not flood the events. The metrics count all refusals.
+    refusals: Throttle,
+}
+
+impl Router {
+    pub(crate) fn new(node: Weak<Node>) -> Self {
+        Self { node, ..Self::default() }
+    }
+
+    /// Sets the actor that gets the events of connections. Called once, before there is a connection.
+    pub(super) fn report_to(&self, actor: ActorRef<RemotingMessage>) {
+        self.actor.get_or_init(|| actor);
+    }
+
+    fn report(&self, message: RemotingMessage) {
+        if let Some(actor) = self.actor.get() {
+            // Fails for connections that close after the actor has stopped.
+            drop(actor.cast(message));
+        }
+    }
+}
+
+impl Handler for Router {
+    fn request(&self, peer: &Peer, request: IncomingRequest) {
+        let Some(node) = self.node.upgrade() else {
+            return request.responder.respond(not_delivered(NotDeliveredReason::ShuttingDown, ""));
+        };
+        // A member that was declared dead still has to hear of it.
+        let may_speak = matches!(request.target, Target::System(SystemActor::MemberList));
+        if !may_speak && node.view.load().topology().is_blocked(peer.member) {
+            return request.responder.respond(not_delivered(NotDeliveredReason::Blocked, ""));
+        }
+        match request.target {
+            Target::Activation(activation) => match node.activation_handle(activation) {
+                Some(handle) => deliver(&node, &*handle, envelope(request)),
+                None => reject_or_flush(&node, request),
+            },
+            Target::System(actor) => {
+                let Some(parts) = node.parts() else {
+                    return request.responder.respond(not_delivered(NotDeliveredReason::NotStarted, ""));
+                };
+                let passed_on = match actor {
+                    SystemActor::MemberList => parts.member_list.pass_on(peer, request, MemberListMessage::FromPeer),
+                    SystemActor::Placement => parts.placement.pass_on(peer, request, PlacementMessage::FromPeer),
+                    SystemActor::Delivery => parts.delivery.pass_on(peer, request, DeliveryMessage::FromPeer),
+                    // A client takes no part in these.
+                    SystemActor::Gossip if peer.address.is_some() => {
+                        parts.gossip.pass_on(peer, request, GossipMessage::FromPeer)
+                    }
+                    SystemActor::PidCache if peer.address.is_some() => {
+                        parts.pid_cache.pass_on(peer, request, PidCacheMessage::FromPeer)
+                    }
+                    SystemActor::Gossip | SystemActor::PidCache => {
+                        request.responder.respond(not_delivered(NotDeliveredReason::Unauthorized, "not for clients"));
+                        true
+                    }
+                    SystemActor::NoSystemActor => {
+                        request.responder.respond(not_delivered(NotDeliveredReason::UnknownActor, ""));
+                        node.telemetry.metrics.malformed.add_one();
+                        true
+                    }
+                };
+                if !passed_on {
+                    node.telemetry.metrics.shed.add_one();
+                }
+            }
+        }
+    }
+
+    fn tell(&self, peer: &Peer, request: IncomingRequest, grain: &[u8]) {
+        let Some(node) = self.node.upgrade() else { return };
+        let Target::Activation(activation) = request.target else { return self.request(peer, request) };
+        if node.view.load().topology().is_blocked(peer.member) {
+            return;
+        }
+        if let Some(handle) = node.activation_handle(activation) {
+            return deliver(&node, &*handle, envelope(request));
+        }
+        match ClusterIdentity::decode(grain) {
+            Ok(grain) if grain.validate().is_ok() => {
+                let grain = Arc::new(grain);
+                if !node.backlog.has(&grain) {
+                    tell_ended(&node, peer.member, activation, Arc::clone(&grain));
+                }
+                pass_on(&node, &grain, envelope(request));
+            }
+            _ => node.telemetry.metrics.malformed.add_one(),
+        }
+    }
+
+    fn admit(&self, peer: &Peer) -> Result<(), Refusal> {
+        let node = self.node.upgrade().ok_or_else(|| Refusal::new(RefusalKind::ShuttingDown, "the node shuts down"))?;
+        if !node.view.load().topology().is_blocked(peer.member) {
+            return Ok(());
+        }
+        let detail = match node.blocks.load().get(&peer.member) {
+            Some(Block { reason, until }) => {
+                format!("{reason}; for {:.1?} more", until.since(node.clock.now()))
+            }
+            None => String::from("it is dead"),
+        };
+        Err(Refusal::new(RefusalKind::Blocked, detail))
+    }
+
+    fn connected(&self, connection: &Connection) {
+        let Some(node) = self.node.upgrade() else { return };
+        let Peer { member, address, .. } = connection.peer();
+        // Not left to the actor: the first request on this connection may need the table entry.
+        if address.is_none() {
+            node.peers.client_connected(connection);
+        } else {
+            node.peers.member_connected(connection);
+        }
+        let address = address.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.report(RemotingMessage::Connected { peer: *member, address });
+    }
+
+    fn refused(&self, remote: &str, reason: &str) {
+        let Some(node) = self.node.upgrade() else { return };
+        node.telemetry.metrics.refused_connections.add_one();
+        if self.refusals.admit() {
+            self.report(RemotingMessage::Refused { from: remote.into(), reason: reason.into() });
+        }
+    }
+
+    fn disconnected(&self, peer: &Peer, reason: &CloseReason) {
+        self.report(RemotingMessage::Disconnected(peer.clone(), reason.clone()));
+    }
+}
+
+#[inline(always)]
+fn envelope(request: IncomingRequest) -> Envelope {
+    let IncomingRequest { message, data, context, received, timeout, responder, .. } = request;
+    let deadline = timeout.map(|timeout| Deadline { begin: received, end: received + timeout });
+    let reply = if timeout.is_some() { ReplyTo::remote(responder) } else { ReplyTo::default() };
+    Envelope { message, data, origin: Origin { deadline, context }, reply }
+}
+
+/// Hands a message to a grain. A caller is told if it is refused, and a one-way message goes to the next activation.
+#[inline(always)]
+fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) {
+    let grain = handle.identity();
+    if node.backlog.has(grain) {
+        return pass_on(node, grain, envelope);
+    }
+    match handle.deliver(envelope) {
+        Ok(()) => {}
+        Err((NotDeliveredReason::Stopping, envelope)) if envelope.is_one_way() => pass_on(node, grain, *envelope),
+        Err((reason, envelope)) => {
+            if envelope.is_one_way() {
+                node.telemetry.metrics.lost_messages.add_one();
+                node.telemetry.failure(grain, &envelope.message, Outcome::Overloaded, &"a one-way message was lost");
+            }
+            envelope.refuse(reason);
+        }
+    }
+}
+
+/// Brings a message to the next activation of its grain.
+fn pass_on(node: &Arc<Node>, grain: &Arc<ClusterIdentity>, envelope: Envelope) {
+    node.backlog.add(grain, envelope);
+    serve_backlog(node, grain);
+}
+
+/// Tells the sender of a message that this activation has ended, so that it looks the grain up again.
+fn tell_ended(node: &Arc<Node>, sender: MemberId, activation: ActivationId, grain: Arc<ClusterIdentity>) {
+    let Some(endpoint) = node.peers.known(sender) else { return };
+    let node = Arc::clone(node);
+    node.runtime.clone().spawn(async move {
+        let location = Location { member: node.me.id, activation, epoch: ActivationEpoch::default() };
+        let (reason, clock) = (DeactivationReason::Unspecified, ActivationEpoch::default());
+        let message = wire::to_terminated(location, &grain, reason, &node.me.address, clock);
+        let deadline = deadline_in(node.config.timing.gossip.request_timeout);
+        let told = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
+        if told.is_err() {
+            node.telemetry.metrics.failed_sends.add_one();
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+//! The background work of a member on its storage backend.
+//!
+//! The [`StorageActor`] renews the cluster's [`ownership`] of the backend and checks its [`configuration`]. While the
+//! member hosts grains, it also runs the [`sweeper`] and the [`indexer`]. Reminders have an actor of their own.
+
+mod actor;
+mod configuration;
+pub(crate) mod finder;
+mod indexer;
+mod ownership;
+mod reminders;
+mod sweeper;
+
+pub(crate) use self::actor::{StorageActor, StorageMessage, StorageRefusal};
+pub(crate) use self::reminders::{ReminderActor, ReminderMessage};

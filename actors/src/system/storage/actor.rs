@@ -1,0 +1,124 @@
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::oneshot;
+
+use super::configuration;
+use super::indexer::keep_indexes;
+use super::ownership::{Ownership, Refusal, compare_storages};
+use super::sweeper::sweep;
+use crate::node::Node;
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::runtime::ractor_features::local_message;
+use crate::runtime::tasks::{TaskPanic, Tasks};
+
+/// Supervises the tasks that work on the storage backend. It starts once the cluster owns the backend.
+pub(crate) struct StorageActor;
+
+pub(crate) enum StorageMessage {
+    /// The member has begun to host grains.
+    StartHosting,
+    /// The member has handed its grains over.
+    StopHosting,
+    /// Stops all tasks, and removes this member from the owners of the backend.
+    Release(oneshot::Sender<()>),
+    Panicked(TaskPanic),
+}
+
+local_message!(StorageMessage);
+
+/// Why a [`StorageActor`] did not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StorageRefusal {
+    #[error("the storage backend cannot work: {0}")]
+    Misconfigured(String),
+    #[error("the storage backend is in use by {0}")]
+    InUse(String),
+    #[error("the member {0} has another storage backend")]
+    OtherStorage(String),
+}
+
+pub(crate) struct StorageState {
+    node: Arc<Node>,
+    storage: Store,
+    tasks: Tasks,
+    hosting_tasks: Tasks,
+}
+
+#[async_trait]
+impl Actor for StorageActor {
+    type Msg = StorageMessage;
+    type State = StorageState;
+    type Arguments = (Arc<Node>, Store);
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<StorageMessage>,
+        (node, storage): Self::Arguments,
+    ) -> Result<StorageState, ActorProcessingErr> {
+        let mut ownership = Ownership::new(Arc::clone(&node), storage.clone());
+        let (acquired, checked) = tokio::join!(ownership.settle(), configuration::check(&node, &storage));
+        checked.map_err(StorageRefusal::Misconfigured)?;
+        acquired.map_err(|refusal| match refusal {
+            Refusal::InUse(by) => StorageRefusal::InUse(by),
+            Refusal::Other(member) => StorageRefusal::OtherStorage(member),
+        })?;
+        node.may_activate.store(true, Ordering::Release);
+        let mut tasks = Tasks::default();
+        let renewal = renew_ownership(Arc::clone(&node), ownership);
+        tasks.spawn("storage ownership renewal", renewal, &myself, StorageMessage::Panicked);
+        let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
+        tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);
+        Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default() })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<StorageMessage>,
+        message: StorageMessage,
+        state: &mut StorageState,
+    ) -> Result<(), ActorProcessingErr> {
+        let StorageState { node, storage, tasks, hosting_tasks } = state;
+        match message {
+            StorageMessage::StartHosting => {
+                let (cluster, report) = (ClusterContext::new(Arc::clone(node)), StorageMessage::Panicked);
+                let comparison = compare_storages(cluster.clone(), storage.clone());
+                hosting_tasks.spawn("storage comparison", comparison, &myself, report);
+                hosting_tasks.spawn("index builder", keep_indexes(Arc::clone(node), storage.clone()), &myself, report);
+                hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
+            }
+            StorageMessage::StopHosting => hosting_tasks.shutdown().await,
+            StorageMessage::Release(released) => {
+                tasks.shutdown().await;
+                // In a task, so that a backend that hangs does not keep this actor from stopping.
+                let ownership = Ownership::new(Arc::clone(node), storage.clone());
+                let release = async move {
+                    // If it fails, the next member that starts finds out with a challenge that this one is gone.
+                    drop(ownership.release().await);
+                    let _ = released.send(());
+                };
+                tasks.spawn("storage ownership release", release, &myself, StorageMessage::Panicked);
+            }
+            StorageMessage::Panicked(panic) => return Err(panic.into()),
+        }
+        Ok(())
+    }
+
+    /// The state outlives the actor until the supervisor has received it.
+    async fn post_stop(&self, _: ActorRef<StorageMessage>, state: &mut StorageState) -> Result<(), ActorProcessingErr> {
+        state.hosting_tasks.shutdown().await;
+        state.tasks.shutdown().await;
+        Ok(())
+    }
+}
+
+/// Stops the node if another cluster turns out to own the backend.
+async fn renew_ownership(node: Arc<Node>, ownership: Ownership) {
+    let others = ownership.keep().await;
+    node.leave_storage_to(others);
+    if let Some(parts) = node.parts() {
+        (parts.fenced)();
+    }
+}

@@ -1,0 +1,68 @@
+use std::collections::HashSet;
+use std::time::Duration;
+
+use gristmill_messages::TopologyHash;
+use gristmill_storage::Reminder;
+use gristmill_storage::internal::since_1970;
+
+use crate::call::request_error::RequestError;
+use crate::call::{DecodeError, GrainError};
+
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60 * 60);
+
+/// Further ones are called as often as any that fails.
+const MOST: usize = 100_000;
+
+/// The reminders whose grains lack their method. They stay stored as they are, since a later version may have it. So
+/// this member calls them again when the members have changed, and otherwise once an hour.
+#[derive(Default)]
+pub(super) struct Unknown {
+    versions: HashSet<u64>,
+    topology: TopologyHash,
+    until: Duration,
+}
+
+impl Unknown {
+    pub(super) fn has(&mut self, reminder: &Reminder, topology: TopologyHash) -> bool {
+        let now = since_1970();
+        if topology != self.topology || now >= self.until {
+            *self = Self { versions: HashSet::new(), topology, until: now + FORGOTTEN_AFTER };
+        }
+        self.versions.contains(&reminder.version)
+    }
+
+    /// `topology` is that before the call.
+    pub(super) fn add(&mut self, reminder: &Reminder, topology: TopologyHash) {
+        if topology == self.topology && self.versions.len() < MOST {
+            self.versions.insert(reminder.version);
+        }
+    }
+}
+
+/// Whether this is what a typed grain or an untyped one answers that lacks the method.
+pub(super) fn is_unknown(method: &str, error: &RequestError) -> bool {
+    let untyped = || GrainError::from(DecodeError::OtherMessage { name: method.into() });
+    matches!(error, RequestError::Rejected(error) if error.is_unknown_call() || *error == untyped())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::call::ErrorCode;
+
+    /// Nodes recognise these errors of their peers by the text.
+    #[test]
+    fn unknown_method_errors_never_change() {
+        let error = |text| GrainError::new(ErrorCode::Unimplemented, text);
+        let typed = error("the grains `clock` on host:1 do not know the call `ring`: they may be an older version");
+        let untyped = error("unexpected message ring");
+
+        let sent = GrainError::unknown_call(&("clock", "a").into(), "host:1", "ring");
+        assert_eq!(sent, typed.clone().with("gristmill:lacked-by", "clock/a"));
+        assert_eq!(GrainError::from(DecodeError::OtherMessage { name: "ring".into() }), untyped);
+
+        assert!(is_unknown("ring", &RequestError::Rejected(typed)));
+        assert!(is_unknown("ring", &RequestError::Rejected(untyped)));
+        assert!(!is_unknown("ring", &RequestError::Rejected(error("not written yet"))));
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs a [`Sweeper`] and two [`Upkeep`]s for each slot that this member owns.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::mem::replace;
+use std::panic::resume_unwind;
+use std::time::Duration;
+
+use gristmill_core::Outbox;
+use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::wall_clock;
+use gristmill_storage::{Commit, GrainStorage, StorageError};
+use rand::RngExt as _;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::sleep;
+
+use crate::call::reserved::SWEEPER_KIND;
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::persistence::notify::{report, wake};
+
+/// The longest pause between two ticks. It is random, so that members do not poll at the same time.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of wakes in flight. It is large, since grains that cannot activate must not delay the others.
+const MAX_WAKES: usize = 10_000;
+
+type Handle<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEvent>);
+
+/// Sweeps as long as the node runs. Returns if the storage has no transactions.
+pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
+    let (lane, metrics) = (|| Lane::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
+    let upkeep = |job| move |slot| Upkeep::new(job, slot, rand::random());
+    let oldest_counted = watch::Sender::new(None);
+    let wakes = lane().run(Sweeper::new, Sweeper::handle, |sweepers| {
+        let oldest = sweepers.values().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
+        metrics
+            .stored_calls_wait
+            .set(Duration::from_millis(oldest.map_or(0, |since| wall_clock().saturating_sub(since))));
+    });
+    let calls = lane().run(upkeep(Job::Calls), Upkeep::handle, |slots| {
+        let sum = |count: fn(Census) -> u64| slots.values().map(Upkeep::census).map(count).sum();
+        metrics.durable_calls_waiting.set(sum(|census| census.waiting));
+        metrics.durable_calls_failing.set(sum(|census| census.failing));
+        metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
+        metrics.durable_calls_refused.set(sum(|census| census.refused));
+        oldest_counted.send_replace(slots.values().filter_map(|slot| slot.census().oldest).min());
+    });
+    tokio::join!(wakes, calls, lane().run(upkeep(Job::Answers), Upkeep::handle, |_| {}));
+}
+
+/// Runs machines one after the other, so that it needs one connection to the database.
+struct Lane<'a> {
+    cluster: &'a ClusterContext,
+    storage: &'a Store,
+    wakes: JoinSet<(ClusterIdentity, bool)>,
+    /// The wakes in flight, by grain and whether they are for its schedule.
+    woken: HashSet<(ClusterIdentity, bool)>,
+    is_failing: bool,
+}
+
+impl<'a> Lane<'a> {
+    fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
+        Self { cluster, storage, wakes: JoinSet::new(), woken: HashSet::new(), is_failing: false }
+    }
+
+    /// Keeps a machine for each slot of this member, and calls `publish` after each tick of all.
+    async fn run<M>(mut self, new: impl Fn(u8) -> M, handle: Handle<M>, publish: impl Fn(&BTreeMap<u8, M>)) {
+        let mut machines = BTreeMap::new();
+        loop {
+            for slot in 0..keys::SLOTS {
+                if self
+                    .cluster
+                    .owner((SWEEPER_KIND, slot.to_string()))
+                    .is_none_or(|owner| owner.id != self.cluster.id())
+                {
+                    machines.remove(&slot);
+                } else if self.tick(machines.entry(slot).or_insert_with(|| new(slot)), handle).await.is_none() {
+                    return;
+                }
+            }
+            publish(&machines);
+            let pause = rand::rng().random_range(TICK_INTERVAL / 2..=TICK_INTERVAL);
+            sleep(pause).await;
+        }
+    }
+
+    /// None if the storage has no transactions.
+    async fn tick<M>(&mut self, machine: &mut M, handle: Handle<M>) -> Option<()> {
+        let (mut responses, mut out) = (VecDeque::from([Response::Tick]), Outbox::new());
+        while let Some(response) = responses.pop_front() {
+            handle(machine, wall_clock(), response, &mut out);
+            out.drain_events().for_each(|event| report(self.cluster.instance(), event));
+            for request in out.drain_effects() {
+                let response = match request {
+                    Request::Wake(grain, due) => {
+                        self.wake(grain, due).await;
+                        continue;
+                    }
+                    Request::Scan(ranges, limit) => {
+                        self.storage.first_rows_of_each(ranges, limit).await.map(Response::Scanned)
+                    }
+                    Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
+                    Request::Commit(Write { state, rows, .. }) => {
+                        let commit = Commit::new(state, rows);
+                        self.storage.commit(&commit).await.map(|()| Response::Committed)
+                    }
+                };
+                match &response {
+                    Err(StorageError::NoTurns) => return None,
+                    // A grain or another member was quicker.
+                    Ok(_) | Err(StorageError::StaleWriter) => self.is_failing = false,
+                    Err(error) if !replace(&mut self.is_failing, true) => {
+                        tracing::warn!(%error, "durable calls are not swept until the storage answers");
+                    }
+                    Err(_) => {}
+                }
+                responses.push_back(response.unwrap_or(Response::Failed));
+            }
+        }
+        Some(())
+    }
+
+    fn finish(&mut self, woken: Result<(ClusterIdentity, bool), JoinError>) {
+        match woken.map_err(JoinError::try_into_panic) {
+            Ok(woken) => drop(self.woken.remove(&woken)),
+            Err(Ok(panic)) => resume_unwind(panic),
+            // The runtime shuts down.
+            Err(Err(_)) => {}
+        }
+    }
+
+    async fn wake(&mut self, grain: ClusterIdentity, due: Due) {
+        while let Some(woken) = self.wakes.try_join_next() {
+            self.finish(woken);
+        }
+        let key = (grain, due.calls.is_empty());
+        if !self.woken.insert(key.clone()) {
+            return;
+        }
+        if self.wakes.len() >= MAX_WAKES
+            && let Some(woken) = self.wakes.join_next().await
+        {
+            self.finish(woken);
+        }
+        let cluster = self.cluster.clone();
+        self.wakes.spawn(async move {
+            wake(cluster, key.0.clone(), &due).await;
+            key
+        });
+    }
+}

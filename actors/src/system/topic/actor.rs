@@ -1,0 +1,332 @@
+use std::collections::{BTreeMap, HashMap};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fnv::FnvBuildHasher;
+use futures_util::future::join_all;
+use gristmill_core::alarm::TimerEpoch;
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_core::topic::{self, DeliveryStatus, Effect, Event, Input, Subscriber, Topic};
+use gristmill_core::{Member, Outbox, RequestId};
+use gristmill_messages::TopologyVersion;
+use gristmill_messages::cluster::{
+    PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscribeResponse,
+    SubscriberIdentity, UnsubscribeRequest, UnsubscribeResponse,
+};
+use prost::Message as _;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::call::reserved::TOPIC_KIND;
+use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::grain::{Answer, GrainContext, HostedCall, Kind};
+use crate::runtime::ractor_features::local_message;
+use crate::runtime::timer::Timer;
+use crate::system::topic::queue::{Outcome, SubscriberQueue, deliver};
+use crate::system::topic::{ASKED_WITHIN, CONFIG};
+
+/// Bytes of the publications under way, unless a single one has more.
+pub(crate) const MAX_BYTES: usize = 64 * 1024 * 1024;
+
+/// The kind that every member hosts; a topic's identity is its name.
+pub(crate) fn kind() -> Kind {
+    let mailbox = NonZeroUsize::new(CONFIG.max_publications).unwrap_or(NonZeroUsize::MAX);
+    Kind::actor(TOPIC_KIND, || TopicActor).idle_after(None).mailbox(mailbox)
+}
+
+/// One topic.
+pub(super) struct TopicActor;
+
+pub(super) enum TopicMessage {
+    Call(HostedCall),
+    /// There is a [`Report`].
+    Delivered,
+    Timer(TimerEpoch),
+    /// Stop if there are no subscribers.
+    Look,
+}
+
+local_message!(TopicMessage);
+
+/// What has become of deliveries. It passes the mailbox, which is closed while the topic moves.
+type Report = (Subscriber, Vec<Outcome>);
+
+impl From<HostedCall> for TopicMessage {
+    fn from(call: HostedCall) -> Self {
+        Self::Call(call)
+    }
+}
+
+pub(super) struct TopicState {
+    context: Arc<GrainContext>,
+    topic: Topic,
+    out: Outbox<Effect, Event>,
+    open: HashMap<RequestId, Open, FnvBuildHasher>,
+    /// Of the publications in `open`.
+    bytes: usize,
+    publications: usize,
+    queues: BTreeMap<Subscriber, SubscriberQueue>,
+    reporter: mpsc::UnboundedSender<Report>,
+    /// Bounded by the publications under way.
+    reports: mpsc::UnboundedReceiver<Report>,
+    /// Version of the topology that was last followed.
+    seen: TopologyVersion,
+    is_owner: bool,
+    timer: Timer,
+    _look: Timer,
+}
+
+/// An unanswered request.
+struct Open {
+    answer: Answer,
+    /// Encoded publications, which count as one for the state machine; none for other requests.
+    batch: Arc<[Bytes]>,
+    /// Of [`Publications`]: how many of them each subscriber took that did not take all.
+    taken: Option<BTreeMap<Subscriber, u32>>,
+}
+
+fn size(batch: &[Bytes]) -> usize {
+    batch.iter().map(Bytes::len).sum()
+}
+
+#[async_trait]
+impl Actor for TopicActor {
+    type Msg = TopicMessage;
+    type State = TopicState;
+    type Arguments = Arc<GrainContext>;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<TopicMessage>,
+        context: Arc<GrainContext>,
+    ) -> Result<TopicState, ActorProcessingErr> {
+        let mut look = Timer::default();
+        look.repeat(&myself, CONFIG.lease, || TopicMessage::Look);
+        let subscribed = subscribed_members(&context).await;
+        let (reporter, reports) = mpsc::unbounded_channel();
+        let mut state = TopicState {
+            reporter,
+            reports,
+            context,
+            topic: Topic::new(CONFIG),
+            out: Outbox::new(),
+            open: HashMap::default(),
+            bytes: 0,
+            publications: 0,
+            queues: BTreeMap::new(),
+            seen: TopologyVersion::default(),
+            is_owner: true,
+            timer: Timer::default(),
+            _look: look,
+        };
+        for subscriber in subscribed {
+            let request = state.context.cluster().node().request_id();
+            state.step(&myself, Input::Subscribe { request, subscriber });
+        }
+        Ok(state)
+    }
+
+    /// Publications under way still get their receipts, unless a subscriber is slow: the next owner waits meanwhile.
+    async fn post_stop(
+        &self,
+        myself: ActorRef<TopicMessage>,
+        state: &mut TopicState,
+    ) -> Result<(), ActorProcessingErr> {
+        let answered = async {
+            while !state.open.is_empty()
+                && let Some(report) = state.reports.recv().await
+            {
+                state.delivered(&myself, report);
+            }
+        };
+        drop(timeout(ASKED_WITHIN, answered).await);
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<TopicMessage>,
+        message: TopicMessage,
+        state: &mut TopicState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            TopicMessage::Call(call) => {
+                if !state.follow_topology(&myself) {
+                    // Dropped, it is sent again to the new owner.
+                    return Ok(());
+                }
+                call.open(|call, answer| match Asked::read(&call) {
+                    Ok(asked) => state.asked(&myself, asked, answer),
+                    Err(error) => answer.send(Err(error)),
+                });
+            }
+            TopicMessage::Delivered => {
+                if let Ok(report) = state.reports.try_recv() {
+                    state.delivered(&myself, report);
+                }
+            }
+            TopicMessage::Timer(epoch) => state.step(&myself, Input::TimerFired(epoch)),
+            // Not left to `idle_after`, which would also stop a quiet topic that has subscribers.
+            TopicMessage::Look if state.topic.is_idle() => state.context.stop(),
+            TopicMessage::Look => {}
+        }
+        Ok(())
+    }
+}
+
+/// The members with streams of this topic, which may have had another activation. A member that does not answer renews
+/// its subscription later.
+async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
+    let (cluster, topic) = (context.cluster(), &context.identity().identity);
+    let view = cluster.topology();
+    let ask = async |member: &Member| {
+        let subscriber = Subscriber::Member(member.id);
+        let asked = timeout(ASKED_WITHIN, deliver(cluster, &subscriber, topic, Vec::new())).await;
+        asked.is_ok_and(|(_, status)| status == DeliveryStatus::Delivered).then_some(subscriber)
+    };
+    join_all(view.members().iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+enum Asked {
+    Subscribe(Subscriber),
+    Unsubscribe(Subscriber),
+    Publish(Bytes),
+    PublishMany(Vec<Bytes>),
+}
+
+impl Asked {
+    fn read(call: &Call<'_>) -> Result<Self, GrainError> {
+        let subscriber = |subscriber: Option<SubscriberIdentity>| {
+            let invalid = |error| GrainError::new(ErrorCode::InvalidArgument, format!("subscriber: {error}"));
+            Subscriber::try_from(subscriber.unwrap_or_default()).map_err(invalid)
+        };
+        if call.is::<SubscribeRequest>() {
+            subscriber(call.decode::<SubscribeRequest>()?.subscriber).map(Self::Subscribe)
+        } else if call.is::<UnsubscribeRequest>() {
+            subscriber(call.decode::<UnsubscribeRequest>()?.subscriber).map(Self::Unsubscribe)
+        } else if call.is::<Publications>() {
+            let (Publications { batch }, mut checked) = (call.decode()?, PubSubBatchTransport::default());
+            let malformed = batch.iter().find_map(|one| {
+                checked.clear();
+                checked.merge(one.clone()).err()
+            });
+            malformed.map_or(Ok(Self::PublishMany(batch)), |error| {
+                Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
+            })
+        } else {
+            // Sent on as it is. It must decode, since subscribers get it together with others.
+            call.decode::<PubSubBatchTransport>()?;
+            Ok(Self::Publish(call.data()))
+        }
+    }
+}
+
+impl TopicState {
+    /// Removes blocked members, before each request, so that none is served after the topology that blocks it. Returns
+    /// whether this member still owns the topic.
+    fn follow_topology(&mut self, myself: &ActorRef<TopicMessage>) -> bool {
+        let node = Arc::clone(self.context.cluster().node());
+        let view = node.view.load();
+        let version = view.topology().version();
+        if std::mem::replace(&mut self.seen, version) != version {
+            self.is_owner = view.owner(self.context.identity()).is_some_and(|owner| owner.id == node.me.id);
+            for member in view.topology().blocked() {
+                self.step(myself, Input::MemberGone(*member));
+            }
+        }
+        self.is_owner
+    }
+
+    fn asked(&mut self, myself: &ActorRef<TopicMessage>, asked: Asked, answer: Answer) {
+        if let Asked::Subscribe(Subscriber::Member(member)) = asked
+            && self.context.cluster().node().view.load().topology().is_blocked(member)
+        {
+            return answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
+        }
+        let request = self.context.cluster().node().request_id();
+        let taken = matches!(asked, Asked::PublishMany(_)).then(BTreeMap::new);
+        let (batch, input) = match asked {
+            Asked::Subscribe(subscriber) => (Vec::new(), Input::Subscribe { request, subscriber }),
+            Asked::Unsubscribe(subscriber) => (Vec::new(), Input::Unsubscribe { request, subscriber }),
+            Asked::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
+            Asked::PublishMany(batch) => (batch, Input::Publish { publication: request }),
+        };
+        let (bytes, publications) = (self.bytes + size(&batch), self.publications + batch.len());
+        if self.bytes > 0 && bytes > MAX_BYTES || publications > CONFIG.max_publications {
+            return answer.refuse(NotDeliveredReason::Overloaded);
+        }
+        (self.bytes, self.publications) = (bytes, publications);
+        self.open.insert(request, Open { answer, batch: batch.into(), taken });
+        self.step(myself, input);
+    }
+
+    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, (subscriber, outcomes): Report) {
+        for (publication, count, status) in outcomes {
+            if status != DeliveryStatus::Delivered
+                && let Some(Open { taken: Some(taken), .. }) = self.open.get_mut(&publication)
+            {
+                taken.insert(subscriber.clone(), u32::try_from(count).unwrap_or_default());
+            }
+            let subscriber = subscriber.clone();
+            self.step(myself, Input::Delivered { publication, subscriber, status });
+        }
+    }
+
+    fn step(&mut self, myself: &ActorRef<TopicMessage>, input: Input) {
+        let mut out = std::mem::take(&mut self.out);
+        self.topic.handle(self.context.cluster().node().clock.now(), input, &mut out);
+        for effect in out.drain_effects() {
+            self.perform(myself, effect);
+        }
+        for event in out.drain_events() {
+            match event {
+                Event::Subscribed(subscriber) => tracing::debug!(?subscriber, "subscribed"),
+                Event::Unsubscribed(subscriber, reason) => {
+                    tracing::debug!(?subscriber, ?reason, "unsubscribed");
+                    self.queues.remove(&subscriber);
+                }
+            }
+        }
+        self.out = out;
+    }
+
+    fn perform(&mut self, myself: &ActorRef<TopicMessage>, effect: Effect) {
+        match effect {
+            Effect::Deliver { publication, subscriber } => {
+                let Some(batch) = self.open.get(&publication).map(|open| Arc::clone(&open.batch)) else { return };
+                let open = || {
+                    let (myself, reporter, of) = (myself.clone(), self.reporter.clone(), subscriber.clone());
+                    SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
+                        let goes_on = reporter.send((of.clone(), outcomes)).is_ok();
+                        drop(myself.cast(TopicMessage::Delivered));
+                        goes_on
+                    })
+                };
+                self.queues.entry(subscriber.clone()).or_insert_with(open).deliver(publication, batch);
+            }
+            Effect::Answer { request, answer } => {
+                let Some(open) = self.open.remove(&request) else { return };
+                self.bytes -= size(&open.batch);
+                self.publications -= open.batch.len();
+                let reply = match answer {
+                    topic::Answer::Subscribed => Reply::message(&SubscribeResponse {}),
+                    topic::Answer::Unsubscribed => Reply::message(&UnsubscribeResponse {}),
+                    topic::Answer::Published(receipt) => match (PublishResponse::from(&receipt), open.taken) {
+                        (response, None) => Reply::message(&response),
+                        (last, Some(taken)) => {
+                            let taken = receipt.failed.iter().map(|(failed, _)| *taken.get(failed).unwrap_or(&0));
+                            Reply::message(&PublicationsResponse { last: Some(last), taken: taken.collect() })
+                        }
+                    },
+                    topic::Answer::Overloaded => return open.answer.refuse(NotDeliveredReason::Overloaded),
+                };
+                open.answer.send(reply);
+            }
+            Effect::SetTimer(timer) => {
+                self.timer.set(myself, timer.after, move || TopicMessage::Timer(timer.epoch));
+            }
+        }
+    }
+}

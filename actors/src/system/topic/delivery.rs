@@ -1,0 +1,241 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+use gristmill_core::topic::Subscriber;
+use gristmill_messages::cluster::{
+    DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, SubscriberDeliveryReport, SubscriberIdentity,
+};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+use tokio::time::timeout;
+
+use crate::call::request_error::RequestError;
+use crate::node::context::ClusterContext;
+use crate::node::{DeliveryMessage, Node, Published, refuse_unknown};
+use crate::runtime::timer::Timer;
+use crate::system::topic::batch::Decoded;
+use crate::system::topic::{RENEWAL, stream_subscriber};
+
+/// How long subscribers may take to make room for a delivery. The topic waits longer for the answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Delivers the messages of topics to the streams and grains of this node, in tasks that wait for room.
+pub(crate) struct DeliveryActor;
+
+pub(crate) struct DeliveryState {
+    node: Arc<Node>,
+    /// By topic; never empty.
+    subscribers: BTreeMap<String, Vec<Arc<Stream>>>,
+    /// Topics that have not acknowledged yet that this node has unsubscribed, and the new subscribers that wait for it:
+    /// the requests might overtake each other.
+    leaving: BTreeMap<String, Vec<oneshot::Sender<()>>>,
+    _renewal: Timer,
+}
+
+#[async_trait]
+impl Actor for DeliveryActor {
+    type Msg = DeliveryMessage;
+    type State = DeliveryState;
+    type Arguments = Arc<Node>;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<DeliveryMessage>,
+        node: Arc<Node>,
+    ) -> Result<DeliveryState, ActorProcessingErr> {
+        let mut renewal = Timer::default();
+        renewal.repeat(&myself, RENEWAL, || DeliveryMessage::Renew);
+        Ok(DeliveryState { node, subscribers: BTreeMap::new(), leaving: BTreeMap::new(), _renewal: renewal })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<DeliveryMessage>,
+        message: DeliveryMessage,
+        state: &mut DeliveryState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            DeliveryMessage::Subscribe { topic, sender, added } => {
+                match state.leaving.get_mut(&topic) {
+                    Some(waiting) => waiting.push(added),
+                    None => drop(added.send(())),
+                }
+                let stream = Stream { messages: sender, is_stuck: AtomicBool::new(false) };
+                state.subscribers.entry(topic).or_default().push(Arc::new(stream));
+            }
+            DeliveryMessage::Unsubscribe(topic) => state.unsubscribe(&myself, topic),
+            DeliveryMessage::Unsubscribed(topic) => {
+                for added in state.leaving.remove(&topic).into_iter().flatten() {
+                    let _ = added.send(());
+                }
+            }
+            DeliveryMessage::Deliver(request, reply) => {
+                in_order(state.deliver(request), move |response| drop(reply.send(response)));
+            }
+            DeliveryMessage::FromPeer(request) if request.is::<DeliverBatchRequestTransport>() => {
+                match request.decode::<DeliverBatchRequestTransport>() {
+                    Ok(batch) => {
+                        in_order(state.deliver(batch), move |response| request.answer(&response));
+                    }
+                    Err(_) => refuse_unknown(&state.node, request),
+                }
+            }
+            DeliveryMessage::FromPeer(request) => refuse_unknown(&state.node, request),
+            DeliveryMessage::Renew => state.renew(),
+            DeliveryMessage::TopologyChanged(applied) => {
+                state.renew();
+                drop(applied.send(Ok(())));
+            }
+            DeliveryMessage::RenewTopic(topic) => {
+                if state.subscribers.contains_key(&topic) {
+                    state.renew_topic(&topic);
+                }
+            }
+            DeliveryMessage::Close(closed) => {
+                let closed = Arc::new(closed);
+                for topic in std::mem::take(&mut state.subscribers).into_keys() {
+                    let closed = Arc::clone(&closed);
+                    state.tell(&topic, false, move || drop(closed));
+                }
+                // The last task drops the sender, which ends the wait.
+            }
+        }
+        Ok(())
+    }
+}
+
+impl DeliveryState {
+    fn renew(&self) {
+        self.subscribers.keys().for_each(|topic| self.renew_topic(topic));
+    }
+
+    fn renew_topic(&self, topic: &str) {
+        // Otherwise the new subscriber does it.
+        if !self.leaving.contains_key(topic) {
+            self.tell(topic, true, || {});
+        }
+    }
+
+    fn unsubscribe(&mut self, myself: &ActorRef<DeliveryMessage>, topic: String) {
+        let Some(subscribers) = self.subscribers.get_mut(&topic) else { return };
+        subscribers.retain(|subscriber| !subscriber.messages.is_closed());
+        if !subscribers.is_empty() {
+            return;
+        }
+        self.subscribers.remove(&topic);
+        if self.leaving.contains_key(&topic) {
+            return;
+        }
+        self.leaving.insert(topic.clone(), Vec::new());
+        let (myself, left) = (myself.clone(), topic.clone());
+        self.tell(&topic, false, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
+    }
+
+    /// Tells a topic, in a task, whether this node subscribes. If that fails, a renewal repeats it, or the lease ends.
+    fn tell(&self, topic: &str, subscribes: bool, done: impl FnOnce() + Send + 'static) {
+        let (cluster, topic) = (ClusterContext::new(Arc::clone(&self.node)), topic.to_owned());
+        tokio::spawn(async move {
+            if let Err(error) = cluster.set_subscribed(&topic, stream_subscriber(cluster.id()), subscribes).await {
+                tracing::debug!(%topic, subscribes, %error, "a topic was not reached");
+            }
+            done();
+        });
+    }
+
+    /// Hands publications to the subscribers. Done when all have taken them, or have made no room in time.
+    fn deliver(&self, request: DeliverBatchRequestTransport) -> impl Future<Output = DeliverBatchResponse> + use<> {
+        let cluster = ClusterContext::new(Arc::clone(&self.node));
+        let streams = self.subscribers.get(&request.topic).cloned().unwrap_or_default();
+        async move {
+            let decoded = Decoded::new(request.batch);
+            let publications = decoded.as_ref().map(Decoded::publications);
+            let taken = match (&publications, request.subscribers) {
+                (Err(_), _) => vec![(0, DeliveryStatus::OtherError)],
+                (Ok(publications), Some(grains)) => {
+                    let grains = grains.subscribers.into_iter();
+                    join_all(grains.map(|grain| tell_grain(&cluster, grain, publications))).await
+                }
+                (Ok(publications), None) => {
+                    let open = streams.iter().filter(|stream| !stream.messages.is_closed());
+                    join_all(open.map(|stream| stream.take(publications))).await
+                }
+            };
+            let least = taken.into_iter().min_by_key(|(taken, _)| *taken);
+            let (delivered, status) = least.unwrap_or((0, DeliveryStatus::SubscriberNoLongerReachable));
+            let subscriber = Some(stream_subscriber(cluster.id()));
+            let reports = vec![SubscriberDeliveryReport { subscriber, status: status.into() }];
+            DeliverBatchResponse { reports, delivered }
+        }
+    }
+}
+
+/// Begins a delivery before the next one, which keeps their order, and goes on with it in a task.
+fn in_order(
+    delivery: impl Future<Output = DeliverBatchResponse> + Send + 'static,
+    done: impl FnOnce(DeliverBatchResponse) + Send + 'static,
+) {
+    let mut delivery = Box::pin(delivery);
+    match delivery.as_mut().now_or_never() {
+        Some(response) => done(response),
+        None => drop(tokio::spawn(async move { done(delivery.await) })),
+    }
+}
+
+/// How many publications a subscriber took, and why it did not take the next one.
+type Taken = (u32, DeliveryStatus);
+
+struct Stream {
+    messages: mpsc::Sender<Published>,
+    /// It made no room for the last delivery. Until it does, nothing waits for it.
+    is_stuck: AtomicBool,
+}
+
+impl Stream {
+    /// Takes each publication whole or not at all.
+    async fn take(&self, publications: &[&[Published]]) -> Taken {
+        let mut taken = 0;
+        let all = async {
+            for &messages in publications {
+                match self.messages.reserve_many(messages.len()).await {
+                    Ok(places) => places.zip(messages).for_each(|(place, message)| place.send(message.clone())),
+                    // A stream that was dropped misses nothing.
+                    Err(_) if self.messages.is_closed() => {}
+                    // Longer than the buffer, which only another implementation sends.
+                    Err(_) => return,
+                }
+                taken += 1;
+            }
+        };
+        let patience = if self.is_stuck.load(Ordering::Relaxed) { Duration::ZERO } else { PATIENCE };
+        let late = timeout(patience, unconstrained(all)).await.is_err();
+        self.is_stuck.store(late && taken == 0, Ordering::Relaxed);
+        let missed = (taken as usize) < publications.len();
+        (taken, if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered })
+    }
+}
+
+/// Puts the messages into the mailbox of a grain, which may be the publisher: nothing waits for its turn.
+async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publications: &[&[Published]]) -> Taken {
+    let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
+    let (grain, mut taken) = (cluster.grain(&*grain), 0);
+    let all = async {
+        for &messages in publications {
+            for message in messages {
+                grain.notify_encoded(&message.name, message.data.clone()).await?;
+            }
+            taken += 1;
+        }
+        Ok(())
+    };
+    let status = match timeout(PATIENCE, all).await {
+        Ok(Ok(())) => DeliveryStatus::Delivered,
+        Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
+        Ok(Err(_)) => DeliveryStatus::OtherError,
+    };
+    (taken, status)
+}

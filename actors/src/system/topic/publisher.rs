@@ -1,0 +1,149 @@
+//! Sends the publications that tasks of a node make at the same time in one call to their topic. Each gets a receipt
+//! of its own. They keep their order as concurrent calls do: unless one is long, or is sent again.
+
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use gristmill_core::topic::PublishReceipt;
+use gristmill_messages::cluster::{PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse};
+use gristmill_messages::full_name;
+use gristmill_transport::Lane;
+use prost::{Message as _, Name as _};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+
+use crate::call::request_error::RequestError;
+use crate::call::reserved::TOPIC_KIND;
+use crate::call::{ErrorCode, Running};
+use crate::node::context::ClusterContext;
+use crate::node::{Node, Publication};
+use crate::request::GrainRef;
+
+/// Publications in one call, at most. With several calls under way both nodes work at the same time.
+const TOGETHER: usize = 256;
+
+/// Bytes of one call, unless it has a single publication. A long call could be passed by later ones.
+const BYTES: usize = 32 * 1024;
+
+/// The first protocol that knows [`Publications`].
+const SINCE: u32 = 5;
+
+/// Publishes an encoded [`PubSubBatchTransport`].
+pub(super) async fn publish(
+    cluster: &ClusterContext,
+    topic: String,
+    batch: Vec<u8>,
+) -> Result<PublishReceipt, RequestError> {
+    if Running::is_grain() {
+        // It inherits the deadline of the grain, and waits for its commits.
+        return Box::pin(async move { publish_one(&cluster.grain((TOPIC_KIND, topic)), batch).await }).await;
+    }
+    let (node, (publisher, receipt)) = (cluster.node(), oneshot::channel());
+    let queue = match node.publications.entry(topic) {
+        dashmap::Entry::Occupied(queue) => queue.into_ref(),
+        dashmap::Entry::Vacant(place) => {
+            let (queue, waiting) = mpsc::unbounded_channel();
+            node.runtime.spawn(send_all(Arc::clone(node), place.key().clone(), waiting));
+            place.insert(queue)
+        }
+    };
+    queue.send(Publication { batch, publisher }).map_err(|_| RequestError::NotRunning)?;
+    drop(queue);
+    // Otherwise a task with many publications polls each again and again when it has used up its budget.
+    unconstrained(receipt)
+        .await
+        .unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has ended".into() }))
+}
+
+/// Ends when nothing waits and nothing is under way. The queue is bounded by the publishers that wait.
+async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedReceiver<Publication>) {
+    let topic = ClusterContext::new(Arc::clone(&node)).grain((TOPIC_KIND, &*name));
+    let (mut waiting, mut in_flight) = (Vec::new(), FuturesUnordered::new());
+    while !in_flight.is_empty() || node.publications.remove_if(&name, |_, _| queue.is_empty()).is_none() {
+        tokio::select! {
+            biased;
+            // It polls new calls in the order in which they were added.
+            Some(()) = unconstrained(in_flight.next()) => {}
+            _ = queue.recv_many(&mut waiting, TOGETHER) => {
+                let bytes = if waiting.len() > 1 && takes_many(&node, &topic) { BYTES } else { 0 };
+                let bytes = bytes.min(node.peers.local().config().frame_limit / 2);
+                let mut waiting = waiting.drain(..).filter(|it| !it.publisher.is_closed()).peekable();
+                while waiting.peek().is_some() {
+                    in_flight.push(send(&topic, next_call(&mut waiting, bytes)));
+                }
+            }
+        }
+    }
+}
+
+fn takes_many(node: &Node, topic: &GrainRef) -> bool {
+    let version = |owner| Some(node.peers.known(owner)?.connected(Lane::Data)?.peer().version);
+    node.owner(topic.identity()).is_some_and(|owner| owner.id == node.me.id || version(owner.id) >= Some(SINCE))
+}
+
+/// The first publication, and those behind it that fit into so many bytes with it.
+fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, most: usize) -> Vec<Publication> {
+    let (mut call, mut bytes) = (Vec::new(), 0);
+    while let Some(next) = waiting.next_if(|next| call.is_empty() || bytes + next.batch.len() < most) {
+        bytes += next.batch.len();
+        call.push(next);
+    }
+    call
+}
+
+async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
+    if all.len() > 1 {
+        let call =
+            topic.request_encoded(full_name::<Publications>(), super::batch::join(all.iter().map(|it| &*it.batch)));
+        let given_up = async {
+            for publication in &mut all {
+                publication.publisher.closed().await;
+            }
+        };
+        let answer = tokio::select! {
+            answer = call => answer.and_then(|reply| reply.data.decode().map_err(unexpected)),
+            () = given_up => return,
+        };
+        match answer {
+            // The topic has moved to a member of protocol 4.
+            Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => {}
+            answer => return answer_each(all, answer),
+        }
+    }
+    let alone = async |Publication { batch, mut publisher }| {
+        tokio::select! {
+            receipt = publish_one(topic, batch) => drop(publisher.send(receipt)),
+            () = publisher.closed() => {}
+        }
+    };
+    join_all(all.into_iter().map(alone)).await;
+}
+
+fn answer_each(all: Vec<Publication>, answer: Result<PublicationsResponse, RequestError>) {
+    let answer = answer.and_then(|answer| Ok((receipt(answer.last.unwrap_or_default())?, answer.taken)));
+    for (Publication { publisher, .. }, place) in all.into_iter().zip(0..) {
+        let own = answer.as_ref().map(|(last, taken)| {
+            let (mut own, mut taken) = (last.clone(), taken.iter());
+            own.failed.retain(|_| taken.next().is_none_or(|taken| *taken <= place));
+            own.delivered += u32::try_from(last.failed.len() - own.failed.len()).unwrap_or_default();
+            own
+        });
+        drop(publisher.send(own.map_err(Clone::clone)));
+    }
+}
+
+async fn publish_one(topic: &GrainRef, batch: Vec<u8>) -> Result<PublishReceipt, RequestError> {
+    let reply = topic.request_encoded(full_name::<PubSubBatchTransport>(), batch.into()).await?;
+    receipt(PublishResponse::decode(&*reply.data).map_err(unexpected)?)
+}
+
+fn receipt(response: PublishResponse) -> Result<PublishReceipt, RequestError> {
+    PublishReceipt::try_from(response).map_err(unexpected)
+}
+
+fn unexpected(problem: impl ToString) -> RequestError {
+    RequestError::UnexpectedReply { expected: PublishResponse::full_name(), problem: problem.to_string() }
+}

@@ -1,0 +1,199 @@
+//! Counts the calls of a node by kind, without a lock: each kind has a slot for good, and each thread a part of it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::BuildHasher as _;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use fnv::FnvBuildHasher;
+use gristmill_messages::ClusterIdentity;
+
+use crate::call::outcome::Outcome;
+use crate::call::reserved::is_own;
+use crate::runtime::sharded::Sharded;
+use crate::runtime::sync::lock;
+use crate::telemetry::statistics::histogram::BOUNDS;
+use crate::telemetry::statistics::{CallCounts, Minute, push_within};
+
+/// Twice as many as a member has kinds. Further kinds are not counted.
+const SLOTS: usize = 2_048;
+
+/// Stands for all kinds that no member hosts. Their names may come from strangers, and must not fill the slots.
+const UNKNOWN: &str = "(unknown)";
+
+const MINUTE: u64 = 60_000;
+const MINUTES: usize = 60;
+
+#[derive(Debug)]
+pub(crate) struct Calls {
+    /// A hash table with linear probing.
+    slots: Box<[OnceLock<Box<Tally>>]>,
+    history: Mutex<History>,
+}
+
+/// The counters of one kind.
+#[derive(Debug)]
+pub(crate) struct Tally {
+    kind: Box<str>,
+    parts: Sharded<Part>,
+}
+
+/// The counters of one kind for some threads.
+#[derive(Debug, Default)]
+struct Part {
+    outcomes: [AtomicU64; Outcome::ALL.len()],
+    microseconds: AtomicU64,
+    buckets: [AtomicU64; BOUNDS.len() + 1],
+}
+
+#[derive(Debug, Default)]
+struct History {
+    /// The running minute, with the totals at its begin.
+    begun: Minute,
+    ended: VecDeque<Minute>,
+}
+
+impl Default for Calls {
+    fn default() -> Self {
+        Self { slots: (0..SLOTS).map(|_| OnceLock::new()).collect(), history: Mutex::default() }
+    }
+}
+
+impl Calls {
+    /// The counters of a grain's kind. The caller keeps `known` for the next time; at first it is `usize::MAX`.
+    #[inline]
+    pub(crate) fn tally(
+        &self,
+        known: &AtomicUsize,
+        grain: &ClusterIdentity,
+        is_hosted: impl Fn() -> bool,
+    ) -> Option<&Tally> {
+        match self.slots.get(known.load(Relaxed)) {
+            Some(slot) => slot.get().map(|tally| &**tally),
+            None => self.find(known, &grain.kind, &is_hosted),
+        }
+    }
+
+    fn find(&self, known: &AtomicUsize, kind: &str, is_hosted: &dyn Fn() -> bool) -> Option<&Tally> {
+        let first = FnvBuildHasher::default().hash_one(kind) as usize % SLOTS;
+        for place in (first..SLOTS).chain(0..first) {
+            let slot = self.slots.get(place)?;
+            if slot.get().is_none() && !is_hosted() {
+                return self.find(&AtomicUsize::default(), UNKNOWN, &|| true);
+            }
+            let slot = slot.get_or_init(|| Box::new(Tally { kind: kind.into(), parts: Default::default() }));
+            if *slot.kind == *kind {
+                known.store(place, Relaxed);
+                return Some(slot);
+            }
+        }
+        None
+    }
+
+    /// By kind, without those of the library.
+    pub(crate) fn totals(&self) -> BTreeMap<String, CallCounts> {
+        let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_own(&slot.kind));
+        slots.map(|slot| (slot.kind.to_string(), slot.read())).collect()
+    }
+
+    /// Copies the counters if another minute has begun.
+    pub(super) fn end_minute(&self, now: u64) {
+        let (mut history, at) = (lock(&self.history), now - now % MINUTE);
+        if history.begun.at != at {
+            let calls = self.totals();
+            let ended = history.running(&calls);
+            push_within(&mut history.ended, MINUTES, ended);
+            history.begun = Minute { at, calls };
+        }
+    }
+
+    /// The minutes with calls that began at this time or later. The last one may still run.
+    pub(crate) fn minutes_from(&self, from: u64) -> Vec<Minute> {
+        let history = lock(&self.history);
+        let running = history.running(&self.totals());
+        history.ended.iter().chain([&running]).filter(|it| it.at >= from && !it.calls.is_empty()).cloned().collect()
+    }
+}
+
+impl History {
+    fn running(&self, totals: &BTreeMap<String, CallCounts>) -> Minute {
+        let none = CallCounts::default();
+        let calls =
+            totals.iter().map(|(kind, all)| (kind.clone(), all.since(self.begun.calls.get(kind).unwrap_or(&none))));
+        Minute { at: self.begun.at, calls: calls.filter(|(_, calls)| calls.total() > 0).collect() }
+    }
+}
+
+impl Tally {
+    fn read(&self) -> CallCounts {
+        let read = |counters: &[AtomicU64]| counters.iter().map(|counter| counter.load(Relaxed)).collect();
+        let mut sum = CallCounts::default();
+        for Part { outcomes, microseconds, buckets } in self.parts.iter() {
+            sum += &CallCounts {
+                outcomes: read(outcomes),
+                buckets: read(buckets),
+                microseconds: microseconds.load(Relaxed),
+            };
+        }
+        sum
+    }
+
+    /// A one-way message has no time.
+    #[inline]
+    pub(crate) fn add(&self, outcome: Outcome, time: Option<Duration>) {
+        let part = self.parts.local();
+        if let Some(calls) = part.outcomes.get(outcome as usize) {
+            calls.fetch_add(1, Relaxed);
+        }
+        let Some(time) = time.map(|time| time.as_micros() as u64) else { return };
+        part.microseconds.fetch_add(time, Relaxed);
+        if let Some(calls) = part.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
+            calls.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn call(calls: &Calls, kind: &str, milliseconds: u64) {
+        let tally =
+            calls.tally(&AtomicUsize::new(usize::MAX), &(kind, "any").into(), || kind.starts_with("hosted")).unwrap();
+        tally.add(Outcome::Ok, Some(Duration::from_millis(milliseconds)));
+    }
+
+    #[test]
+    fn only_hosted_kinds_get_slots() {
+        let calls = Calls::default();
+        (0..5_000).for_each(|number| call(&calls, &format!("other {number}"), 1));
+        (0..2_000).for_each(|number| call(&calls, &format!("hosted {}", number % 1_000), 1));
+        let mut totals = calls.totals();
+        assert_eq!(totals.remove(UNKNOWN).unwrap().total(), 5_000);
+        assert_eq!(totals.values().map(CallCounts::total).collect::<Vec<_>>(), [2; 1_000]);
+    }
+
+    #[test]
+    fn quantiles_lie_in_their_buckets() {
+        let calls = Calls::default();
+        [10, 10, 100, 60_000].into_iter().for_each(|time| call(&calls, "hosted", time));
+        let counts = &calls.totals()["hosted"];
+        let quantiles = [0.25, 0.75, 1.0].map(|share| counts.quantile(share).unwrap().as_micros());
+        assert_eq!((quantiles, counts.time().as_millis()), ([7_500, 100_000, 10_000_000], 60_120));
+        assert_eq!(counts.since(counts).quantile(0.5), None);
+    }
+
+    #[test]
+    fn an_hour_is_kept_by_the_minute() {
+        let calls = Calls::default();
+        for minute in 1..=100 {
+            calls.end_minute(minute * MINUTE + 7);
+            (0..minute).for_each(|_| call(&calls, "hosted", 1));
+        }
+        let kept = calls.minutes_from(0).into_iter().map(|it| (it.at / MINUTE, it.calls["hosted"].total()));
+        assert!(kept.eq((40..=100).zip(40..)));
+        assert_eq!(calls.minutes_from(99 * MINUTE).len(), 2);
+    }
+}

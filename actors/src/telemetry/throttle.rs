@@ -1,0 +1,49 @@
+//! Limits how often something is reported, so that a flood of failures does not flood the log.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::runtime::sync::lock;
+
+/// The number of occurrences that are reported in one [`PERIOD`].
+const LIMIT: u64 = 10;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// A fixed-window rate limiter that counts what it suppresses.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle(Mutex<Window>);
+
+#[derive(Debug, Default)]
+struct Window {
+    /// None before the first occurrence.
+    end: Option<Instant>,
+    admitted: u64,
+    suppressed: u64,
+}
+
+impl Throttle {
+    /// Counts an occurrence, and returns whether it is to be reported.
+    pub(crate) fn admit(&self) -> bool {
+        let (mut window, now) = (lock(&self.0), Instant::now());
+        if window.end.is_none_or(|end| end <= now) {
+            (window.end, window.admitted) = (Some(now + PERIOD), 0);
+        }
+        let is_admitted = window.admitted < LIMIT;
+        *(if is_admitted { &mut window.admitted } else { &mut window.suppressed }) += 1;
+        is_admitted
+    }
+
+    /// Logs how many warnings were suppressed, once per period, until it is dropped.
+    pub(crate) async fn log_suppressed(&self) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let count = std::mem::take(&mut lock(&self.0).suppressed);
+            if count > 0 {
+                tracing::warn!(count, "more warnings about failed calls were suppressed");
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Statements that list and count, the same in PostgreSQL and in SQLite.
+
+use std::ops::Range;
+
+use crate::commit::Order;
+use crate::error::StorageError;
+use crate::grain_storage::GrainStorage;
+use crate::sql::Sql;
+
+/// For [`GrainStorage::names`]. Its values are the kind, the name before (or an empty one), and the limit.
+pub(super) const fn names(after: Option<&str>, order: Order) -> &'static str {
+    match (order, after) {
+        (Order::Ascending, _) => {
+            "SELECT identity FROM gristmill_state WHERE kind = $1 AND identity > $2 ORDER BY identity LIMIT $3"
+        }
+        (Order::Descending, None) => {
+            "SELECT identity FROM gristmill_state WHERE kind = $1 AND identity > $2 ORDER BY identity DESC LIMIT $3"
+        }
+        (Order::Descending, Some(_)) => {
+            "SELECT identity FROM gristmill_state WHERE kind = $1 AND identity < $2 ORDER BY identity DESC LIMIT $3"
+        }
+    }
+}
+
+pub(super) async fn count_rows(storage: &dyn GrainStorage, keys: Range<&[u8]>) -> Result<u64, StorageError> {
+    let sql = Sql::new("SELECT count(*) AS count FROM gristmill_rows WHERE key >= $1 AND key < $2");
+    count(storage, sql.bind(keys.start).bind(keys.end)).await
+}
+
+pub(super) async fn count_names(storage: &dyn GrainStorage, kind: &str) -> Result<u64, StorageError> {
+    count(storage, Sql::new("SELECT count(*) AS count FROM gristmill_state WHERE kind = $1").bind(kind)).await
+}
+
+/// As a query of the user, since it may take as long.
+async fn count(storage: &dyn GrainStorage, sql: Sql) -> Result<u64, StorageError> {
+    match storage.select(&sql).await {
+        Err(StorageError::Statement(too_slow)) => Err(StorageError::Unavailable(too_slow)),
+        rows => rows?.first().map_or(Ok(0), |row| row.get("count")),
+    }
+}

@@ -1,0 +1,241 @@
+//! The keywords of libpq and their values. The address overrides the service file, which overrides the environment.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::Environment;
+
+/// The keywords of PostgreSQL 18, each with its environment variable if it has one.
+const KEYWORDS: &[(&str, Option<&str>)] = &[
+    ("application_name", Some("PGAPPNAME")),
+    ("channel_binding", Some("PGCHANNELBINDING")),
+    // PGCLIENTENCODING describes a terminal or a file. Rust's strings are UTF-8 whatever it says.
+    ("client_encoding", None),
+    ("connect_timeout", Some("PGCONNECT_TIMEOUT")),
+    ("dbname", Some("PGDATABASE")),
+    ("fallback_application_name", None),
+    ("gssdelegation", Some("PGGSSDELEGATION")),
+    ("gssencmode", Some("PGGSSENCMODE")),
+    ("gsslib", Some("PGGSSLIB")),
+    ("host", Some("PGHOST")),
+    ("hostaddr", Some("PGHOSTADDR")),
+    ("keepalives", None),
+    ("keepalives_count", None),
+    ("keepalives_idle", None),
+    ("keepalives_interval", None),
+    ("krbsrvname", Some("PGKRBSRVNAME")),
+    ("load_balance_hosts", Some("PGLOADBALANCEHOSTS")),
+    ("max_protocol_version", Some("PGMAXPROTOCOLVERSION")),
+    ("min_protocol_version", Some("PGMINPROTOCOLVERSION")),
+    ("oauth_client_id", None),
+    ("oauth_client_secret", None),
+    ("oauth_issuer", None),
+    ("oauth_scope", None),
+    ("options", Some("PGOPTIONS")),
+    ("passfile", Some("PGPASSFILE")),
+    ("password", Some("PGPASSWORD")),
+    ("port", Some("PGPORT")),
+    ("replication", None),
+    ("require_auth", Some("PGREQUIREAUTH")),
+    ("requirepeer", Some("PGREQUIREPEER")),
+    ("scram_client_key", None),
+    ("scram_server_key", None),
+    ("service", Some("PGSERVICE")),
+    ("ssl_max_protocol_version", Some("PGSSLMAXPROTOCOLVERSION")),
+    ("ssl_min_protocol_version", Some("PGSSLMINPROTOCOLVERSION")),
+    ("sslcert", Some("PGSSLCERT")),
+    ("sslcertmode", Some("PGSSLCERTMODE")),
+    ("sslcompression", Some("PGSSLCOMPRESSION")),
+    ("sslcrl", Some("PGSSLCRL")),
+    ("sslcrldir", Some("PGSSLCRLDIR")),
+    ("sslkey", Some("PGSSLKEY")),
+    ("sslkeylogfile", None),
+    ("sslmode", Some("PGSSLMODE")),
+    ("sslnegotiation", Some("PGSSLNEGOTIATION")),
+    ("sslpassword", None),
+    ("sslrootcert", Some("PGSSLROOTCERT")),
+    ("sslsni", Some("PGSSLSNI")),
+    ("target_session_attrs", Some("PGTARGETSESSIONATTRS")),
+    ("tcp_user_timeout", None),
+    ("user", Some("PGUSER")),
+];
+
+/// Values by keyword. It has no `Debug`, because it holds the password.
+#[derive(Default)]
+pub(in crate::backend::postgres) struct Parameters {
+    values: BTreeMap<&'static str, Value>,
+    /// The previous keyword of the address has a secret value, whose unquoted rest may look like a keyword.
+    follows_secret: bool,
+}
+
+struct Value {
+    /// UTF-8, except in a password.
+    bytes: Vec<u8>,
+    /// The variable or file that it is from, unless it is from the address.
+    origin: Option<String>,
+}
+
+impl Parameters {
+    /// The value, which may be empty.
+    pub(in crate::backend::postgres) fn get(&self, keyword: &str) -> Option<&str> {
+        str::from_utf8(&self.values.get(keyword)?.bytes).ok()
+    }
+
+    /// The value of a parameter for which an empty one selects the default.
+    pub(in crate::backend::postgres) fn text(&self, keyword: &str) -> Option<&str> {
+        self.get(keyword).filter(|value| !value.is_empty())
+    }
+
+    /// The keyword and its origin, for an error.
+    pub(in crate::backend::postgres) fn name(&self, keyword: &str) -> String {
+        match self.values.get(keyword).and_then(|value| value.origin.as_ref()) {
+            Some(origin) => format!("{keyword} (from {origin})"),
+            None => keyword.into(),
+        }
+    }
+
+    /// The meaning of a value that must be one of `choices`.
+    pub(in crate::backend::postgres) fn choice<T: Copy>(
+        &self,
+        keyword: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, String> {
+        self.restrict(keyword, &choices.iter().map(|(value, _)| *value).collect::<Vec<_>>())?;
+        Ok(choices.iter().find(|(value, _)| self.get(keyword) == Some(value)).map(|(_, meaning)| *meaning))
+    }
+
+    pub(super) fn restrict(&self, keyword: &str, supported: &[&str]) -> Result<(), String> {
+        match self.get(keyword) {
+            Some(value) if !supported.contains(&value) => {
+                Err(format!("{}: {value:?} is not supported: use {}", self.name(keyword), supported.join(" or ")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn password(&self) -> Option<&[u8]> {
+        self.values.get("password").map(|value| value.bytes.as_slice()).filter(|password| !password.is_empty())
+    }
+
+    pub(super) fn integer(&self, keyword: &str) -> Result<Option<i32>, String> {
+        let parsed = self.get(keyword).map(|value| value.trim_ascii().parse()).transpose();
+        parsed.map_err(|_| format!("{} must be an integer", self.name(keyword)))
+    }
+
+    /// An integer for which zero and less select the default.
+    pub(super) fn positive(&self, keyword: &str) -> Result<Option<u32>, String> {
+        Ok(self.integer(keyword)?.filter(|number| *number > 0).map(i32::cast_unsigned))
+    }
+
+    /// Sets a parameter of the address. The last value of a keyword applies.
+    pub(super) fn set(&mut self, keyword: &str, value: Vec<u8>) -> Result<(), String> {
+        if keyword == "requiressl" {
+            return self.set("sslmode", if value.starts_with(b"1") { "require" } else { "prefer" }.into());
+        }
+        // The name in tokio-postgres, which earlier versions accepted.
+        let keyword = if keyword == "keepalives_retries" { "keepalives_count" } else { keyword };
+        let keyword = known(keyword).ok_or_else(|| match keyword {
+            _ if self.follows_secret => {
+                "the parameter after the password is unknown: quote or encode the password".into()
+            }
+            _ if !keyword.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte)) => {
+                "the address is neither a postgres:// URI nor a list of keyword=value".into()
+            }
+            _ => format!("unknown parameter {keyword:?}"),
+        })?;
+        self.follows_secret = is_secret(keyword);
+        self.insert(keyword, value, None)
+    }
+
+    /// Adds what the address leaves out.
+    pub(super) fn complete(&mut self, environment: &Environment) -> Result<(), String> {
+        self.set_from_variable("service", "PGSERVICE", environment)?;
+        if let Some(service) = self.get("service").map(str::to_owned) {
+            self.add_service(&service, environment)?;
+        }
+        for &(keyword, variable) in KEYWORDS {
+            if let Some(variable) = variable {
+                self.set_from_variable(keyword, variable, environment)?;
+            }
+        }
+        if environment.variable("PGREQUIRESSL").is_some_and(|value| value.as_encoded_bytes().starts_with(b"1")) {
+            self.set_default("sslmode", b"require", "PGREQUIRESSL")?;
+        }
+        Ok(())
+    }
+
+    fn add_service(&mut self, service: &str, environment: &Environment) -> Result<(), String> {
+        for file in environment.service_files() {
+            if self.add_section(service, &file).map_err(|error| format!("service file {}: {error}", file.display()))? {
+                return Ok(());
+            }
+        }
+        Err(format!("{}: {service:?} is not defined: name its file with PGSERVICEFILE", self.name("service")))
+    }
+
+    /// Returns whether the file has the section.
+    fn add_section(&mut self, service: &str, file: &Path) -> Result<bool, String> {
+        let content = std::fs::read(file).map_err(|error| error.to_string())?;
+        let header = format!("[{service}]");
+        let lines = (1..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"));
+        let mut lines = lines.skip_while(|(_, line)| !line.starts_with(header.as_bytes()));
+        let is_found = lines.next().is_some();
+        for (number, line) in lines.take_while(|(_, line)| !line.starts_with(b"[")) {
+            if line.starts_with(b"ldap") {
+                return Err(format!("line {number}: LDAP lookup is not supported"));
+            }
+            let mut parts = line.splitn(2, |byte| *byte == b'=');
+            match (parts.next().and_then(|keyword| known(str::from_utf8(keyword).ok()?)), parts.next()) {
+                (Some("service"), _) => return Err(format!("line {number}: nested services are not supported")),
+                (Some(keyword), Some(value)) => self.set_default(keyword, value, &file.to_string_lossy())?,
+                _ => return Err(format!("line {number}: expected keyword=value with a known keyword and no spaces")),
+            }
+        }
+        Ok(is_found)
+    }
+
+    fn set_from_variable(
+        &mut self,
+        keyword: &'static str,
+        name: &str,
+        environment: &Environment,
+    ) -> Result<(), String> {
+        environment.variable(name).map_or(Ok(()), |value| self.set_default(keyword, value.as_encoded_bytes(), name))
+    }
+
+    fn set_default(&mut self, keyword: &'static str, value: &[u8], origin: &str) -> Result<(), String> {
+        if self.values.contains_key(keyword) {
+            return Ok(());
+        }
+        self.insert(keyword, value.into(), Some(origin.into()))
+    }
+
+    fn insert(&mut self, keyword: &'static str, bytes: Vec<u8>, origin: Option<String>) -> Result<(), String> {
+        // Errors, those of the server included, repeat other values. `user= password=…` puts a password into one.
+        let problem = match str::from_utf8(&bytes) {
+            _ if bytes.contains(&0) => Some("contains a zero byte"),
+            _ if is_secret(keyword) => None,
+            Err(_) => Some("is not UTF-8"),
+            Ok(text) if text.split_once('=').is_some_and(|(start, _)| is_secret(start)) => {
+                Some("has no value: write an empty one as ''")
+            }
+            Ok(text)
+                if ["dbname", "host"].contains(&keyword) && (text.contains("://") || text.contains("password=")) =>
+            {
+                Some("contains a connection string, which is not supported")
+            }
+            Ok(_) => None,
+        };
+        self.values.insert(keyword, Value { bytes, origin });
+        problem.map_or(Ok(()), |problem| Err(format!("{} {problem}", self.name(keyword))))
+    }
+}
+
+fn known(keyword: &str) -> Option<&'static str> {
+    KEYWORDS.iter().map(|(known, _)| *known).find(|known| *known == keyword)
+}
+
+fn is_secret(keyword: &str) -> bool {
+    matches!(keyword, "password" | "sslpassword")
+}

@@ -1,0 +1,181 @@
+//! Finds this storage's tables in the current schema, and creates those that are missing.
+//!
+//! Statements do not name the schema. They reach these tables since the current schema is the first in `search_path`.
+
+use std::sync::Arc;
+
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+use super::session::Script;
+use super::statement::{Database, Statement};
+use super::tables;
+use crate::error::StorageError;
+
+/// Tables of a later schema in the path are another cluster's, unless this user has created them under the same path:
+/// then the current schema did not exist yet. A comment records that path. Versions before 0.1.2 wrote none, and for
+/// their tables the default is assumed.
+const FIND: &str = r#"WITH visible AS (
+        SELECT relnamespace, nspname, path, nspname = current_schema() AS is_current,
+            pg_get_userbyid(relowner) = current_user AND translate(COALESCE(path, '$user,public'), ' "', '')
+                = translate(current_setting('search_path'), ' "', '') AS is_inherited
+        FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace,
+            substring(obj_description(pg_class.oid, 'pg_class') FROM '^search_path: (.*)') AS path
+        WHERE pg_class.oid = to_regclass('gristmill_reminders')
+    )
+    SELECT current_user::text AS "user", current_schema()::text AS schema,
+        COALESCE(has_schema_privilege(current_schema(), 'CREATE'), FALSE) AS may_create,
+        EXISTS (SELECT FROM visible WHERE is_current OR is_inherited) AS has_state,
+        (SELECT nspname::text FROM visible) AS visible_schema,
+        EXISTS (SELECT FROM visible WHERE path IS NULL) AS is_legacy,
+        EXISTS (
+            SELECT FROM pg_tables
+            WHERE schemaname = current_schema() AND tablename IN ('gristmill_state', 'gristmill_rows')
+        ) AS has_part,
+        EXISTS (
+            SELECT FROM pg_proc JOIN pg_namespace ON pg_namespace.oid = pronamespace
+            WHERE proname = 'gristmill_commit_1' AND (
+                nspname = current_schema() OR pronamespace IN (SELECT relnamespace FROM visible WHERE is_inherited)
+            )
+        ) AS has_rows"#;
+
+/// The first schema of the path that exists, if the user may not use it. PostgreSQL skips it without an error.
+const SKIPPED: &str = r#"SELECT (
+        SELECT CASE WHEN NOT has_schema_privilege(schema::oid, 'USAGE')
+            THEN format('GRANT USAGE ON SCHEMA %s TO %I', schema, current_user) END
+        FROM regexp_matches(current_setting('search_path'), '(?:"[^"]*")+|[^,[:space:]]+', 'g')
+                WITH ORDINALITY AS path (name, position),
+            to_regnamespace(CASE WHEN btrim(name[1], '"') = '$user' THEN quote_ident(current_user) ELSE name[1] END)
+                AS schema
+        WHERE schema IS NOT NULL ORDER BY position LIMIT 1
+    )"#;
+
+/// For [`FIND`].
+const RECORD_PATH: &str = "DO $$ BEGIN
+        EXECUTE format('COMMENT ON TABLE gristmill_reminders IS %L', 'search_path: ' || current_setting('search_path'));
+    END $$";
+
+/// A statement for each object on which the user lacks a privilege, and whether every save needs it. Row-level security
+/// without a policy hides all rows.
+const MISSING_PRIVILEGES: &str = "WITH objects AS (
+        SELECT name, kind, needed, object, (pg_identify_object(catalog::regclass, object, 0)).schema
+        FROM (VALUES
+            (TRUE, 'gristmill_state', 'TABLE', 'pg_class', 'SELECT, INSERT, UPDATE, DELETE'),
+            (TRUE, 'gristmill_reminders', 'TABLE', 'pg_class', 'SELECT, INSERT, UPDATE, DELETE'),
+            ($1, 'gristmill_rows', 'TABLE', 'pg_class', 'SELECT, INSERT, UPDATE, DELETE'),
+            ($1, 'gristmill_appended', 'SEQUENCE', 'pg_class', 'USAGE'),
+            ($1, 'gristmill_commit_1', 'FUNCTION', 'pg_proc', 'EXECUTE')
+        ) AS listed (is_used, name, kind, catalog, needed),
+        COALESCE(to_regclass(name)::oid, to_regproc(name)::oid) AS object
+        WHERE is_used AND object IS NOT NULL
+    )
+    SELECT format('GRANT %s ON %s %s.%s TO %I', needed, kind, schema, name, current_user),
+        name IN ('gristmill_state', 'gristmill_commit_1') AND NOT granted[1]
+    FROM objects, LATERAL (
+        SELECT array_agg(CASE kind
+            WHEN 'TABLE' THEN has_table_privilege(object, privilege)
+            WHEN 'SEQUENCE' THEN has_sequence_privilege(object, 'USAGE, UPDATE')
+            ELSE has_function_privilege(object, privilege)
+        END) FROM unnest(string_to_array(needed, ', ')) AS privilege
+    ) AS checked (granted)
+    WHERE FALSE = ANY (granted)
+    UNION ALL
+    SELECT format('ALTER TABLE %s.%s DISABLE ROW LEVEL SECURITY', schema, name), name = 'gristmill_state' FROM objects
+    WHERE kind = 'TABLE' AND row_security_active(object) AND object NOT IN (SELECT polrelid FROM pg_policy)";
+
+/// Returns whether there are the objects for transactional turns. A database of 0.1.0 has none, and its user may not
+/// be allowed to create them.
+///
+/// # Errors
+/// The tables are missing and cannot be created.
+pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageError> {
+    if let Some(grant) = read_one(database, SKIPPED).await?.get::<_, Option<&str>>(0) {
+        let problem = "the database user may not use the first schema in its search_path";
+        return Err(StorageError::Failed(format!("{problem}. As the owner, run: {grant}")));
+    }
+    let found = read_one(database, FIND).await?;
+    let [may_create, has_state, has_rows]: [bool; 3] =
+        ["may_create", "has_state", "has_rows"].map(|name| found.get(name));
+    if !has_state {
+        check_creation(&found).map_err(StorageError::Failed)?;
+        database.run(Script::new(&format!("{}; {RECORD_PATH}", tables::STATE))).await?;
+    }
+    if !has_rows && may_create {
+        database.run(Script::new(tables::ROWS)).await?;
+    }
+    Ok(has_rows || may_create)
+}
+
+/// The schema of the tables that statements reach now, if there are any.
+pub(super) async fn in_use(database: &Arc<Database>) -> Result<Option<String>, StorageError> {
+    const SCHEMA: &str = "SELECT (
+        SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        WHERE pg_class.oid = to_regclass('gristmill_state')
+    )";
+    Ok(read_one(database, SCHEMA).await?.get(0))
+}
+
+/// Fails with [`StorageError::Invalid`] if statements no longer reach the tables of this schema.
+pub(super) async fn check_unchanged(database: &Arc<Database>, schema: &str) -> Result<(), StorageError> {
+    let now = match in_use(database).await? {
+        Some(now) if now == schema => return Ok(()),
+        Some(now) => format!("those of the schema {now}"),
+        None => "none".into(),
+    };
+    Err(StorageError::Invalid(format!(
+        "this cluster's tables are in the schema {schema}, but search_path now leads to {now}: put {schema} first"
+    )))
+}
+
+/// Decides whether the tables are created in the current schema.
+fn check_creation(found: &Row) -> Result<(), String> {
+    let user: &str = found.get("user");
+    let Some(schema) = found.get::<_, Option<&str>>("schema") else {
+        return Err(format!(
+            "no schema in the search_path of the user {user} exists: create one, or grant USAGE on it"
+        ));
+    };
+    let other: Option<&str> = found.get("visible_schema");
+    if let Some(other) = other.filter(|_| found.get("has_part")) {
+        return Err(format!(
+            "the tables of Gristmill are split between the schemas {schema} and {other}: move all to one"
+        ));
+    }
+    let missing = format!("the current schema {schema} has no tables of Gristmill");
+    let hint = other.map_or_else(String::new, |other| {
+        format!(". If those in the schema {other} are this cluster's, put {other} first in search_path")
+    });
+    if !found.get::<_, bool>("may_create") {
+        let remedy = "grant CREATE on the schema, or connect once as its owner";
+        return Err(format!("{missing}, and the user {user} may not create them: {remedy}{hint}"));
+    }
+    match other {
+        // Earlier versions used them with this path, and new tables would hide them from members that still run.
+        Some(other) if found.get("is_legacy") => {
+            Err(format!("{missing}{hint}. To create new ones, connect once without {other} in search_path"))
+        }
+        Some(_) => {
+            tracing::warn!("{missing}, so empty ones are created{hint}");
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+/// A warning with the statements that grant what the user lacks, if it lacks anything.
+///
+/// # Errors
+/// The same as [`StorageError::Invalid`] if no grain can be loaded, or none saved.
+pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -> Result<Option<String>, StorageError> {
+    let values = vec![(Box::new(has_rows) as _, Type::BOOL)];
+    let (rows, _) = database.run(Statement::read(MISSING_PRIVILEGES, values)).await?;
+    let grants = rows.iter().map(|row| row.get::<_, String>(0)).reduce(|all, next| all + "; " + &next);
+    let Some(grants) = grants else { return Ok(None) };
+    let problem = format!("the database user lacks privileges, so calls fail. As the owner, run: {grants}");
+    if rows.iter().any(|row| row.get(1)) { Err(StorageError::Invalid(problem)) } else { Ok(Some(problem)) }
+}
+
+pub(super) async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
+    let (mut rows, _) = database.run(Statement::read(text, Vec::new())).await?;
+    rows.pop().ok_or_else(|| StorageError::Failed("the database gave no answer".into()))
+}

@@ -1,0 +1,129 @@
+//! Keeps what the user's SQL does to its session away from other work: settings, roles, temporary tables and locks.
+//!
+//! The connection is closed afterwards. That is not enough behind a pooler, whose connection to the server lives on. So
+//! the session is also reset, in the same message as the end of the transaction.
+
+use std::borrow::Cow;
+
+use futures_util::future::join;
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::causes;
+use super::failure::{Failure, Fault, in_time};
+use super::statement::{Access, Job, Statement, TRANSFER};
+use crate::error::StorageError;
+use crate::sql::Sql;
+
+const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP;
+    SELECT pg_catalog.pg_advisory_unlock_all();
+    DO $reset$ DECLARE prepared TEXT; BEGIN
+        FOR prepared IN SELECT name FROM pg_catalog.pg_prepared_statements WHERE from_sql LOOP
+            EXECUTE pg_catalog.format('DEALLOCATE %I', prepared);
+        END LOOP;
+    END $reset$";
+
+/// Writes the statements that restore what a pooler or the hook of a pool has set.
+const SETTINGS: &str = "SELECT format('SELECT pg_catalog.set_config(%L, %L, false)', name, current_setting(name))
+    FROM (
+        SELECT 1, name FROM pg_settings WHERE source = 'session' AND NOT starts_with(name, 'transaction_')
+        UNION ALL SELECT 2, 'role'
+    ) AS settings (step, name) ORDER BY step";
+
+/// Members that start at the same time wait for each other: PostgreSQL can fail if two sessions create one table.
+const SCRIPT_LOCK: &str = "SELECT pg_advisory_xact_lock(7263528712)";
+
+/// Statements without values, in one transaction.
+pub(super) struct Script(String);
+
+impl Script {
+    pub(super) fn new(text: &str) -> Self {
+        Self(without_restrict(text.trim_start_matches('\u{feff}')).into_owned())
+    }
+}
+
+impl Job for Script {
+    type Answer = ();
+
+    fn access(&self) -> Access {
+        Access::Write
+    }
+
+    fn changes_session(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, client: &Client, comment: &str) -> Result<(), Failure> {
+        let reset = reset(client, comment).await?;
+        // One message, so that a pooler keeps it on one connection even if the script ends the transaction itself.
+        let script = format!("{comment}BEGIN; {SCRIPT_LOCK}; {}\n; COMMIT; {reset}", self.0);
+        // An error skips the rest of its message.
+        let after_error = format!("{comment}ROLLBACK; {reset}");
+        let (done, _) =
+            in_time(TRANSFER, join(client.batch_execute(&script), client.batch_execute(&after_error))).await?;
+        done.map_err(|error| match Failure::from(&error) {
+            lost @ Failure { fault: Fault::Lost(_), .. } => lost,
+            // It is not repeated: a part of it may have been committed.
+            _ => StorageError::Failed(causes(&error)).into(),
+        })
+    }
+}
+
+/// The statements that return the session to its present state.
+pub(super) async fn reset(client: &Client, comment: &str) -> Result<String, Failure> {
+    let found = in_time(Statement::limit(0), client.simple_query(&format!("{comment}{SETTINGS}"))).await;
+    let found = found.and_then(|found| Ok(found?)).map_err(Failure::before_changes)?;
+    let restore = found.iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => row.get(0),
+        _ => None,
+    });
+    Ok([RESET].into_iter().chain(restore).collect::<Vec<_>>().join("; "))
+}
+
+/// Whether a statement may have an effect that outlasts the transaction. A false alarm only costs time.
+pub(super) fn outlasts_transaction(sql: &Sql) -> bool {
+    let text = sql.text().to_ascii_lowercase();
+    text.contains("advisory_lock")
+        || text.contains("pg_settings")
+        || text.split("set_config").skip(1).any(|call| !is_local(call))
+}
+
+/// Whether the arguments of `set_config` at the beginning of the text end with `true`.
+fn is_local(call: &str) -> bool {
+    let (mut depth, mut is_quoted) = (0, false);
+    let end = call.find(|character| {
+        match character {
+            '\'' => is_quoted = !is_quoted,
+            '(' if !is_quoted => depth += 1,
+            ')' if !is_quoted => depth -= 1,
+            _ => return false,
+        }
+        depth == 0
+    });
+    let arguments = end.and_then(|end| call.get(..end));
+    arguments.and_then(|arguments| arguments.rsplit_once(',')).is_some_and(|(_, last)| last.trim() == "true")
+}
+
+/// `pg_dump` encloses its output in `\restrict key` and `\unrestrict key`, which only `psql` understands.
+fn without_restrict(script: &str) -> Cow<'_, str> {
+    let first = script.lines().find(|line| !line.trim().is_empty() && !line.starts_with("--"));
+    let Some(key) = first.and_then(|line| line.strip_prefix("\\restrict ")) else { return script.into() };
+    script.replace(&format!("\\restrict {key}"), "").replace(&format!("\\unrestrict {key}"), "").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_local_settings_need_no_reset() {
+        for (text, outlasts) in [
+            ("UPDATE settings SET value = 1", false),
+            ("SELECT set_config('app.user', lower($1), TRUE), pg_advisory_xact_lock(1)", false),
+            ("SELECT set_config('app.user', ', true)', false)", true),
+            ("SELECT set_config('a.b', '1', true), SET_CONFIG('a.c', '1', $1)", true),
+            ("SELECT pg_try_advisory_lock(1)", true),
+        ] {
+            assert_eq!(outlasts_transaction(&Sql::new(text)), outlasts, "{text}");
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! State, reminders and rows in a file, with SQLite.
+
+mod change;
+mod file;
+mod own;
+mod parameters;
+mod pragma;
+mod script;
+mod syntax;
+mod writer;
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use rusqlite::{Connection, OptionalExtension as _, Row};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use self::writer::{Taken, Waiting, Writer};
+use crate::backend::{files, lists};
+use crate::caller::Caller;
+use crate::caller::budget::Budget;
+use crate::commit::{Commit, Order, Record};
+use crate::error::StorageError;
+use crate::grain_storage::{GrainStorage, StorageFuture};
+use crate::reminder::Reminder;
+use crate::sql::{Sql, SqlRow};
+
+/// Keeps all that is stored in a file of this machine, with [SQLite](https://sqlite.org). All members on the machine
+/// may open the same file. It must not be on a network file system: members on several machines need PostgreSQL.
+///
+/// Saving waits for the disk. What is saved at the same time shares one transaction. Loading does not wait for changes.
+/// A process that is stopped while it writes blocks the others until it goes on or ends.
+#[derive(Debug, Clone)]
+pub struct SqliteStorage {
+    path: Arc<Path>,
+    reads: mpsc::Sender<Read>,
+    /// Queries of the user have a thread of their own, so that a slow one delays no activation.
+    queries: mpsc::Sender<Read>,
+    changes: mpsc::Sender<Waiting>,
+    /// The last field, so that the channels above are closed when the last handle is dropped.
+    _threads: Arc<Threads>,
+}
+
+/// Those that read and write. Dropping it waits until they have closed the file, so that a process that ends in order
+/// leaves all that it has saved in one file.
+#[derive(Debug)]
+struct Threads(Option<JoinHandle<()>>);
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(|thread| drop(thread.join()));
+    }
+}
+
+type Read = Box<dyn FnOnce(&Connection) + Send>;
+
+impl SqliteStorage {
+    /// Opens the file, or creates it.
+    ///
+    /// # Errors
+    /// The file cannot be opened or written, is not a SQLite database, or was written by a newer version of this crate.
+    /// `:memory:`, an empty path and URIs are refused: use [`MemoryStorage`](crate::MemoryStorage) or a temporary file.
+    pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
+        let path: Arc<Path> = files::resolve(&path.into())?.into();
+        let mut writer = file::open(&path)?;
+        own::guard(&mut writer).map_err(failed)?;
+        writer.busy_handler(Some(wait_for_others)).map_err(failed)?;
+        let ((reads, reads_end), (queries, queries_end)) = (start_reader(&path)?, start_reader(&path)?);
+        let ((changes, to_change), written) = (mpsc::channel(), Arc::clone(&path));
+        let changes_end = start(move || {
+            Writer { path: &written, connection: &writer }.serve(&to_change);
+            // Only the last connection that is closed leaves one file.
+            drop((reads_end.join(), queries_end.join()));
+        })?;
+        let threads = Threads(Some(changes_end));
+        Ok(Self { path, reads, queries, changes, _threads: Arc::new(threads) })
+    }
+
+    /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
+    /// starts.
+    ///
+    /// The script has its own connection, so its settings and temporary tables end with it. It may contain `BEGIN` and
+    /// `COMMIT`, and is still stored as a whole or not at all. `PRAGMA foreign_keys = OFF` works as in SQLite's
+    /// [procedure for changing a table](https://sqlite.org/lang_altertable.html#otheralter). `VACUUM` must be the only
+    /// statement.
+    ///
+    /// # Errors
+    /// A statement has failed or cannot take effect, the script would leave a foreign key violated, or the file stays
+    /// locked.
+    pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
+        let (path, statements) = (Arc::clone(&self.path), statements.to_owned());
+        spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
+    }
+
+    /// Copies what is stored now to a new file, which can be opened like this one and has its permissions. The members
+    /// continue meanwhile.
+    ///
+    /// # Errors
+    /// There is a file at `path` already, or it cannot be written.
+    pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
+        let (from, to) = (Arc::clone(&self.path), files::resolve(&path.into())?);
+        spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        ask(&self.reads, read).await?.map_err(|error| self.unavailable(&error))
+    }
+
+    fn unavailable(&self, error: &rusqlite::Error) -> StorageError {
+        StorageError::Unavailable(file::told(&self.path, error))
+    }
+
+    async fn change(
+        &self,
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
+    ) -> Result<Taken, StorageError> {
+        self.change_with(Vec::new(), change).await
+    }
+
+    async fn change_with(
+        &self,
+        sql: Vec<Sql>,
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
+    ) -> Result<Taken, StorageError> {
+        let (caller, outcome) = oneshot::channel();
+        let background = Caller::current().background.filter(|_| !sql.is_empty());
+        let waiting = Waiting { change: Box::new(change), sql, background, until: Budget::of_caller().outage, caller };
+        self.changes.send(waiting).map_err(failed)?;
+        outcome.await.map_err(failed)?
+    }
+}
+
+fn start_reader(path: &Path) -> Result<(mpsc::Sender<Read>, JoinHandle<()>), StorageError> {
+    let mut connection = file::connect(path).map_err(|error| failed(file::told(path, &error)))?;
+    own::guard(&mut connection).map_err(failed)?;
+    let (reads, to_read) = mpsc::channel::<Read>();
+    Ok((reads, start(move || to_read.into_iter().for_each(|read| read(&connection)))?))
+}
+
+async fn ask<T: Send + 'static>(
+    reader: &mpsc::Sender<Read>,
+    read: impl FnOnce(&Connection) -> T + Send + 'static,
+) -> Result<T, StorageError> {
+    let (caller, answer) = oneshot::channel();
+    let read = move |connection: &Connection| {
+        if !caller.is_closed() {
+            // Fails if the grain no longer waits.
+            drop(caller.send(read(connection)));
+        }
+    };
+    reader.send(Box::new(read)).map_err(failed)?;
+    answer.await.map_err(failed)
+}
+
+fn failed(error: impl ToString) -> StorageError {
+    StorageError::Failed(error.to_string())
+}
+
+/// An error for SQL of the user that this crate refuses.
+fn wrong(problem: impl Into<String>) -> rusqlite::Error {
+    rusqlite::Error::ToSqlConversionFailure(problem.into().into())
+}
+
+/// Some statements, such as `PRAGMA incremental_vacuum`, do a part of their work for each row that they return.
+fn run_to_end(connection: &Connection, text: &str) -> rusqlite::Result<()> {
+    let mut statement = connection.prepare(text)?;
+    let mut rows = statement.raw_query();
+    while rows.next()?.is_some() {}
+    Ok(())
+}
+
+fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StorageError> {
+    thread::Builder::new().name("gristmill-sqlite".into()).spawn(task).map_err(failed)
+}
+
+/// Looks often whether another process has ended its transaction: with the pauses of SQLite, which grow, one process
+/// may get no turn for seconds.
+fn wait_for_others(tries: i32) -> bool {
+    thread::sleep(Duration::from_micros(200));
+    tries < 500
+}
+
+fn reminder(row: &Row<'_>) -> rusqlite::Result<Reminder> {
+    let number = |column| Ok::<_, rusqlite::Error>(row.get::<_, i64>(column)?.cast_unsigned());
+    Ok(Reminder {
+        method: row.get("method")?,
+        due: number("due")?,
+        period: number("period")?,
+        version: number("version")?,
+    })
+}
+
+impl GrainStorage for SqliteStorage {
+    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        const LOAD: &str = "SELECT version, schema, data FROM gristmill_state WHERE kind = ?1 AND identity = ?2";
+        let ClusterIdentity { kind, identity } = grain.clone();
+        Box::pin(self.read(move |connection| {
+            let record = |row: &Row<'_>| {
+                let (version, data) = (row.get::<_, i64>(0)?.cast_unsigned(), row.get::<_, Vec<u8>>(2)?.into());
+                Ok(Record { version, schema: row.get(1)?, data })
+            };
+            connection.prepare_cached(LOAD)?.query_row([kind.as_str(), identity.as_str()], record).optional()
+        }))
+    }
+
+    fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
+        const LIST: &str =
+            "SELECT method, version, due, period FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2";
+        let ClusterIdentity { kind, identity } = grain.clone();
+        Box::pin(self.read(move |connection| {
+            connection.prepare_cached(LIST)?.query_map([kind.as_str(), identity.as_str()], reminder)?.collect()
+        }))
+    }
+
+    fn replace_reminder<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        method: &'a str,
+        old: Option<u64>,
+        new: Option<Reminder>,
+    ) -> StorageFuture<'a, ()> {
+        let (grain, method) = (grain.clone(), method.to_owned());
+        Box::pin(async move {
+            self.change(move |connection| change::reminder(connection, &grain, &method, old, new.as_ref())).await?;
+            Ok(())
+        })
+    }
+
+    fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
+        const TAKE: &str = "UPDATE gristmill_reminders SET taken_until = ?2 WHERE rowid IN (
+                SELECT rowid FROM gristmill_reminders WHERE taken_until <= ?1 ORDER BY taken_until LIMIT ?3
+            ) RETURNING kind, identity, method, version, due, period";
+        Box::pin(async move {
+            // Mostly there is none. To read costs far less than a transaction that writes.
+            let some = move |connection: &Connection| {
+                let some = "SELECT EXISTS (SELECT * FROM gristmill_reminders WHERE taken_until <= ?1)";
+                connection.prepare_cached(some)?.query_row([now.cast_signed()], |row| row.get(0))
+            };
+            if !self.read(some).await? {
+                return Ok(Vec::new());
+            }
+            self.change(move |connection| {
+                let taken = |row: &Row<'_>| {
+                    Ok((ClusterIdentity::new(row.get::<_, String>(0)?, row.get::<_, String>(1)?), reminder(row)?))
+                };
+                let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+                let values = [now.cast_signed(), again.cast_signed(), limit];
+                connection.prepare_cached(TAKE)?.query_map(values, taken)?.collect::<Result<_, _>>().map(Some)
+            })
+            .await
+        })
+    }
+
+    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        let mut commit = commit.clone();
+        let sql = std::mem::take(&mut commit.sql);
+        Box::pin(async move {
+            self.change_with(sql, move |connection| change::commit(connection, &commit)).await?;
+            Ok(())
+        })
+    }
+
+    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
+        const UP: &str = "SELECT key, value FROM gristmill_rows WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3";
+        const DOWN: &str =
+            "SELECT key, value FROM gristmill_rows WHERE key >= ?1 AND key < ?2 ORDER BY key DESC LIMIT ?3";
+        let text = if order == Order::Ascending { UP } else { DOWN };
+        let (start, end) = (keys.start.to_vec(), keys.end.to_vec());
+        Box::pin(self.read(move |connection| {
+            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+            let row = |row: &Row<'_>| Ok((row.get::<_, Vec<u8>>(0)?.into(), row.get::<_, Vec<u8>>(1)?.into()));
+            connection.prepare_cached(text)?.query_map((start, end, limit), row)?.collect()
+        }))
+    }
+
+    fn names<'a>(
+        &'a self,
+        kind: &'a str,
+        after: Option<&'a str>,
+        order: Order,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<String>> {
+        let text = lists::names(after, order);
+        let values = (kind.to_owned(), after.unwrap_or_default().to_owned(), i64::try_from(limit).unwrap_or(i64::MAX));
+        Box::pin(
+            self.read(move |connection| {
+                connection.prepare_cached(text)?.query_map(values, |row| row.get(0))?.collect()
+            }),
+        )
+    }
+
+    fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_rows(self, keys))
+    }
+
+    fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
+        Box::pin(lists::count_names(self, kind))
+    }
+
+    fn runs_sql(&self) -> bool {
+        true
+    }
+
+    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        let sql = sql.clone();
+        Box::pin(async move {
+            sql.check()?;
+            let limit =
+                Budget::of_caller().until.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
+            let rows = ask(&self.queries, move |connection| own::select(connection, &sql, limit)).await?;
+            rows.map_err(|error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error)))
+        })
+    }
+
+    fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
+        const RAISE: &str = "UPDATE gristmill_numbers SET value = max(value, ?1) WHERE name = 'appended'";
+        const READ: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
+        Box::pin(async move {
+            let raise = move |connection: &Connection| connection.execute(RAISE, [at_least.cast_signed()]);
+            self.change(move |connection| raise(connection).map(|_| Some(Taken::new()))).await?;
+            self.read(|connection| connection.query_row(READ, [], |row| row.get(0))).await.map(i64::cast_unsigned)
+        })
+    }
+
+    fn grains<'a>(
+        &'a self,
+        after: Option<&'a ClusterIdentity>,
+        limit: usize,
+    ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
+        const LIST: &str = "SELECT kind, identity FROM gristmill_state WHERE (kind, identity) > (?1, ?2)
+            UNION SELECT kind, identity FROM gristmill_reminders WHERE (kind, identity) > (?1, ?2)
+            ORDER BY kind, identity LIMIT ?3";
+        let (kind, name) = after.map(|grain| (grain.kind.clone(), grain.identity.clone())).unwrap_or_default();
+        Box::pin(self.read(move |connection| {
+            let grain = |row: &Row<'_>| Ok(ClusterIdentity::new(row.get::<_, String>(0)?, row.get::<_, String>(1)?));
+            let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+            connection.prepare_cached(LIST)?.query_map((kind, name, limit), grain)?.collect()
+        }))
+    }
+}

@@ -1,0 +1,52 @@
+//! Storage backends for Gristmill: where the state, collections, indexes, durable calls and reminders of grains are
+//! persisted.
+//!
+//! Applications use these items through `gristmill::storage`, and enable the features on `gristmill`. Depend on this
+//! crate to publish a backend of your own: implement [`GrainStorage`], and run the contract suite in
+//! `gristmill_testkit::storage` against it.
+//!
+//! | backend | feature | for |
+//! | --- | --- | --- |
+//! | [`MemoryStorage`] | | tests |
+//! | `SqliteStorage` | `sqlite` | members on one machine |
+//! | `PostgresStorage` | `postgres` | members on many machines |
+//! | `RedbStorage` | `redb` | legacy: no transactions |
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+mod backend;
+mod caller;
+mod clock;
+mod commit;
+mod copy;
+mod error;
+mod grain_storage;
+mod reminder;
+mod sql;
+mod sync;
+
+pub use self::backend::memory::MemoryStorage;
+#[cfg(feature = "postgres")]
+pub use self::backend::postgres::{PostgresBuilder, PostgresStorage};
+#[cfg(feature = "redb")]
+pub use self::backend::redb::{RedbBuilder, RedbStorage};
+#[cfg(feature = "sqlite")]
+pub use self::backend::sqlite::SqliteStorage;
+#[doc(inline)]
+pub use self::commit::{Commit, NewState, Order, Record, RowChange, StateChange};
+pub use self::copy::copy_storage;
+pub use self::error::StorageError;
+pub use self::grain_storage::{GrainStorage, StorageFuture};
+pub use self::reminder::Reminder;
+pub use self::sql::{FromSqlValue, Sql, SqlRow, SqlValue};
+
+/// For the crate `gristmill` only. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::caller::Caller;
+    pub use crate::caller::priority::Priority;
+    pub use crate::clock::{jump_clock, milliseconds, since_1970, wall_clock};
+    pub use crate::commit::{has_state, version};
+    pub use crate::copy::INDEX_PREFIX;
+    pub use crate::error::state_too_large;
+    pub use crate::sql::{from_hex, hex};
+}
