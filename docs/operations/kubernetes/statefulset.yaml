@@ -2,8 +2,8 @@ apiVersion: v1
 kind: Service
 metadata: { name: shop }
 spec:
-  clusterIP: None                  # the name stands for the addresses of all pods,
-  publishNotReadyAddresses: true   # also of those that are about to join
+  clusterIP: None                  # headless: the name resolves to the addresses of all pods,
+  publishNotReadyAddresses: true   # including those that have not joined yet
   selector: { app: shop }
   ports: [{ port: 7711 }]
 ---
@@ -14,11 +14,11 @@ spec:
   serviceName: shop
   replicas: 3
   selector: { matchLabels: { app: shop } }
-  podManagementPolicy: Parallel    # all pods of a new cluster start at once
+  podManagementPolicy: Parallel    # start all pods of a new cluster at once
   template:
     metadata: { labels: { app: shop } }
     spec:
-      terminationGracePeriodSeconds: 30   # more than the grace of the program's shutdown
+      terminationGracePeriodSeconds: 30   # longer than the grace period of Shutdown::graceful
       containers:
         - name: shop
           image: shop:1
@@ -29,8 +29,8 @@ spec:
             - name: SECRET
               valueFrom: { secretKeyRef: { name: shop, key: secret } }
           livenessProbe:
-            httpGet: { path: /alive, port: 7712 }
+            httpGet: { path: /livez, port: 7712 }
             failureThreshold: 3
           readinessProbe:
-            httpGet: { path: /ready, port: 7712 }
+            httpGet: { path: /readyz, port: 7712 }
             periodSeconds: 2
