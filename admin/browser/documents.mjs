@@ -1,4 +1,4 @@
-// The page under /admin on a mock server, whose documents the test controls.
+// The dashboard under /admin on a mock server, whose documents the test controls.
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -18,45 +18,45 @@ export async function testDocuments(served) {
   await once(server.listen(0, '127.0.0.1').unref(), 'listening');
   const url = `http://127.0.0.1:${server.address().port}/admin`;
   const tab = await openTab();
-  const { page, says, saysInEachLook, find, tabTo, closePane } = tab;
+  const { page, shows, showsInEachLayout, find, tabTo, closePane } = tab;
   await page.addInitScript(measureDraws);
 
   await page.goto(url);
-  await says('#headline', 'has not joined');
+  await shows('#headline', 'has not joined');
   Object.assign(documents, generate());
-  await says('#totals', '1,000,000');
+  await shows('#totals', '1,000,000');
   await printDraw(page, 'first draw');
-  await saysInEachLook('large', '#kinds', HOSTILE);
+  await showsInEachLayout('large', '#kinds', HOSTILE);
   assert(!requests.includes('GET /admin/api/events'));
   await page.click('#members .more');
   await page.click('#kinds .more');
-  await says('#members', 'shop-99:7711');
-  await updatesDisturbNothing(tab, documents.cluster);
+  await shows('#members', 'shop-99:7711');
+  await updatesPreserveUiState(tab, documents.cluster);
 
   await page.goto(`${url}/#member=shop-1:7711`);
-  await says('#plan', 'hands over');
-  await says('#result', 'You may look, but not operate.');
-  await page.press('.order button', 'Enter');
+  await shows('#plan', 'will hand over');
+  await shows('#result', 'You have read-only access.');
+  await page.press('.command button', 'Enter');
   await closePane();
   await find('a/b/c/d');
-  await says('#pane', 'settle every 60\xa0min, due in 10\xa0min');
+  await shows('#pane', 'settle every 60\xa0min, due in 10\xa0min');
   await closePane();
   await tabTo('payment');
   await page.keyboard.press('Enter');
-  await says('#pane', 'How its calls end');
+  await shows('#pane', 'Call outcomes');
   await closePane();
   assert.equal(await tab.focused(), 'payment');
-  assert(requests.every(request => request.startsWith('GET')), 'a viewer has sent an order');
+  assert(requests.every(request => request.startsWith('GET')), 'a viewer sent a command');
   await page.close();
   server.close();
 }
 
-async function updatesDisturbNothing({ page, says, textOf, focused }, cluster) {
+async function updatesPreserveUiState({ page, shows, textOf, focused }, cluster) {
   const firstRow = '#members tbody tr:first-child a';
   async function update() {
     [...cluster.members, ...cluster.kinds].forEach(row => { row.calls += 1; });
     cluster.seen_by += '1';
-    await says('#source', cluster.seen_by);
+    await shows('#source', cluster.seen_by);
   }
   await page.evaluate(() => {
     const headline = document.getElementById('headline');
@@ -66,7 +66,7 @@ async function updatesDisturbNothing({ page, says, textOf, focused }, cluster) {
   });
 
   await page.fill('#events input', 'reason 999');
-  await says('#events ul', 'reason 999');
+  await shows('#events ul', 'reason 999');
   await page.hover(firstRow);
   cluster.members[0].state = 'up';
   cluster.problems.shift();
@@ -83,12 +83,12 @@ async function updatesDisturbNothing({ page, says, textOf, focused }, cluster) {
   await page.evaluate(() => { window.draws = []; });
   await update();
   await printDraw(page, 'update with all rows unfolded');
-  await says(firstRow, 'shop-50:7711');
+  await shows(firstRow, 'shop-50:7711');
   assert.equal(await selection(), selected);
   assert(await page.evaluate(() => announced.every((text, index) => text !== announced[index - 1])));
 }
 
-/** Runs in the page. Measures from the parsed document of the cluster to the end of the layout. */
+/** Runs in the page. Measures the time from parsing the cluster document to the end of layout. */
 function measureDraws() {
   window.draws = [];
   const { json } = Response.prototype;

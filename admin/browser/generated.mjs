@@ -1,4 +1,4 @@
-// Documents of a cluster with 100 members, 40 kinds and a million grains, as a viewer gets them.
+// Documents of a cluster with 100 members, 40 kinds and a million grains, as served to a viewer.
 
 import { HOSTILE } from './support.mjs';
 
@@ -31,24 +31,24 @@ export function generate() {
     text: index % 5 ? 'joined' : 'is suspected', why: index === 3 ? HOSTILE : `reason ${index}`,
   }));
   const problems = [{
-    level: 'bad', about: 'member', who: address(0), text: 'does not answer', since: null, see: null,
-    effect: 'Calls to its grains wait, or fail at their deadline.',
+    level: 'bad', about: 'member', who: address(0), text: 'is not responding', since: null, see: null,
+    effect: 'Calls to its grains wait or time out.',
   }, {
     level: 'bad', about: 'kind', who: 'payment', text: 'fails 6 % of its calls', since: ago(300),
-    effect: `The last error: ${HOSTILE}`, see: { kind: 'payment', name: 'x'.repeat(1000) },
+    effect: `Last error: ${HOSTILE}`, see: { kind: 'payment', name: 'x'.repeat(1000) },
   }];
   return {
     'session': { cluster: 'shop', user: 'guest', may_operate: false, token: '' },
     'cluster': {
       at: ago(0), cluster: 'shop', seen_by: address(3), level: 'bad', problems, members, clients: [], kinds,
-      headline: `${address(0)} does not answer, and payment fails 6 % of its calls.`, events: events.slice(0, 50),
+      headline: `${address(0)} is not responding, and payment fails 6 % of its calls.`, events: events.slice(0, 50),
       all: { ...kinds[0], grains: 1_000_000, calls: 84_780, errors: 0.0015 },
     },
     'history': { from: ago(59 * 60), kinds: Object.fromEntries(histories) },
     'events': { events },
-    'members/shop-1%3A7711/drain': { text: 'shop-1:7711 hands over 10000 grains.', seconds: 1 },
+    'members/shop-1%3A7711/drain': { text: 'shop-1:7711 will hand over 10000 grains.', seconds: 1 },
     'grains/a%2Fb/c%2Fd': {
-      at: ago(0), kind: 'a/b', name: 'c/d', member: address(1), why: 'The hash of its name chooses this one.',
+      at: ago(0), kind: 'a/b', name: 'c/d', member: address(1), why: 'The hash of its name selects this member.',
       before: { member: address(2), until: ago(60), why: 'that member left' },
       unanswered: null, activation: null, failures: [], storage_error: null,
       reminders: [{ method: 'settle', due: ago(-600), every_ms: 3_600_000 }],

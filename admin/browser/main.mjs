@@ -9,7 +9,7 @@ try {
   const served = await servedPage(seed);
   await testDocuments(served);
   await testCluster(seed, served);
-  console.log(`ok: the page has passed in ${process.uptime().toFixed(0)} s`);
+  console.log(`ok: the dashboard test passed in ${process.uptime().toFixed(0)} s`);
 } finally {
   stopNodes();
   await browser.close();

@@ -17,7 +17,7 @@ export const browser = await createRequire(import.meta.url)(PLAYWRIGHT).chromium
   args: ['--disable-gpu', '--disable-quic'],
 });
 
-/** Waits for a true value, and returns it. */
+/** Polls until the condition returns a truthy value, and returns that value. */
 export async function until(condition, describe = () => `never true: ${condition}`) {
   for (const end = performance.now() + DEADLINE; performance.now() < end; await sleep(40)) {
     const value = await condition();
@@ -41,7 +41,7 @@ export async function startNode(role, seed = '') {
   return { child, name: greeting[1], url: greeting[2] };
 }
 
-/** The page of a node, with its content security policy. */
+/** Fetches a node's dashboard, with its content security policy. */
 export async function servedPage({ url }) {
   const response = await fetch(url, { headers: { authorization: `Basic ${btoa(LOGIN)}` } });
   const policy = response.headers.get('content-security-policy');
@@ -54,16 +54,16 @@ export async function servedPage({ url }) {
   return { headers, body: read('index.html').replace('</head>', () => parts) };
 }
 
-/** A tab, and the ways in which a user reads and operates it. */
+/** Opens a tab, and returns helpers that read and operate it as a user would. */
 export async function openTab() {
   const page = await browser.newPage({ viewport: { width: 1600, height: 1000 } });
   page.setDefaultTimeout(DEADLINE);
   const errors = [];
   page.on('pageerror', error => errors.push(error.stack));
   page.on('console', message => {
-    // Chromium logs each refusal. These are regular answers while members come and go.
-    const isRefusal = /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
-    if (message.type() === 'error' && !isRefusal) errors.push(message.text());
+    // Chromium logs every HTTP error. These statuses are expected while members join and leave.
+    const isExpected = /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
+    if (message.type() === 'error' && !isExpected) errors.push(message.text());
   });
 
   const textOf = selector => page.evaluate(selector => {
@@ -71,27 +71,27 @@ export async function openTab() {
     return visible.map(node => node.innerText).join('\n');
   }, selector);
 
-  async function says(selector, ...alternatives) {
+  async function shows(selector, ...alternatives) {
     let text;
     await until(async () => {
       assert.deepEqual(errors, []);
       text = await textOf(selector);
-      return alternatives.some(words => text.includes(words));
-    }, () => `${selector} never says "${alternatives.join('" or "')}", but: ${text}`);
+      return alternatives.some(expected => text.includes(expected));
+    }, () => `${selector} never showed "${alternatives.join('" or "')}"; last text: ${text}`);
   }
 
-  async function saysInEachLook(situation, ...expected) {
+  async function showsInEachLayout(situation, ...expected) {
     for (const [width, colorScheme] of [[1600, 'dark'], [360, 'dark'], [360, 'light'], [1600, 'light']]) {
       await Promise.all([page.setViewportSize({ width, height: 1000 }), page.emulateMedia({ colorScheme })]);
-      await says(...expected);
+      await shows(...expected);
       const faults = await page.evaluate(() => ({
         overflows: [...document.querySelectorAll('html, dialog')].some(node => node.scrollWidth > node.clientWidth),
         hasParsedText: document.images.length > 0,
         showsNoValue: /\b(undefined|null|NaN)\b|\[object/.test(document.body.innerText),
       }));
-      const look = `${situation}-${width}-${colorScheme}`;
-      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${look}.png`, fullPage: true });
-      for (const [fault, isFound] of Object.entries(faults)) assert(!isFound, `${look}: ${fault}`);
+      const variant = `${situation}-${width}-${colorScheme}`;
+      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${variant}.png`, fullPage: true });
+      for (const [fault, isFound] of Object.entries(faults)) assert(!isFound, `${variant}: ${fault}`);
     }
   }
 
@@ -113,5 +113,5 @@ export async function openTab() {
     await until(() => page.evaluate(() => !document.querySelector('#pane > *')));
   }
 
-  return { page, textOf, says, saysInEachLook, focused, tabTo, find, closePane };
+  return { page, textOf, shows, showsInEachLayout, focused, tabTo, find, closePane };
 }

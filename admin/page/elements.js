@@ -1,7 +1,7 @@
-// The server joins elements.js, overview.js, panes.js and live.js, in this order, into one module.
+// The server concatenates elements.js, overview.js, panes.js and live.js, in this order, into one module.
 //
-// Views describe elements, and `patch` changes only what differs, so focus, typed text and selections stay.
-// Strings become text nodes: none is parsed as HTML.
+// Views return a virtual DOM. `patch` applies only the differences, which preserves focus, input and selections.
+// Strings become text nodes and are never parsed as HTML.
 
 const byId = id => document.getElementById(id);
 
@@ -14,7 +14,7 @@ function tag(selector, ...children) {
   return { tagName: name, key, attributes, children };
 }
 
-/** Flattens nested children. Absent ones still count, so that their siblings keep their keys. */
+/** Flattens nested children. Absent ones still occupy an index, so that their siblings keep their keys. */
 function keyed(children, path = '', all = new Map()) {
   children.forEach((child, index) => {
     if (Array.isArray(child)) keyed(child, `${path}${index}.`, all);
@@ -26,7 +26,7 @@ function keyed(children, path = '', all = new Map()) {
 const drawnChildren = new WeakMap();
 const drawnAttributes = new WeakMap();
 
-/** The nodes at both ends of the selection. They are noted when it changes, since asking for them forces a layout. */
+/** The nodes at both ends of the selection. Cached on each change, because reading them forces a layout. */
 let selectionEnds = [];
 document.addEventListener('selectionchange', () => {
   const { isCollapsed, anchorNode, focusNode } = getSelection();
@@ -51,7 +51,7 @@ function patch(parent, ...children) {
     const node = nodes.get(key);
     if (child.tagName) updateElement(node, child);
     else updateText(node, String(child));
-    // A node that moves loses focus and selection, so its siblings move around it.
+    // Moving a node would lose its focus and selection, so move its siblings instead.
     if (node === next || node.contains(document.activeElement) || holdsSelection(node)) next = node.nextSibling;
     else parent.insertBefore(node, next);
   }
@@ -62,10 +62,10 @@ function create({ tagName }) {
   return tagName ? document.createElement(tagName) : new Text();
 }
 
-/** Selected text keeps its value, except where an old value could mislead an operator. */
+/** Selected text is not updated, except where a stale value could mislead an operator. */
 function updateText(node, text) {
   const isSelected = selectionEnds.includes(node) || selectionEnds.includes(node.parentNode);
-  const isHeld = isSelected && !node.parentNode.closest('[role=status], .order, .state');
+  const isHeld = isSelected && !node.parentNode.closest('[role=status], .command, .state');
   if (node.data !== text && !isHeld) node.data = text;
 }
 
@@ -84,7 +84,7 @@ function updateElement(node, { attributes, children }) {
 
 const canHover = matchMedia('not (pointer: coarse)');
 
-/** Whether the pointer, the keyboard or a selection is in an element. */
+/** Returns true if the element is hovered, or contains the keyboard focus or a selection. */
 function isInUse(selector) {
   const node = document.querySelector(selector);
   if (!node) return false;
@@ -93,8 +93,8 @@ function isInUse(selector) {
 
 const rowOrders = new Map();
 
-/** The rows in their last order, new ones at the end, while the element that shows them is in use. */
-function steady(selector, rows, keyOf = row => row.name) {
+/** Freezes the order of the rows while their element is in use. New rows are appended. */
+function stableOrder(selector, rows, keyOf = row => row.name) {
   const order = isInUse(selector) && rowOrders.get(selector);
   const place = row => order.get(keyOf(row)) ?? order.size;
   const ordered = order ? rows.toSorted((a, b) => place(a) - place(b)) : rows;
@@ -102,34 +102,34 @@ function steady(selector, rows, keyOf = row => row.name) {
   return ordered;
 }
 
-// Figures and times
+// Number and time formatting
 
 const orDash = format => value => (value == null ? '–' : format(value));
-const whole = orDash(new Intl.NumberFormat('en', { maximumFractionDigits: 0 }).format);
-const rounded = orDash(value => (value < 10 ? String(Number(value.toPrecision(2))) : whole(value)));
+const integer = orDash(new Intl.NumberFormat('en', { maximumFractionDigits: 0 }).format);
+const rounded = orDash(value => (value < 10 ? String(Number(value.toPrecision(2))) : integer(value)));
 const percent = orDash(share => (share > 0 && share < 0.0001 ? '<0.01\xa0%' : `${rounded(share * 100)}\xa0%`));
-const count = (number, thing) => `${whole(number)} ${thing}${number === 1 ? '' : 's'}`;
+const count = (number, thing) => `${integer(number)} ${thing}${number === 1 ? '' : 's'}`;
 const clock = time => time.slice(11, 19);
 const spaced = name => name.replaceAll('_', ' ');
-/** Leaves an address at the start as it is. */
+/** Capitalizes the first word, unless it is an address. */
 const capital = text => text.replace(/^[a-z](?=[a-z]*( |$))/, letter => letter.toUpperCase());
 const sentence = text => (text.endsWith('.') ? capital(text) : `${capital(text)}.`);
 
-/** Each with its milliseconds, and the amount from which it is used. */
+/** Each unit with its length in milliseconds, and the smallest amount for which it is used. */
 const UNITS = [['d', 86_400_000, 2], ['h', 3_600_000, 1.5], ['min', 60_000, 1.5], ['s', 1000, 1]];
 
 function duration(milliseconds, format = rounded) {
   if (milliseconds == null) return '–';
-  const [unit, size] = UNITS.find(([, size, least]) => milliseconds >= size * least) ?? ['ms', 1];
+  const [unit, size] = UNITS.find(([, size, min]) => milliseconds >= size * min) ?? ['ms', 1];
   return `${format(milliseconds / size)}\xa0${unit}`;
 }
 
-// Small views
+// Small components
 
 const timeTag = (time, text = clock(time)) =>
   tag('time', { datetime: time, title: `${time.slice(0, 10)} ${clock(time)} UTC` }, text);
 
-/** Keeps the writing direction of users' text apart from the sentence around it. */
+/** Isolates the text direction of user-supplied text from the surrounding sentence. */
 const isolated = text => tag('bdi', text);
 const dim = (...children) => tag('span.dim', children);
 
@@ -156,7 +156,7 @@ function mark(name) {
   return tag('svg.mark', { class: colour, viewBox: '0 0 12 12', 'aria-hidden': true }, tag('path', { d }));
 }
 
-/** Opens the pane of `{ member }`, `{ kind }` or `{ kind, name }`, which shows a long name in full. */
+/** Links to the pane of `{ member }`, `{ kind }` or `{ kind, name }`. Long names are truncated. */
 const link = (subject, text) =>
   tag('a', { href: `#${new URLSearchParams(subject)}` }, isolated(text.replace(/^(.{60}).{2,}/su, '$1…')));
 const memberLink = member => link({ member }, member);

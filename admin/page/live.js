@@ -2,21 +2,21 @@
 
 const STALE_AFTER = 5000;
 const READ_TIMEOUT = 8000;
-const ORDER_TIMEOUT = 300_000;
+const COMMAND_TIMEOUT = 300_000;
 
-/** Absolute: a relative URL would inherit `user:password@`, which `fetch` refuses. */
+/** An absolute URL: a relative one would inherit `user:password@`, which `fetch` rejects. */
 const API = `${location.origin}${location.pathname.replace(/\/$/, '')}/api/`;
 
-/** Throws an error for the user to read. It has a `status` if the node has refused. */
+/** Fetches a JSON document. Errors have a user-facing message, and a `status` if the node rejected the request. */
 async function request(path, options = {}, timeout = READ_TIMEOUT) {
-  if (/\/\.\.?(\/|$)/.test(path)) throw new Error('a browser cannot ask for the names "." and ".."');
+  if (/\/\.\.?(\/|$)/.test(path)) throw new Error('a browser cannot request the names "." and ".."');
   const response = await fetch(API + path, { ...options, signal: AbortSignal.timeout(timeout) }).catch(error => {
-    throw new Error(error.name === 'TimeoutError' ? 'this node does not answer' : 'this node cannot be reached');
+    throw new Error(error.name === 'TimeoutError' ? 'this node is not responding' : 'this node cannot be reached');
   });
   const body = await response.json().catch(() => null);
   if (response.ok && body) return body;
   if (body?.error) throw Object.assign(new Error(body.error), { status: response.status });
-  throw new Error(`the answer cannot be read (HTTP ${response.status})`);
+  throw new Error(`invalid response (HTTP ${response.status})`);
 }
 
 function draw() {
@@ -24,8 +24,8 @@ function draw() {
   drawPane();
 }
 
-/** Repeats `load` with a pause, one at a time, while the tab is visible. The returned function skips the pause. */
-function poll(pause, load) {
+/** Calls `load` repeatedly, never concurrently, while the tab is visible. The returned function polls immediately. */
+function poll(interval, load) {
   let timer = setTimeout(run);
   let isRunning = false;
   let isDue = false;
@@ -36,75 +36,77 @@ function poll(pause, load) {
     isRunning = true;
     await load().catch(reportError);
     isRunning = false;
-    timer = setTimeout(run, isDue ? 0 : pause);
+    timer = setTimeout(run, isDue ? 0 : interval);
   }
   document.addEventListener('visibilitychange', run);
   return run;
 }
 
-const expectNews = () => setTimeout(() => {
-  news.isStale = true;
+const startStaleTimer = () => setTimeout(() => {
+  latest.isStale = true;
   draw();
 }, STALE_AFTER);
-let staleTimer = expectNews();
+let staleTimer = startStaleTimer();
 
 const pollCluster = poll(700, async () => {
-  const [hadNews, offered] = [news.cluster && !news.isStale, pane && offer(pane)];
+  const [hadData, offered] = [latest.cluster && !latest.isStale, pane && offer(pane)];
   try {
-    news.session ??= await request('session');
-    Object.assign(news, { cluster: await request('cluster'), error: null, isStale: false });
+    latest.session ??= await request('session');
+    Object.assign(latest, { cluster: await request('cluster'), error: null, isStale: false });
     clearTimeout(staleTimer);
-    staleTimer = expectNews();
-    if (!hadNews) pollHistory();
+    staleTimer = startStaleTimer();
+    if (!hadData) pollHistory();
     if (pane && JSON.stringify(offer(pane)) !== JSON.stringify(offered)) pollPane();
   } catch (error) {
-    news.error = error;
+    latest.error = error;
   }
   draw();
 });
 
 const pollHistory = poll(15_000, async () => {
-  if (!news.cluster) return;
+  if (!latest.cluster) return;
   const history = await request('history').catch(() => null);
-  // A map, since a kind may be named `constructor`.
-  if (history) news.history = { from: history.from, kinds: new Map(Object.entries(history.kinds)) };
+  // A Map, because a kind may be named `constructor`.
+  if (history) latest.history = { from: history.from, kinds: new Map(Object.entries(history.kinds)) };
   draw();
 });
 
 const pollEvents = poll(2000, async () => {
-  if (!wantsAllEvents() && !news.events) return;
-  news.events = wantsAllEvents() ? await request('events').then(({ events }) => events, () => null) : null;
+  if (!wantsAllEvents() && !latest.events) return;
+  latest.events = wantsAllEvents() ? await request('events').then(({ events }) => events, () => null) : null;
   draw();
 });
 
 const pollPane = poll(1500, async () => {
-  // A late answer must not reach a pane that was opened meanwhile.
-  const asked = pane;
-  if (!asked) return;
-  if (asked.name) {
-    Object.assign(asked, await request(grainPath(asked)).then(grain => ({ grain, error: null }), error => ({ error })));
+  // A late response must not update a pane that was opened in the meantime.
+  const target = pane;
+  if (!target) return;
+  if (target.name) {
+    const result = await request(grainPath(target)).then(grain => ({ grain, error: null }), error => ({ error }));
+    Object.assign(target, result);
     drawPane();
   }
-  const { path, obstacle } = offer(asked);
-  if (obstacle || orders.get(asked.key)?.isRunning) return;
-  asked.plan = await request(path).then(
+  const { path, obstacle } = offer(target);
+  if (obstacle || commands.get(target.key)?.isRunning) return;
+  target.plan = await request(path).then(
     ({ text }) => ({ path, text, isPossible: true }),
-    ({ message }) => ({ path, text: `Not possible now: ${message}` }));
+    ({ message }) => ({ path, text: `Not available: ${message}` }));
   drawPane();
 });
 
-async function carryOut(key, order, reason) {
+async function runCommand(key, command, reason) {
   const why = reason.value;
-  orders.set(key, { ...order, isRunning: true, mark: 'draining', text: 'Under way…' });
+  commands.set(key, { ...command, isRunning: true, mark: 'draining', text: 'In progress…' });
   drawPane();
   try {
-    news.session = await request('session');
-    const headers = { 'content-type': 'application/json', 'gristmill-token': news.session.token };
-    const done = await request(order.path, { method: 'POST', headers, body: JSON.stringify({ why }) }, ORDER_TIMEOUT);
-    orders.set(key, { mark: 'well', text: done.text });
+    latest.session = await request('session');
+    const headers = { 'content-type': 'application/json', 'gristmill-token': latest.session.token };
+    const options = { method: 'POST', headers, body: JSON.stringify({ why }) };
+    const done = await request(command.path, options, COMMAND_TIMEOUT);
+    commands.set(key, { mark: 'well', text: done.text });
     if (reason.value === why) reason.value = '';
   } catch ({ status, message }) {
-    orders.set(key, { mark: 'bad', text: `${status < 500 ? 'Refused' : 'It may still happen'}: ${message}` });
+    commands.set(key, { mark: 'bad', text: `${status < 500 ? 'Rejected' : 'Outcome unknown'}: ${message}` });
   }
   if (pane?.key === key) pane.plan = null;
   drawPane();
@@ -115,7 +117,7 @@ async function carryOut(key, order, reason) {
 function navigate() {
   const { member, kind, name } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
   const dialog = byId('pane');
-  if (!orders.get(pane?.key)?.isRunning) orders.delete(pane?.key);
+  if (!commands.get(pane?.key)?.isRunning) commands.delete(pane?.key);
   pane = member ? { member } : kind ? { kind, name } : null;
   // This returns the focus to where it was before the dialog opened.
   if (!pane) dialog.close();
@@ -128,7 +130,7 @@ function navigate() {
   pollPane();
 }
 
-/** It is modal where it covers the overview. */
+/** The dialog is modal on narrow screens, where it covers the overview. */
 function showDialog() {
   byId('pane').close();
   if (narrow.matches) byId('pane').showModal();
@@ -143,9 +145,9 @@ function closePane() {
 byId('search').addEventListener('submit', event => {
   event.preventDefault();
   const query = byId('query').value.trim();
-  if (!query || !news.cluster) return;
+  if (!query || !latest.cluster) return;
   // Both a kind and a name may contain slashes.
-  const known = news.cluster.kinds.findLast(kind => `${query}/`.startsWith(`${kind.name}/`));
+  const known = latest.cluster.kinds.findLast(kind => `${query}/`.startsWith(`${kind.name}/`));
   const kind = known?.name ?? (query.split('/')[0] || query);
   const subject = nodeNamed(query) ? { member: query } : { kind, name: query.slice(kind.length + 1) };
   location.hash = new URLSearchParams(subject);

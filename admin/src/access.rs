@@ -1,8 +1,8 @@
-//! The user of a request, and whether that user may change something.
+//! Authentication, authorization and CSRF protection.
 //!
-//! A browser sends the login with the requests of other sites, too. So a change also needs a token, in a header and in
-//! a cookie: other sites can neither read it nor set the header. No server has to remember it, so that a load balancer
-//! may choose another node for each request.
+//! A browser also attaches credentials to cross-site requests. A command therefore needs a token in both a header and a
+//! cookie (double-submit cookie): other sites can neither read the token nor set the header. The scheme is stateless,
+//! so a load balancer may send each request to a different node.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,22 +18,22 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use sha2::{Digest as _, Sha256};
 
-use crate::refusal::Refusal;
+use crate::error::ApiError;
 
-/// The name of the header and of the cookie.
+/// The name of both the header and the cookie that carry the CSRF token.
 pub(crate) const TOKEN: &str = "gristmill-token";
 
-/// What a user may do.
+/// A user's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Sees everything, the names of grains and the texts of errors included.
+    /// Has read access to everything, including grain names and error messages.
     Viewer,
-    /// Also drains members and ends grains.
+    /// Can also drain members and deactivate grains.
     Operator,
 }
 
-/// The user of a request.
+/// The authenticated user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     pub(crate) name: String,
@@ -41,7 +41,7 @@ pub struct User {
 }
 
 impl User {
-    /// The name stands in the event of each change that this user makes.
+    /// Creates a user. The name is recorded in the event log with each command that the user issues.
     pub fn new(name: impl Into<String>, role: Role) -> Self {
         Self { name: name.into(), role }
     }
@@ -51,11 +51,11 @@ type Login = dyn Fn(&Parts) -> Option<User> + Send + Sync;
 
 #[derive(Default)]
 pub(crate) struct Access {
-    /// With the hash of `name:password`: the time that a comparison of hashes takes tells nothing of a password.
+    /// Each user with the hash of `name:password`. Comparing hashes leaks nothing about a password through timing.
     users: Vec<(User, [u8; 32])>,
     pub(crate) invalid_user: Option<String>,
     pub(crate) login: Option<Box<Login>>,
-    /// Whether it listens on localhost.
+    /// True if the server listens on a loopback address.
     pub(crate) is_local: bool,
 }
 
@@ -75,7 +75,7 @@ impl Access {
 
     fn user(&self, request: &Parts) -> Option<User> {
         if !self.has_login() {
-            return (self.is_local && names_localhost(request)).then(|| User::new("localhost", Role::Operator));
+            return (self.is_local && host_is_localhost(request)).then(|| User::new("localhost", Role::Operator));
         }
         self.login.as_ref().and_then(|login| login(request)).or_else(|| self.basic(&request.headers))
     }
@@ -88,42 +88,42 @@ impl Access {
     }
 }
 
-/// Lets a request pass with its [`User`] as an extension, or refuses it.
+/// Rejects an unauthorized request, or forwards it with its [`User`] as an extension.
 pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let (mut request, body) = request.into_parts();
     let Some(user) = access.user(&request) else {
         let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="Gristmill", charset="UTF-8""#)];
         let why = if access.has_login() {
-            "the login is missing or wrong"
+            "missing or invalid credentials"
         } else {
-            "without a login it has to be called as localhost"
+            "no authentication is configured, so the request's host must be localhost"
         };
-        return (access.users.first().map(|_| challenge), Refusal::new(StatusCode::UNAUTHORIZED, why)).into_response();
+        return (access.users.first().map(|_| challenge), ApiError::new(StatusCode::UNAUTHORIZED, why)).into_response();
     };
     if !request.method.is_safe()
-        && let Err(why) = may_change(&user, &request.headers)
+        && let Err(why) = authorize_command(&user, &request.headers)
     {
-        return Refusal::new(StatusCode::FORBIDDEN, why).into_response();
+        return ApiError::new(StatusCode::FORBIDDEN, why).into_response();
     }
     request.extensions.insert(user);
     next.run(Request::from_parts(request, body)).await
 }
 
-fn may_change(user: &User, headers: &HeaderMap) -> Result<(), &'static str> {
+fn authorize_command(user: &User, headers: &HeaderMap) -> Result<(), &'static str> {
     if user.role != Role::Operator {
-        return Err("this user may look, but not operate");
+        return Err("this user has read-only access");
     }
-    // This holds even in a server that allows other sites everything with CORS.
+    // This check applies even if the enclosing server has a permissive CORS policy.
     if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin") {
-        return Err("another site may change nothing");
+        return Err("cross-site commands are not allowed");
     }
     match (headers.get(TOKEN), token(headers)) {
         (Some(header), Some(cookie)) if header == cookie => Ok(()),
-        _ => Err("send the token of api/session as the header and the cookie gristmill-token"),
+        _ => Err("invalid CSRF token: send the token from api/session as the gristmill-token header and cookie"),
     }
 }
 
-/// The one in the cookie.
+/// Returns the CSRF token in the request's cookie.
 pub(crate) fn token(headers: &HeaderMap) -> Option<&str> {
     let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
     let mut tokens = cookies.filter_map(|it| str::from_utf8(it).ok()?.trim().strip_prefix(TOKEN)?.strip_prefix('='));
@@ -134,9 +134,9 @@ pub(crate) fn random_token() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Another site can let its own name stand for 127.0.0.1 (DNS rebinding), but that name is then in the request.
-/// A host in the request target takes precedence over the header (RFC 9112, 3.2.2).
-fn names_localhost(request: &Parts) -> bool {
+/// Guards against DNS rebinding: another site can point its own name at 127.0.0.1, but the request then carries that
+/// name. A host in the request target takes precedence over the header (RFC 9112, 3.2.2).
+fn host_is_localhost(request: &Parts) -> bool {
     let host = request.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     request.uri.authority().or(host.as_ref()).map(Authority::host).is_some_and(|host| {
         host.eq_ignore_ascii_case("localhost")

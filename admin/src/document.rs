@@ -1,34 +1,35 @@
-//! The JSON that the page and the command line read, made from a [`Survey`]. `docs/admin.md` describes it.
+//! The JSON documents that the dashboard and the CLI read, built from a [`ClusterView`]. See `docs/admin.md`.
 //!
-//! Sentences are made here, so that both say the same. Programs depend on the fields: add some, and change none.
+//! Human-readable messages are composed here, so that both front ends show the same text. Programs depend on the
+//! fields: add new ones, but never change existing ones.
 
+mod format;
 mod grain;
 mod kinds;
 mod members;
 mod problems;
-mod words;
 
 use gristmill::report::Subject;
 use serde_json::{Value, json};
 
+pub(crate) use self::format::count;
+use self::format::{level, time};
 pub(crate) use self::grain::grain;
 pub(crate) use self::kinds::history;
-pub(crate) use self::words::count;
-use self::words::{level, time};
-use crate::survey::{Event, Survey};
+use crate::view::{ClusterView, Event};
 
-/// Events in the document of the cluster.
-const EVENTS: usize = 50;
+/// The maximum number of events in the cluster document.
+const MAX_EVENTS: usize = 50;
 
-pub(crate) fn cluster(name: &str, survey: &Survey) -> Value {
-    let (members, (kinds, all)) = (members::all(survey), kinds::all(survey));
-    let problems = problems::all(survey, &members, &kinds);
+pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
+    let (members, (kinds, all)) = (members::all(view), kinds::all(view));
+    let problems = problems::all(view, &members, &kinds);
     let rows =
         |clients| members.iter().filter(|it| it.is_client() == clients).map(members::Row::json).collect::<Value>();
     json!({
-        "at": time(survey.at),
+        "at": time(view.at),
         "cluster": name,
-        "seen_by": survey.seen_by,
+        "seen_by": view.seen_by,
         "level": problems.first().map_or("well", |worst| level(worst.level)),
         "headline": problems::headline(&problems, &members),
         "problems": problems.iter().map(problems::Problem::json).collect::<Value>(),
@@ -36,12 +37,12 @@ pub(crate) fn cluster(name: &str, survey: &Survey) -> Value {
         "clients": rows(true),
         "all": all.json(),
         "kinds": kinds.iter().map(kinds::Kind::json).collect::<Value>(),
-        "events": events(survey, EVENTS),
+        "events": events(view, MAX_EVENTS),
     })
 }
 
-/// Newest first.
-pub(crate) fn events(survey: &Survey, most: usize) -> Value {
+/// Returns up to `limit` events, newest first.
+pub(crate) fn events(view: &ClusterView, limit: usize) -> Value {
     let event = |Event { id, note, .. }: &Event| {
         let topic = match note.subject() {
             Subject::Grains => "grains",
@@ -54,9 +55,9 @@ pub(crate) fn events(survey: &Survey, most: usize) -> Value {
             "topic": topic,
             "level": level(note.level()),
             "who": note.about,
-            "text": survey.with_names(&note.text),
-            "why": survey.with_names(&note.why),
+            "text": view.with_names(&note.text),
+            "why": view.with_names(&note.why),
         })
     };
-    survey.events.newest_first().take(most).map(event).collect()
+    view.events.newest_first().take(limit).map(event).collect()
 }

@@ -1,4 +1,5 @@
-//! A page, metrics and health checks for a Gristmill node. The page shows the whole cluster, from a member or a client.
+//! A dashboard, Prometheus metrics and health checks for a Gristmill node. The dashboard shows the entire cluster,
+//! whether it is served by a member or by a client.
 //!
 //! ```
 //! use gristmill::{ClusterActor, ClusterConfig};
@@ -14,23 +15,23 @@
 //! # }
 //! ```
 //!
-//! | path | what | needs |
+//! | path | purpose | requires |
 //! | --- | --- | --- |
-//! | `/livez`, `/readyz` | whether the process should go on, and whether it serves | nothing |
-//! | `/`, `/metrics`, `GET /api/…` | the page, metrics for Prometheus, JSON documents | a [`Role::Viewer`] |
-//! | `POST /api/…` | drains a member, lets it host again, ends a grain | a [`Role::Operator`] and a token |
+//! | `/livez`, `/readyz` (aliases: `/alive`, `/ready`) | liveness and readiness probes | nothing |
+//! | `/`, `/metrics`, `GET /api/…` | dashboard, Prometheus metrics, JSON API | [`Role::Viewer`] |
+//! | `POST /api/…` | drain a member, resume hosting, deactivate a grain | [`Role::Operator`] and a CSRF token |
 //!
-//! Nothing runs between requests. `docs/operations/monitoring.md` in the repository says what to look at, and `docs/admin.md`
-//! lists the documents and the metrics.
+//! The server does no background work between requests. In the repository, `docs/operations/monitoring.md` is the
+//! monitoring guide, and `docs/admin.md` is the API and metrics reference.
 
 mod access;
+mod commands;
 mod document;
+mod error;
 mod metrics;
-mod orders;
-mod refusal;
 mod routes;
-mod served;
-mod survey;
+mod state;
+mod view;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,81 +45,85 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 pub use crate::access::{Role, User};
-use crate::served::Served;
+use crate::state::AdminState;
 
-/// Serves on a [port of its own](Self::serve), or [in your server](Self::router). It is made from the configuration, so
-/// that it answers before the node has joined.
+/// The admin server's builder. It serves on a [dedicated port](Self::serve) or [inside your own server](Self::router).
+/// It needs only the configuration, so it can respond before the node has joined.
 #[derive(Debug)]
-#[must_use = "it does nothing until it is served"]
+#[must_use = "does nothing until `serve` or `router` is called"]
 pub struct Admin {
-    served: Served,
+    state: AdminState,
     access: Access,
 }
 
-/// A running server. Dropping it leaves it running.
+/// A handle to a running admin server. Dropping it does not stop the server.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
-    end: CancellationToken,
+    shutdown: CancellationToken,
     task: JoinHandle<std::io::Result<()>>,
 }
 
-/// Why nothing is served.
+/// The reason why the admin server could not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
     /// The port is in use, or the address is not local.
     #[error("cannot listen on {address:?}: {source}")]
     Listen {
-        /// As it was given.
+        /// The address that was passed to [`Admin::serve`].
         address: String,
-        /// The error of the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// It could be reached from other hosts, and has no login.
-    #[error("only a port on localhost needs no login: add a user(), or a login() of your own")]
+    /// No authentication is configured, but the server may be reachable from other hosts.
+    #[error("authentication is required except on a localhost port: call user() or login()")]
     NoLogin,
-    /// The name or the password is empty, or the name has a colon.
-    #[error("the user {0:?} needs a name without a colon, and a password: is the file or variable filled?")]
+    /// The user name or the password is empty, or the name contains a colon.
+    #[error("invalid user {0:?}: the name and the password must not be empty, and the name must not contain a colon")]
     InvalidUser(String),
 }
 
 impl Admin {
-    /// For the node that is started with this configuration, or with a clone of it.
+    /// Creates an admin server for the node that is started with this configuration, or with a clone of it.
     pub fn new(config: &ClusterConfig) -> Self {
-        Self { served: Served::new(config), access: Access::default() }
+        Self { state: AdminState::new(config), access: Access::default() }
     }
 
-    /// Lets a user log in with HTTP basic authentication. Spaces and newlines around the password do not count.
+    /// Adds a user for HTTP basic authentication. Whitespace around the password is ignored.
     ///
-    /// Take a random password, since attempts are not limited. It is readable on the way unless a proxy adds TLS.
+    /// Use a random password, because login attempts are not rate-limited. The password is sent in clear text unless a
+    /// proxy adds TLS.
     pub fn user(mut self, name: impl Into<String>, password: impl AsRef<str>, role: Role) -> Self {
         self.access.add_user(User::new(name, role), password.as_ref());
         self
     }
 
-    /// Lets your function say who has made a request: by a header, or by an extension that your middleware has added.
-    /// If it returns none, the [users](Self::user) are tried.
+    /// Sets a custom authentication function. It identifies the user of a request, for example from a header or from an
+    /// extension that your middleware has added. If it returns `None`, the configured [users](Self::user) are tried.
+    #[doc(alias = "authentication")]
     pub fn login(mut self, login: impl Fn(&Parts) -> Option<User> + Send + Sync + 'static) -> Self {
         self.access.login = Some(Box::new(login));
         self
     }
 
-    /// Listens at `host:port`. On localhost and without any login, each request may look and operate.
+    /// Listens on `host:port`. On a loopback address with no authentication configured, every request has the operator
+    /// role.
     ///
     /// # Errors
     /// See [`AdminError`].
     pub async fn serve(mut self, address: impl AsRef<str>) -> Result<Server, AdminError> {
         let failed = |source| AdminError::Listen { address: address.as_ref().into(), source };
         let listener = TcpListener::bind(address.as_ref().trim()).await.map_err(failed)?;
-        let (address, end) = (listener.local_addr().map_err(failed)?, CancellationToken::new());
+        let (address, shutdown) = (listener.local_addr().map_err(failed)?, CancellationToken::new());
         self.access.is_local = address.ip().is_loopback();
-        let serving = axum::serve(listener, self.router::<()>()?).with_graceful_shutdown(end.clone().cancelled_owned());
-        Ok(Server { address, end, task: tokio::spawn(serving.into_future()) })
+        let serving =
+            axum::serve(listener, self.router::<()>()?).with_graceful_shutdown(shutdown.clone().cancelled_owned());
+        Ok(Server { address, shutdown, task: tokio::spawn(serving.into_future()) })
     }
 
-    /// The routes for your own server of axum 0.8, under any path. They always need a login. A later axum will get a
-    /// method beside this one.
+    /// Returns the routes for your own axum 0.8 server, to be mounted under any path. They always require
+    /// authentication. Later axum versions will get a separate method.
     ///
     /// ```
     /// use gristmill_admin::{Admin, User};
@@ -135,21 +140,21 @@ impl Admin {
         match &self.access.invalid_user {
             Some(name) => Err(AdminError::InvalidUser(name.clone())),
             None if !self.access.is_local && !self.access.has_login() => Err(AdminError::NoLogin),
-            None => Ok(routes::all(self.access).with_state(Arc::new(self.served))),
+            None => Ok(routes::all(self.access).with_state(Arc::new(self.state))),
         }
     }
 }
 
 impl Server {
-    /// Where it listens.
+    /// The address that the server listens on.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Frees the port, and waits for the requests under way.
+    /// Closes the port and waits for the requests in flight.
     pub async fn stop(self) {
-        self.end.cancel();
+        self.shutdown.cancel();
         drop(self.task.await);
     }
 }

@@ -1,4 +1,4 @@
-//! The counters of this node alone, read at each scrape. `docs/admin.md` lists them.
+//! The metrics of the local node, read on each scrape. `docs/admin.md` lists them.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -13,8 +13,8 @@ use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
-use crate::refusal::Refusal;
-use crate::served::State;
+use crate::error::ApiError;
+use crate::state::SharedState;
 
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -23,26 +23,26 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 struct Scrape {
     cluster: String,
     is_ready: bool,
-    /// None while the node does not run.
+    /// `None` while the node is not running.
     report: Option<NodeReport>,
     snapshot: Option<MetricsSnapshot>,
 }
 
-pub(crate) async fn scrape(served: State, headers: HeaderMap) -> Result<impl IntoResponse, Refusal> {
+pub(crate) async fn scrape(state: SharedState, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
     let mut scrape =
-        Scrape { cluster: served.cluster.clone(), is_ready: served.health.ready().is_ok(), ..Scrape::default() };
-    if let Ok(context) = served.context() {
+        Scrape { cluster: state.cluster.clone(), is_ready: state.health.ready().is_ok(), ..Scrape::default() };
+    if let Ok(context) = state.context() {
         (scrape.report, scrape.snapshot) = (Some(context.report(Wanted::default()).await), context.metrics().ok());
     }
     let (mut registry, mut body) = (Registry::with_prefix("gristmill"), String::new());
     registry.register_collector(Box::new(scrape));
-    text::encode(&mut body, &registry).map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+    text::encode(&mut body, &registry).map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     let (content_type, body) =
         if prefers_openmetrics(&headers) { (OPENMETRICS, body) } else { (PROMETHEUS_TEXT, prometheus_text(&body)) };
     Ok(([(CONTENT_TYPE, content_type), (VARY, "accept")], body))
 }
 
-/// Whether the client names OpenMetrics, with a weight that is not below that of plain text.
+/// Returns true if the client explicitly accepts OpenMetrics, with at least the weight of plain text.
 fn prefers_openmetrics(headers: &HeaderMap) -> bool {
     let weight = |media_type: &str| {
         let ranges = headers.get_all(ACCEPT).iter().filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(','));
@@ -57,7 +57,8 @@ fn prefers_openmetrics(headers: &HeaderMap) -> bool {
     openmetrics > 0.0 && openmetrics >= weight("text/plain")
 }
 
-/// The formats differ in one point that matters here: in `HELP` and `TYPE`, OpenMetrics omits a counter's `_total`.
+/// Converts OpenMetrics to the Prometheus text format. Only one difference matters here: OpenMetrics omits a counter's
+/// `_total` suffix in `HELP` and `TYPE`.
 fn prometheus_text(openmetrics: &str) -> String {
     let counters: HashSet<_> =
         openmetrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
@@ -73,27 +74,27 @@ fn prometheus_text(openmetrics: &str) -> String {
 impl Collector for Scrape {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let out = &mut out;
-        single(out, "ready", Gauge, "1 if this node has joined and serves.", self.is_ready.into())?;
+        single(out, "ready", Gauge, "1 if this node has joined and is ready to serve.", self.is_ready.into())?;
         let Some(report) = &self.report else { return Ok(()) };
         let labels = [("name", &*self.cluster), ("version", &*report.version)];
-        let help = "Always 1. Names the cluster, and the version of the program.";
+        let help = "Always 1. The labels give the cluster name and the application version.";
         out.encode_descriptor("info", help, None, Gauge)?.encode_family(&labels)?.encode_gauge(&1_u64)?;
-        single(out, "drained", Gauge, "1 if this member was drained.", report.is_drained.into())?;
+        single(out, "drained", Gauge, "1 if this member is drained.", report.is_drained.into())?;
         single(
             out,
             "warnings",
             Gauge,
-            "Problems with settings, certificates or the database.",
+            "Current warnings about settings, certificates or the database.",
             report.warnings.len() as f64,
         )?;
+        single(out, "pauses", Counter, "Times this node stalled for 100 ms or more.", report.pauses.count as f64)?;
         single(
             out,
-            "pauses",
+            "paused_seconds",
             Counter,
-            "Times that this node stood still for 100 ms or more.",
-            report.pauses.count as f64,
+            "Total duration of this node's stalls.",
+            report.pauses.total as f64 / 1e3,
         )?;
-        single(out, "paused_seconds", Counter, "The length of these pauses.", report.pauses.total as f64 / 1e3)?;
         by_kind(out, report)?;
         for metric in self.snapshot.iter().flat_map(MetricsSnapshot::iter) {
             let name = if metric.name.ends_with(metric.unit) {
@@ -114,18 +115,18 @@ impl Collector for Scrape {
 }
 
 fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result {
-    let mut grains = out.encode_descriptor("grains", "Grains that are active on this member.", None, Gauge)?;
+    let mut grains = out.encode_descriptor("grains", "Active grains on this member.", None, Gauge)?;
     for (kind, count) in &report.grains {
         grains.encode_family(&[("kind", &**kind)])?.encode_gauge(count)?;
     }
-    let mut calls = out.encode_descriptor("calls", "Calls of this node that have ended.", None, Counter)?;
+    let mut calls = out.encode_descriptor("calls", "Completed calls made by this node.", None, Counter)?;
     for (kind, counts) in &report.calls {
         for outcome in Outcome::ALL {
             let labels = [("kind", &**kind), ("outcome", outcome.name())];
             calls.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&counts.of(*outcome), None)?;
         }
     }
-    let help = "How long the calls of this node took, retries included.";
+    let help = "Latency of the calls made by this node, including retries.";
     let mut times = out.encode_descriptor("call_duration_seconds", help, None, Histogram)?;
     for (kind, counts) in &report.calls {
         let buckets =
@@ -137,9 +138,9 @@ fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result 
     Ok(())
 }
 
-fn single(out: &mut DescriptorEncoder<'_>, name: &str, sort: MetricType, help: &str, value: f64) -> fmt::Result {
-    let mut metric = out.encode_descriptor(name, help, None, sort)?;
-    match sort {
+fn single(out: &mut DescriptorEncoder<'_>, name: &str, metric_type: MetricType, help: &str, value: f64) -> fmt::Result {
+    let mut metric = out.encode_descriptor(name, help, None, metric_type)?;
+    match metric_type {
         Counter => metric.encode_counter::<NoLabelSet, _, f64>(&value, None),
         _ => metric.encode_gauge(&value),
     }

@@ -12,25 +12,29 @@ use gristmill::{ClusterIdentity, Unhealthy};
 use serde_json::{Value, json};
 
 use crate::access::{Access, Role, TOKEN, User, guard, random_token, token};
-use crate::refusal::Refusal;
-use crate::served::{Served, State};
-use crate::{document, metrics, orders};
+use crate::error::ApiError;
+use crate::state::{AdminState, SharedState};
+use crate::{commands, document, metrics};
 
-pub(crate) fn all(access: Access) -> Router<Arc<Served>> {
+pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
+    let liveness = get(async |state: SharedState| health(state.health.alive()));
+    let readiness = get(async |state: SharedState| health(state.health.ready()));
     Router::new()
-        .route("/", get(page))
+        .route("/", get(dashboard))
         .route("/metrics", get(metrics::scrape))
         .route("/api/session", get(session))
         .route("/api/cluster", get(cluster))
         .route("/api/events", get(events))
         .route("/api/history", get(history))
         .route("/api/grains/{kind}/{name}", get(grain))
-        .route("/api/grains/{kind}/{name}/end", get(orders::plan_end).post(orders::end))
-        .route("/api/members/{member}/drain", get(orders::plan_drain).post(orders::drain))
-        .route("/api/members/{member}/host", get(orders::plan_host).post(orders::host))
+        .route("/api/grains/{kind}/{name}/end", get(commands::plan_deactivate).post(commands::deactivate))
+        .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))
+        .route("/api/members/{member}/host", get(commands::plan_host).post(commands::host))
         .route_layer(from_fn_with_state(Arc::new(access), guard))
-        .route("/livez", get(async |served: State| health(served.health.alive())))
-        .route("/readyz", get(async |served: State| health(served.health.ready())))
+        .route("/livez", liveness.clone())
+        .route("/alive", liveness)
+        .route("/readyz", readiness.clone())
+        .route("/ready", readiness)
         .route_layer(map_response(async |it: Response| {
             ([(CACHE_CONTROL, "no-store"), (X_CONTENT_TYPE_OPTIONS, "nosniff")], it)
         }))
@@ -43,8 +47,9 @@ fn health(health: Result<(), Unhealthy>) -> (StatusCode, Json<Value>) {
     }
 }
 
-/// In one piece, so that it works under any path, with or without a slash at its end.
-async fn page() -> impl IntoResponse {
+/// Inlines the style sheet and the scripts, so that the dashboard works under any path, with or without a trailing
+/// slash.
+async fn dashboard() -> impl IntoResponse {
     const STYLE: &str = include_str!("../page/style.css");
     const SCRIPT: &str = concat!(
         include_str!("../page/elements.js"),
@@ -63,30 +68,31 @@ async fn page() -> impl IntoResponse {
     ([(CONTENT_SECURITY_POLICY, policy)], Html(include_str!("../page/index.html").replacen("</head>", &parts, 1)))
 }
 
-async fn session(served: State, Extension(user): Extension<User>, headers: HeaderMap) -> impl IntoResponse {
+async fn session(state: SharedState, Extension(user): Extension<User>, headers: HeaderMap) -> impl IntoResponse {
     let token = token(&headers).map_or_else(random_token, str::to_owned);
-    let session = json!({ "cluster": served.cluster, "user": user.name, "may_operate": user.role == Role::Operator, "token": token });
+    let may_operate = user.role == Role::Operator;
+    let session = json!({ "cluster": state.cluster, "user": user.name, "may_operate": may_operate, "token": token });
     ([(SET_COOKIE, format!("{TOKEN}={token}; HttpOnly; SameSite=Strict"))], Json(session))
 }
 
-async fn cluster(served: State) -> Result<Json<Value>, Refusal> {
-    Ok(Json(document::cluster(&served.cluster, &*served.survey().await?)))
+async fn cluster(state: SharedState) -> Result<Json<Value>, ApiError> {
+    Ok(Json(document::cluster(&state.cluster, &*state.view().await?)))
 }
 
-async fn events(served: State) -> Result<Json<Value>, Refusal> {
-    Ok(Json(json!({ "events": document::events(&*served.survey().await?, usize::MAX) })))
+async fn events(state: SharedState) -> Result<Json<Value>, ApiError> {
+    Ok(Json(json!({ "events": document::events(&*state.view().await?, usize::MAX) })))
 }
 
-async fn history(served: State) -> Result<Json<Value>, Refusal> {
-    Ok(Json(document::history(&*served.survey().await?)))
+async fn history(state: SharedState) -> Result<Json<Value>, ApiError> {
+    Ok(Json(document::history(&*state.view().await?)))
 }
 
-async fn grain(served: State, Path(grain): Path<(String, String)>) -> Result<Json<Value>, Refusal> {
-    let (context, grain) = (served.context()?, ClusterIdentity::from(grain));
+async fn grain(state: SharedState, Path(grain): Path<(String, String)>) -> Result<Json<Value>, ApiError> {
+    let (context, grain) = (state.context()?, ClusterIdentity::from(grain));
     let report = context.grain_report(&grain).await;
     let owner = match (context.owner(&grain), &report) {
         (None, Err(error)) | (_, Err(error @ ReportError::InvalidIdentity(_))) => return Err(error.clone().into()),
         (owner, _) => owner.map(|owner| owner.address.to_string()),
     };
-    Ok(Json(document::grain(&grain, owner, report, &*served.survey().await?)))
+    Ok(Json(document::grain(&grain, owner, report, &*state.view().await?)))
 }

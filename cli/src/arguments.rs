@@ -1,18 +1,18 @@
-//! Commands and options. Their comments are the text of `--help`.
+//! Commands and options. Their doc comments are the `--help` text.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use crate::error::EXIT_CODES;
-use crate::server::segment;
+use crate::format::segment;
 
-/// Looks at a Gristmill cluster and operates it, through the admin server of any of its nodes
+/// Monitor and operate a Gristmill cluster through the admin server of any node
 #[derive(Parser)]
 #[command(name = "gristmill", version, after_help = EXIT_CODES)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Print one JSON document; with --follow, a line for each event
+    /// Print one JSON document, or with --follow one line per event
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(flatten, next_help_heading = "Connection")]
@@ -21,72 +21,72 @@ pub(crate) struct Arguments {
 
 #[derive(Args)]
 pub(crate) struct Connection {
-    /// The address of the admin page, with its path if it has one
+    /// URL of the admin server, including any path prefix
     #[arg(long, global = true, env = "GRISTMILL_URL", hide_env_values = true, default_value = "http://127.0.0.1:7780")]
     pub(crate) url: String,
-    /// Log in as this user, with the password in GRISTMILL_PASSWORD
+    /// Authenticate as this user, with the password from GRISTMILL_PASSWORD
     #[arg(long, global = true, env = "GRISTMILL_USER", hide_env_values = true)]
     pub(crate) user: Option<String>,
-    /// Send this header, for a login of your own; may be repeated
+    /// Send an extra header, for custom authentication; may be repeated
     #[arg(long = "header", global = true, value_name = "NAME: VALUE")]
     pub(crate) headers: Vec<String>,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Say whether all is well, and what is wrong if not
+    /// Show cluster health, current problems and statistics per kind
     Status,
     /// List the members and their clients
     Members,
-    /// List the last errors of each kind, with their grains
+    /// List recent errors by kind and grain
     Errors,
-    /// Show where a grain lives, its errors, reminders and stored calls
+    /// Show a grain's location, errors, reminders and durable calls
     Grain {
-        /// Such as account/alice
+        /// The grain, such as account/alice
         #[arg(value_name = "KIND/NAME", value_parser = Grain::parse)]
         grain: Grain,
     },
-    /// List the last events, oldest first
+    /// List recent events, oldest first
     Events {
-        /// Go on printing new events
+        /// Keep printing new events
         #[arg(long, short)]
         follow: bool,
     },
-    /// Have a member hand over its grains, and host none
+    /// Move all grains off a member and stop hosting on it
     Drain {
-        /// Its address or its id
+        /// The member's address or id
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         member: String,
-        /// Cut off the grains that still run after this time; the plan names the default
+        /// Abort grains still running after this grace period; --dry-run shows the default
         #[arg(long, value_name = "SECONDS")]
         grace: Option<u32>,
         #[command(flatten)]
-        terms: Terms,
+        options: OperationOptions,
     },
-    /// Have a drained member host grains again
+    /// Resume hosting grains on a drained member
     Host {
-        /// Its address or its id
+        /// The member's address or id
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         member: String,
         #[command(flatten)]
-        terms: Terms,
+        options: OperationOptions,
     },
-    /// End the activation of a grain; the next call starts it again
+    /// Deactivate a grain; the next call reactivates it
     End {
-        /// Such as account/alice
+        /// The grain, such as account/alice
         #[arg(value_name = "KIND/NAME", value_parser = Grain::parse)]
         grain: Grain,
         #[command(flatten)]
-        terms: Terms,
+        options: OperationOptions,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Terms {
-    /// The reason, for the event that the change leaves
+pub(crate) struct OperationOptions {
+    /// Reason to record in the event log
     #[arg(long, value_name = "TEXT")]
     pub(crate) why: Option<String>,
-    /// Do not ask; required outside a terminal
+    /// Skip the confirmation prompt; required outside a terminal
     #[arg(long, short)]
     pub(crate) yes: bool,
     /// Only print what would happen
@@ -107,7 +107,7 @@ impl Grain {
 
     fn parse(text: &str) -> Result<Self, &'static str> {
         let parts = text.split_once('/').filter(|(kind, name)| !kind.is_empty() && !name.is_empty());
-        let (kind, name) = parts.ok_or("write the kind, a slash and the name, as in account/alice")?;
+        let (kind, name) = parts.ok_or("expected KIND/NAME, such as account/alice")?;
         Ok(Self { kind: kind.into(), name: name.into() })
     }
 }

@@ -1,13 +1,13 @@
-//! Why a command has failed, what to do about it, and its exit code. Scripts depend on the codes.
+//! Command errors, each with advice and an exit code. Scripts depend on the exit codes.
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done; for status: all is well
+  0  success; for status: the cluster is healthy
   1  the cluster has problems (status)
-  2  wrong usage, or not confirmed
-  3  no answer; a change may have begun
-  4  the login was refused
-  5  refused, or not found";
+  2  usage error, or not confirmed
+  3  no response; the operation may have started
+  4  access denied
+  5  rejected, or not found";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommandError {
@@ -17,27 +17,27 @@ pub(crate) enum CommandError {
     NotConfirmed,
     #[error("cannot write the output: {0}")]
     Output(#[source] std::io::Error),
-    #[error("no answer from {url}: {why}. Check --url or GRISTMILL_URL, or try another node.")]
-    NoAnswer { url: String, why: String },
-    #[error("the node cannot answer: {0}. Try again, or ask another node with --url.")]
+    #[error("no response from {url}: {why}. Check --url or GRISTMILL_URL, or try another node.")]
+    NoResponse { url: String, why: String },
+    #[error("the node is unavailable: {0}. Try again, or use another node with --url.")]
     Unavailable(String),
-    #[error("the change may have begun: {0}. Look at `gristmill events` before you repeat it.")]
-    MayHaveBegun(String),
-    #[error("the login was refused: {0}. Check --user and GRISTMILL_PASSWORD, or --header.")]
-    Login(String),
+    #[error("the operation may have started: {0}. Check `gristmill events` before you retry.")]
+    UnknownOutcome(String),
+    #[error("access denied: {0}. Check --user and GRISTMILL_PASSWORD, or --header.")]
+    AccessDenied(String),
     #[error("not found: {0}. `gristmill members` lists the members, and `gristmill status` the kinds.")]
     NotFound(String),
-    #[error("refused: {0}. Nothing has changed.")]
-    Refused(String),
+    #[error("rejected: {0}. Nothing has changed.")]
+    Rejected(String),
 }
 
 impl CommandError {
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::NotConfirmed | Self::Output(_) => 2,
-            Self::NoAnswer { .. } | Self::Unavailable(_) | Self::MayHaveBegun(_) => 3,
-            Self::Login(_) => 4,
-            Self::NotFound(_) | Self::Refused(_) => 5,
+            Self::NoResponse { .. } | Self::Unavailable(_) | Self::UnknownOutcome(_) => 3,
+            Self::AccessDenied(_) => 4,
+            Self::NotFound(_) | Self::Rejected(_) => 5,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Prints events as they come.
+//! Prints events as they occur.
 
 use std::collections::HashSet;
 use std::thread::sleep;
@@ -6,50 +6,50 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::client::AdminClient;
 use crate::error::CommandError;
-use crate::output::{Output, note};
-use crate::server::Server;
-use crate::show;
-use crate::words::text;
+use crate::format::text;
+use crate::output::{Output, print_stderr};
+use crate::render;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With more ids than this, those that the server no longer lists are forgotten. Not earlier, since a server that has
-/// restarted may list only some events at first.
-const REMEMBERED: usize = 10_000;
+/// Above this many ids, those that the server no longer lists are dropped. Pruning earlier would print duplicates,
+/// because a restarted server may list only some events at first.
+const MAX_SEEN_IDS: usize = 10_000;
 
-/// Runs until the output is closed. The first request is not repeated, so that a wrong URL is an error.
-pub(crate) fn follow(server: &Server, out: &mut Output) -> Result<(), CommandError> {
+/// Runs until the output is closed. The first request is not retried, so that a wrong URL is an error.
+pub(crate) fn follow(client: &AdminClient, out: &mut Output) -> Result<(), CommandError> {
     let id = |event: &Value| text(&event["id"]);
-    let (mut events, mut printed) = (server.events()?, HashSet::new());
+    let (mut events, mut printed) = (client.events()?, HashSet::new());
     loop {
         for event in events.iter().filter(|event| printed.insert(id(event))) {
-            out.print(event, show::event)?;
+            out.print(event, render::event)?;
         }
         if out.is_closed() {
             return Ok(());
         }
-        if printed.len() > REMEMBERED {
+        if printed.len() > MAX_SEEN_IDS {
             printed = events.iter().map(id).collect();
         }
-        events = next(server)?;
+        events = next(client)?;
     }
 }
 
-fn next(server: &Server) -> Result<Vec<Value>, CommandError> {
-    let mut is_away = false;
+fn next(client: &AdminClient) -> Result<Vec<Value>, CommandError> {
+    let mut is_unreachable = false;
     loop {
-        sleep(INTERVAL);
-        match server.events() {
-            Err(CommandError::NoAnswer { why, .. } | CommandError::Unavailable(why)) => {
-                if !is_away {
-                    note(&format!("No answer: {why}. Trying again each second."));
+        sleep(POLL_INTERVAL);
+        match client.events() {
+            Err(CommandError::NoResponse { why, .. } | CommandError::Unavailable(why)) => {
+                if !is_unreachable {
+                    print_stderr(&format!("No response: {why}. Retrying every second."));
                 }
-                is_away = true;
+                is_unreachable = true;
             }
             answer => {
-                if is_away {
-                    note("The server answers again.");
+                if is_unreachable {
+                    print_stderr("The server is responding again.");
                 }
                 return answer;
             }

@@ -1,17 +1,17 @@
-//! The command line for a Gristmill cluster. It reads the JSON of `gristmill-admin`, as the page does.
+//! The command-line interface for a Gristmill cluster. Like the dashboard, it uses the JSON API of `gristmill-admin`.
 //!
-//! The server makes the sentences. Unknown fields are ignored and missing ones are left out, so that the versions of
-//! both may differ.
+//! The server composes the messages. Unknown fields are ignored and missing ones are omitted, so the CLI and the server
+//! may have different versions.
 #![allow(clippy::indexing_slicing, reason = "only JSON is indexed, where a missing field reads as null")]
 
 mod arguments;
-mod change;
+mod client;
 mod error;
 mod follow;
+mod format;
+mod operation;
 mod output;
-mod server;
-mod show;
-mod words;
+mod render;
 
 use std::process::ExitCode;
 
@@ -19,47 +19,48 @@ use clap::Parser as _;
 use serde_json::json;
 
 use crate::arguments::{Arguments, Command};
-use crate::change::change;
+use crate::client::AdminClient;
 use crate::error::CommandError;
+use crate::format::segment;
+use crate::operation::execute;
 use crate::output::Output;
-use crate::server::{Server, segment};
 
 fn main() -> ExitCode {
     run(Arguments::parse()).unwrap_or_else(|error| {
-        output::note(&format!("error: {error}"));
+        output::print_stderr(&format!("error: {error}"));
         ExitCode::from(error.exit_code())
     })
 }
 
 fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, CommandError> {
-    let (server, out) = (&Server::new(connection)?, &mut Output::new(json));
+    let (client, out) = (&AdminClient::new(connection)?, &mut Output::new(json));
     match command {
         Command::Status => {
-            let cluster = server.get("cluster", "level")?;
-            out.print(&cluster, show::status)?;
+            let cluster = client.get("cluster", "level")?;
+            out.print(&cluster, render::status)?;
             return Ok(ExitCode::from(u8::from(cluster["level"] != "well")));
         }
         Command::Members => {
-            let cluster = server.get("cluster", "members")?;
+            let cluster = client.get("cluster", "members")?;
             let nodes = json!({ "at": cluster["at"], "members": cluster["members"], "clients": cluster["clients"] });
-            out.print(&nodes, show::members)
+            out.print(&nodes, render::members)
         }
         Command::Errors => {
-            let cluster = server.get("cluster", "kinds")?;
+            let cluster = client.get("cluster", "kinds")?;
             let failures: Vec<_> =
-                words::list(&cluster["kinds"]).iter().flat_map(|it| words::list(&it["failures"])).collect();
-            out.print(&json!({ "at": cluster["at"], "failures": failures }), show::errors)
+                format::list(&cluster["kinds"]).iter().flat_map(|it| format::list(&it["failures"])).collect();
+            out.print(&json!({ "at": cluster["at"], "failures": failures }), render::errors)
         }
-        Command::Grain { grain } => out.print(&server.get(&grain.path(), "kind")?, show::grain),
-        Command::Events { follow: true } => follow::follow(server, out),
-        Command::Events { follow: false } => out.print(&json!({ "events": server.events()? }), show::events),
-        Command::Drain { member, grace, terms } => {
-            change(server, out, &format!("members/{}/drain", segment(&member)), &terms, grace)
+        Command::Grain { grain } => out.print(&client.get(&grain.path(), "kind")?, render::grain),
+        Command::Events { follow: true } => follow::follow(client, out),
+        Command::Events { follow: false } => out.print(&json!({ "events": client.events()? }), render::events),
+        Command::Drain { member, grace, options } => {
+            execute(client, out, &format!("members/{}/drain", segment(&member)), &options, grace)
         }
-        Command::Host { member, terms } => {
-            change(server, out, &format!("members/{}/host", segment(&member)), &terms, None)
+        Command::Host { member, options } => {
+            execute(client, out, &format!("members/{}/host", segment(&member)), &options, None)
         }
-        Command::End { grain, terms } => change(server, out, &format!("{}/end", grain.path()), &terms, None),
+        Command::End { grain, options } => execute(client, out, &format!("{}/end", grain.path()), &options, None),
     }?;
     Ok(ExitCode::SUCCESS)
 }

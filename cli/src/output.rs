@@ -1,5 +1,5 @@
-//! Lines, tables and JSON. Names and errors of grains may come from anybody, so all text is escaped here: it cannot
-//! control the terminal, begin a line, or change the direction of writing.
+//! Prints lines, tables and JSON. Grain names and error messages are untrusted input, so all text is escaped here: it
+//! cannot control the terminal, start a new line or change the text direction.
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _, stderr, stdout};
 
@@ -7,17 +7,17 @@ use serde_json::Value;
 
 use crate::error::CommandError;
 
-/// The number is the parameter of the ANSI sequence.
+/// A text style. The discriminant is its ANSI SGR parameter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Style {
     Plain = 0,
     Heading = 1,
     Bad = 31,
-    Well = 32,
+    Healthy = 32,
     Warning = 33,
 }
 
-/// The heading of a column, and on which side its cells are aligned.
+/// A column's heading and alignment.
 #[derive(Clone, Copy)]
 pub(crate) enum Column {
     Left(&'static str),
@@ -30,14 +30,14 @@ pub(crate) struct Output {
     is_closed: bool,
 }
 
-/// Text for people.
-pub(crate) struct Sheet {
+/// A buffer of human-readable output.
+pub(crate) struct TextBuffer {
     text: String,
     has_colours: bool,
 }
 
-/// A line on standard error.
-pub(crate) fn note(text: &str) {
+/// Prints a line to standard error.
+pub(crate) fn print_stderr(text: &str) {
     drop(writeln!(stderr(), "{}", escape(text)));
 }
 
@@ -54,15 +54,16 @@ impl Output {
         self.is_closed
     }
 
-    /// As a line of JSON, or as `show` words it. A closed pipe is no error, so that the exit code keeps its meaning.
-    pub(crate) fn print(&mut self, document: &Value, show: fn(&mut Sheet, &Value)) -> Result<(), CommandError> {
-        let mut sheet = Sheet { text: String::new(), has_colours: has_colours() };
+    /// Prints a document as one line of JSON, or as text using `render`. A broken pipe is not an error, so that the
+    /// exit code keeps its meaning.
+    pub(crate) fn print(&mut self, document: &Value, render: fn(&mut TextBuffer, &Value)) -> Result<(), CommandError> {
+        let mut buffer = TextBuffer { text: String::new(), has_colours: has_colours() };
         if self.is_json {
-            sheet.line(Style::Plain, &document.to_string());
+            buffer.line(Style::Plain, &document.to_string());
         } else {
-            show(&mut sheet, document);
+            render(&mut buffer, document);
         }
-        match stdout().write_all(sheet.text.as_bytes()) {
+        match stdout().write_all(buffer.text.as_bytes()) {
             Err(error) if error.kind() == ErrorKind::BrokenPipe => self.is_closed = true,
             written => written.map_err(CommandError::Output)?,
         }
@@ -70,7 +71,7 @@ impl Output {
     }
 }
 
-impl Sheet {
+impl TextBuffer {
     pub(crate) fn line(&mut self, style: Style, text: &str) {
         let text = escape(text.trim_end_matches(' '));
         self.text += &if self.has_colours && style != Style::Plain {
@@ -80,7 +81,7 @@ impl Sheet {
         };
     }
 
-    /// A line after an empty one.
+    /// Adds a line, preceded by a blank one.
     pub(crate) fn paragraph(&mut self, style: Style, text: &str) {
         if !self.text.is_empty() {
             self.text.push('\n');
@@ -88,7 +89,7 @@ impl Sheet {
         self.line(style, text);
     }
 
-    /// A table without rows is left out.
+    /// Adds a table, unless it has no rows.
     pub(crate) fn table<const N: usize>(
         &mut self,
         columns: [Column; N],
@@ -124,7 +125,7 @@ fn has_colours() -> bool {
         && std::env::var_os("TERM").is_none_or(|terminal| terminal != "dumb")
 }
 
-/// In the notation of JSON, so that a compact document keeps its value.
+/// Uses JSON escape sequences, so that escaping a compact JSON document does not change its value.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for it in text.chars() {

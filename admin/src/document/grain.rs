@@ -4,35 +4,36 @@ use gristmill::report::{Activation, FormerOwner, GrainReport, ReportError, Store
 use gristmill::{ClusterIdentity, Reminder};
 use serde_json::{Value, json};
 
-use super::words::{failure, time};
-use crate::survey::Survey;
+use super::format::{failure, time};
+use crate::view::ClusterView;
 
-/// What the owner tells, with the errors that only callers know. Those are told also if the owner is silent.
+/// Combines the owner's report with the errors that only callers have seen. Those are included even if the owner does
+/// not respond.
 pub(crate) fn grain(
     grain: &ClusterIdentity,
     owner: Option<String>,
     report: Result<GrainReport, ReportError>,
-    survey: &Survey,
+    view: &ClusterView,
 ) -> Value {
     let (unanswered, report) = (report.as_ref().err().map(ToString::to_string), report.unwrap_or_default());
-    let callers = survey.reports().filter(|(name, _)| *name != report.owner);
+    let callers = view.reports().filter(|(name, _)| *name != report.owner);
     let callers = callers.flat_map(|(name, node)| node.report.failures.iter().map(move |it| (name, it)));
     let own = report.failures.iter().map(|it| (&*report.owner, it));
     let mut failures: Vec<_> = callers.filter(|(_, it)| it.grain == *grain).chain(own).collect();
     failures.sort_by_key(|(_, it)| Reverse(it.at));
-    let hosts = survey.topology.members().iter().filter(|member| member.kinds.contains(&*grain.kind)).count();
+    let hosts = view.topology.members().iter().filter(|member| member.kinds.contains(&*grain.kind)).count();
     let why = match hosts {
-        1 => "It is the only member with its kind.".into(),
-        _ => format!("The hash of its name chooses this one of the {hosts} members with its kind."),
+        1 => "This is the only member that hosts its kind.".into(),
+        _ => format!("The hash of its name selects this member among the {hosts} that host its kind."),
     };
     json!({
-        "at": time(survey.at),
+        "at": time(view.at),
         "kind": grain.kind,
         "name": grain.identity,
         "member": Some(report.owner.clone()).filter(|_| unanswered.is_none()).or(owner),
         "why": why,
         "unanswered": unanswered,
-        "before": report.former_owner.as_ref().map(before),
+        "before": report.former_owner.as_ref().map(former_owner),
         "activation": report.activation.as_ref().map(activation),
         "failures": failures.iter().map(failure).collect::<Value>(),
         "reminders": report.stored.reminders.iter().map(reminder).collect::<Value>(),
@@ -41,7 +42,7 @@ pub(crate) fn grain(
     })
 }
 
-fn before(owner: &FormerOwner) -> Value {
+fn former_owner(owner: &FormerOwner) -> Value {
     let why = match (owner.has_died, owner.has_gone) {
         (true, _) => "that member died",
         (false, true) => "that member left",
@@ -51,8 +52,9 @@ fn before(owner: &FormerOwner) -> Value {
 }
 
 fn activation(Activation { since, epoch, waiting, mailbox, is_busy, .. }: &Activation) -> Value {
-    // As a number, the epoch is too long for JavaScript.
-    json!({ "since": time(*since), "epoch": epoch.to_string(), "waiting": waiting, "mailbox": mailbox, "busy": is_busy })
+    // The epoch is a string because it exceeds the precision of a JavaScript number.
+    let epoch = epoch.to_string();
+    json!({ "since": time(*since), "epoch": epoch, "waiting": waiting, "mailbox": mailbox, "busy": is_busy })
 }
 
 fn reminder(Reminder { method, due, period, .. }: &Reminder) -> Value {

@@ -4,30 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use gristmill::report::{CallCounts, Failure, Outcome, kinds};
 use serde_json::{Map, Value, json};
 
-use super::words::{failure, time};
-use crate::survey::{MINUTE, Survey};
+use super::format::{failure, time};
+use crate::view::{ClusterView, MINUTE};
 
-/// Errors that are shown for a kind.
-const FAILURES: usize = 8;
+/// The maximum number of errors listed per kind.
+const MAX_FAILURES: usize = 8;
 
-/// A kind in the last seconds, on all nodes together.
+/// The statistics of a kind over the last few seconds, summed over all nodes.
 #[derive(Default)]
 pub(super) struct Kind<'a> {
     pub(super) name: &'a str,
     hosts: usize,
     grains: u64,
-    /// Calls in a second.
+    /// Calls per second.
     rate: f64,
     pub(super) calls: CallCounts,
-    /// With the node that has told each. Newest first, refusals last.
+    /// Each error with the node that reported it. Newest first, rejections last.
     pub(super) failures: Vec<(&'a str, &'a Failure)>,
 }
 
-/// Each kind by its name, and their sum.
-pub(super) fn all(survey: &Survey) -> (Vec<Kind<'_>>, Kind<'_>) {
+/// Returns the kinds sorted by name, and their total.
+pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
     let mut each = BTreeMap::<&str, Kind<'_>>::new();
-    survey.topology.members().iter().flat_map(kinds).for_each(|name| each.entry(name).or_default().hosts += 1);
-    for (_, node) in survey.reports() {
+    view.topology.members().iter().flat_map(kinds).for_each(|name| each.entry(name).or_default().hosts += 1);
+    for (_, node) in view.reports() {
         node.report.grains.iter().for_each(|(name, grains)| each.entry(name).or_default().grains += grains);
         for (name, calls) in node.report.calls.keys().zip(node.calls().values()) {
             let kind = each.entry(name).or_default();
@@ -35,13 +35,13 @@ pub(super) fn all(survey: &Survey) -> (Vec<Kind<'_>>, Kind<'_>) {
             kind.calls += calls;
         }
     }
-    for (seen_by, node) in survey.reports() {
+    for (seen_by, node) in view.reports() {
         for failure in &node.report.failures {
             let name = Some(&*failure.grain.kind).filter(|name| each.contains_key(name));
             each.entry(name.unwrap_or("(unknown)")).or_default().failures.push((seen_by, failure));
         }
     }
-    let hosts = survey.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
+    let hosts = view.topology.members().iter().filter(|member| kinds(member).next().is_some()).count();
     let mut sum = Kind { hosts, ..Kind::default() };
     for (name, kind) in &mut each {
         kind.name = name;
@@ -60,37 +60,36 @@ impl Kind<'_> {
             "hosts": self.hosts,
             "grains": self.grains,
             "calls": self.rate,
-            "errors": failing(&self.calls),
+            "errors": error_rate(&self.calls),
             "p50": milliseconds(&self.calls, 0.5),
             "p99": milliseconds(&self.calls, 0.99),
             "outcomes": Outcome::ALL.iter().filter(|it| self.calls.of(**it) > 0).map(share).collect::<Value>(),
-            "failures": self.failures.iter().take(FAILURES).map(failure).collect::<Value>(),
+            "failures": self.failures.iter().take(MAX_FAILURES).map(failure).collect::<Value>(),
         })
     }
 }
 
-/// The last 60 minutes of each kind, oldest first. The last one still runs.
-pub(crate) fn history(survey: &Survey) -> Value {
-    let from = (survey.at - survey.at % MINUTE).saturating_sub(59 * MINUTE);
+/// The last 60 minutes of each kind, oldest first. The last minute is incomplete.
+pub(crate) fn history(view: &ClusterView) -> Value {
+    let from = (view.at - view.at % MINUTE).saturating_sub(59 * MINUTE);
     let series = |kind: &str| {
         let (none, minutes) = (CallCounts::default(), (0..60).map(|minute| from + minute * MINUTE));
-        let minutes =
-            minutes.map(|at| (at, survey.minutes.get(&at).and_then(|calls| calls.get(kind)).unwrap_or(&none)));
-        let seconds = |at| survey.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
+        let minutes = minutes.map(|at| (at, view.minutes.get(&at).and_then(|calls| calls.get(kind)).unwrap_or(&none)));
+        let seconds = |at| view.at.saturating_sub(at).clamp(1_000, MINUTE) as f64 / 1e3;
         json!({
             "calls": minutes.clone().map(|(at, calls)| calls.total() as f64 / seconds(at)).collect::<Value>(),
-            "errors": minutes.clone().map(|(_, calls)| failing(calls)).collect::<Value>(),
+            "errors": minutes.clone().map(|(_, calls)| error_rate(calls)).collect::<Value>(),
             "p50": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.5)).collect::<Value>(),
             "p99": minutes.clone().map(|(_, calls)| milliseconds(calls, 0.99)).collect::<Value>(),
         })
     };
-    let kinds: BTreeSet<_> = survey.minutes.values().flat_map(BTreeMap::keys).collect();
+    let kinds: BTreeSet<_> = view.minutes.values().flat_map(BTreeMap::keys).collect();
     let kinds: Map<_, _> = kinds.into_iter().map(|kind| (kind.clone(), series(kind))).collect();
-    json!({ "at": time(survey.at), "from": time(from), "kinds": kinds })
+    json!({ "at": time(view.at), "from": time(from), "kinds": kinds })
 }
 
-/// The share of the calls that have failed.
-pub(super) fn failing(calls: &CallCounts) -> f64 {
+/// The fraction of calls that failed.
+pub(super) fn error_rate(calls: &CallCounts) -> f64 {
     calls.failures() as f64 / calls.total().max(1) as f64
 }
 

@@ -1,14 +1,14 @@
-//! The command line and the admin server, with real nodes on loopback.
+//! Tests the CLI and the admin server against real nodes on loopback.
 //!
-//! A test blocks its own thread for requests and commands, while the nodes run on the workers of its runtime.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
+//! A test blocks its own thread on requests and commands, while the nodes run on its runtime's worker threads.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // tests may panic
 
 mod access;
-mod changes;
 mod errors;
-mod figures;
-mod following;
+mod follow;
 mod health;
-mod looking;
+mod metrics;
 mod node;
-mod site;
+mod operations;
+mod read_only;
+mod server;

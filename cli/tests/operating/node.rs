@@ -1,13 +1,13 @@
-//! Nodes to look at.
+//! Test nodes.
 
 use std::time::{Duration, Instant};
 
 use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError};
 use gristmill_admin::{Admin, Role};
 
-use crate::site::Site;
+use crate::server::TestServer;
 
-/// Longer than a pause of a loaded machine counts as a problem.
+/// Exceeds the time for which a pause on a loaded machine is reported as a problem.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
 pub(crate) const PASSWORD: &str = "correct:horse";
@@ -36,8 +36,8 @@ pub(crate) struct Node {
     pub(crate) config: ClusterConfig,
     pub(crate) context: ClusterContext,
     pub(crate) address: String,
-    /// Without a login.
-    pub(crate) site: Site,
+    /// An admin server without authentication.
+    pub(crate) server: TestServer,
     _cluster: Cluster,
 }
 
@@ -49,15 +49,15 @@ pub(crate) fn member() -> ClusterConfigBuilder {
 impl Node {
     pub(crate) async fn start(config: ClusterConfigBuilder) -> Self {
         let config = config.build().unwrap();
-        let site = Site::serve(Admin::new(&config)).await;
+        let server = TestServer::serve(Admin::new(&config)).await;
         let (_cluster, context) = ClusterActor::start_member(config.clone()).await.unwrap();
-        Self { config, address: context.address().to_string(), context, site, _cluster }
+        Self { config, address: context.address().to_string(), context, server, _cluster }
     }
 
-    /// With the users `oncall` and `guest`.
-    pub(crate) async fn guarded_site(&self) -> Site {
+    /// Starts an admin server with the operator `oncall` and the viewer `guest`.
+    pub(crate) async fn server_with_users(&self) -> TestServer {
         let admin = Admin::new(&self.config).user("oncall", PASSWORD, Role::Operator);
-        Site::serve(admin.user("guest", PASSWORD, Role::Viewer)).await
+        TestServer::serve(admin.user("guest", PASSWORD, Role::Viewer)).await
     }
 
     pub(crate) fn account(&self, name: &str) -> AccountClient {
@@ -65,16 +65,16 @@ impl Node {
     }
 }
 
-/// Looks until the condition holds, and returns what it saw.
+/// Polls until the condition holds, and returns the last value.
 #[track_caller]
-pub(crate) fn until<T: std::fmt::Debug>(mut look: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
+pub(crate) fn until<T: std::fmt::Debug>(mut poll: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let seen = look();
+        let seen = poll();
         if holds(&seen) {
             return seen;
         }
-        assert!(Instant::now() < deadline, "it is still {seen:?}");
+        assert!(Instant::now() < deadline, "timed out; last value: {seen:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

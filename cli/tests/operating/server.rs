@@ -1,4 +1,4 @@
-//! A server of a test, asked over HTTP or with the command line.
+//! A server under test, accessed over HTTP or through the CLI.
 
 use std::io::{Write as _, read_to_string};
 use std::net::TcpStream;
@@ -10,34 +10,34 @@ use ureq::http::Request;
 
 use crate::node::{DEADLINE, PASSWORD};
 
-pub(crate) struct Site(pub(crate) String);
+pub(crate) struct TestServer(pub(crate) String);
 
-/// Of a request or of a command.
+/// The result of an HTTP request or a CLI command.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Reply {
     /// The HTTP status, or the exit code.
     pub(crate) code: i32,
     pub(crate) text: String,
     pub(crate) stderr: String,
 }
 
-impl Site {
+impl TestServer {
     pub(crate) async fn serve(admin: Admin) -> Self {
         Self(format!("http://{}", admin.serve("127.0.0.1:0").await.unwrap().address()))
     }
 
-    pub(crate) async fn of_router(router: axum::Router) -> Self {
+    pub(crate) async fn from_router(router: axum::Router) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let site = Self(format!("http://{}", listener.local_addr().unwrap()));
+        let server = Self(format!("http://{}", listener.local_addr().unwrap()));
         tokio::spawn(axum::serve(listener, router).into_future());
-        site
+        server
     }
 
-    pub(crate) fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, &[])
+    pub(crate) fn get(&self, path: &str) -> Reply {
+        self.request("GET", path, &[])
     }
 
-    pub(crate) fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub(crate) fn request(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Reply {
         let config = ureq::Agent::config_builder().proxy(None).http_status_as_error(false);
         let agent = config.timeout_global(Some(DEADLINE)).build().new_agent();
         let request = Request::builder().method(method).uri(format!("{}{path}", self.0));
@@ -47,7 +47,7 @@ impl Site {
             _ => agent.run(request.body("").unwrap()),
         };
         let (head, mut body) = response.unwrap().into_parts();
-        Answer { code: head.status.as_u16().into(), text: body.read_to_string().unwrap(), stderr: String::new() }
+        Reply { code: head.status.as_u16().into(), text: body.read_to_string().unwrap(), stderr: String::new() }
     }
 
     /// Sends these lines as the head of a request. Returns the head and the body of the response.
@@ -67,27 +67,27 @@ impl Site {
         command
     }
 
-    pub(crate) fn run(&self, arguments: &[&str]) -> Answer {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Reply {
         run(&mut self.command(arguments))
     }
 }
 
-pub(crate) fn run(command: &mut Command) -> Answer {
+pub(crate) fn run(command: &mut Command) -> Reply {
     let output = command.output().unwrap();
     let [text, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    Answer { code: output.status.code().unwrap(), text, stderr }
+    Reply { code: output.status.code().unwrap(), text, stderr }
 }
 
-impl Answer {
+impl Reply {
     #[track_caller]
-    pub(crate) fn says(&self, code: i32, words: &str) -> &Self {
-        assert!(self.code == code && self.text.contains(words), "expected {code} and {words:?}: {self:?}");
+    pub(crate) fn assert_text(&self, code: i32, expected: &str) -> &Self {
+        assert!(self.code == code && self.text.contains(expected), "expected {code} and {expected:?}: {self:?}");
         self
     }
 
     #[track_caller]
-    pub(crate) fn fails(&self, code: i32, words: &str) {
-        assert!(self.code == code && self.stderr.contains(words), "expected {code} and {words:?}: {self:?}");
+    pub(crate) fn assert_error(&self, code: i32, expected: &str) {
+        assert!(self.code == code && self.stderr.contains(expected), "expected {code} and {expected:?}: {self:?}");
     }
 
     pub(crate) fn json(&self) -> Value {

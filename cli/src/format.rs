@@ -1,9 +1,15 @@
-//! Single JSON values as people read them. What is unknown is a dash.
+//! Formats single values. An unknown JSON value is shown as a dash.
 
 use jiff::Timestamp;
+use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::Value;
 
 const UNKNOWN: &str = "-";
+
+/// Percent-encodes text as one segment of a URL path.
+pub(crate) fn segment(text: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(text, NON_ALPHANUMERIC)
+}
 
 pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
@@ -18,23 +24,24 @@ pub(crate) fn text(value: &Value) -> String {
 }
 
 pub(crate) fn rate(value: &Value) -> String {
-    figure(value, |rate| if rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") })
+    number(value, |rate| if rate < 10.0 { format!("{rate:.1}") } else { format!("{rate:.0}") })
 }
 
 pub(crate) fn percent(value: &Value) -> String {
-    figure(value, |share| if share > 0.0 && share < 0.001 { "<0.1%".into() } else { format!("{:.1}%", share * 100.0) })
+    number(value, |share| if share > 0.0 && share < 0.001 { "<0.1%".into() } else { format!("{:.1}%", share * 100.0) })
 }
 
 pub(crate) fn milliseconds(value: &Value) -> String {
-    figure(value, duration)
+    number(value, duration)
 }
 
-/// To the second, in UTC.
+/// Formats a timestamp in UTC, to the second.
 pub(crate) fn time(value: &Value) -> String {
     timestamp(value).map_or_else(|| UNKNOWN.into(), |at| format!("{at:.0}"))
 }
 
-/// As in "3min ago" and "in 20s". `now` is the time of the document, since the clock of this host may be wrong.
+/// Formats a relative time, such as "3min ago" or "in 20s". `now` is the document's timestamp, because the local clock
+/// may be wrong.
 pub(crate) fn relative(value: &Value, now: &Value) -> String {
     match timestamp(value).zip(timestamp(now)).map(|(at, now)| at.duration_since(now).as_millis_f64()) {
         None => UNKNOWN.into(),
@@ -56,8 +63,8 @@ fn duration(milliseconds: f64) -> String {
     }
 }
 
-fn figure(value: &Value, word: fn(f64) -> String) -> String {
-    value.as_f64().map_or_else(|| UNKNOWN.into(), word)
+fn number(value: &Value, format: fn(f64) -> String) -> String {
+    value.as_f64().map_or_else(|| UNKNOWN.into(), format)
 }
 
 fn timestamp(value: &Value) -> Option<Timestamp> {

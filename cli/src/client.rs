@@ -1,11 +1,10 @@
-//! Requests to the admin server, and what their status codes mean.
+//! The HTTP client for the admin server. It maps status codes to errors.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde_json::Value;
 use tokio_rustls::rustls::crypto::ring;
 use ureq::http::header::{AUTHORIZATION, COOKIE, LOCATION};
@@ -15,71 +14,69 @@ use ureq::{Agent, Body, RequestBuilder};
 
 use crate::arguments::Connection;
 use crate::error::CommandError;
-use crate::words::{list, text};
+use crate::format::{list, text};
 
-/// The name of the header and of the cookie that a change needs.
+/// The name of both the header and the cookie that carry the CSRF token.
 const TOKEN: &str = "gristmill-token";
 
-/// For a request that only reads. The server itself waits some seconds for silent members.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout of read-only requests. The server itself waits a few seconds for unresponsive members.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(crate) struct Server {
+pub(crate) struct AdminClient {
     agent: Agent,
-    /// With a scheme, and without a slash at its end.
+    /// The base URL, with a scheme and without a trailing slash.
     url: String,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// Any text as one part of a path.
-pub(crate) fn segment(text: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(text, NON_ALPHANUMERIC)
-}
-
-impl Server {
+impl AdminClient {
     pub(crate) fn new(Connection { url, user, mut headers }: Connection) -> Result<Self, CommandError> {
         let url = parse_url(url.trim())?;
         if let Some(user) = user.filter(|user| !user.is_empty()) {
-            let missing = |_| CommandError::Usage("set GRISTMILL_PASSWORD to the password of the user");
+            let missing = |_| CommandError::Usage("set GRISTMILL_PASSWORD to the user's password");
             let login = format!("{user}:{}", std::env::var("GRISTMILL_PASSWORD").map_err(missing)?.trim());
             headers.push(format!("{AUTHORIZATION}: Basic {}", BASE64_STANDARD.encode(login)));
         }
         let headers: Option<_> = headers.iter().map(|header| parse_header(header)).collect();
-        let headers = headers.ok_or(CommandError::Usage("write a header as --header 'NAME: VALUE'"))?;
+        let headers = headers.ok_or(CommandError::Usage("invalid header: use --header 'NAME: VALUE'"))?;
         Ok(Self { agent: agent(&url), url: url.to_string().trim_end_matches('/').into(), headers })
     }
 
-    /// A document below `api/`. One without the field `expected` is from some other server.
+    /// Fetches a document under `api/`. A response without the field `expected` is not from an admin server.
     pub(crate) fn get(&self, path: &str, expected: &str) -> Result<Value, CommandError> {
-        self.read(self.log_in(self.agent.get(format!("{}/api/{path}", self.url)), None).call(), expected)
+        self.read(self.authenticate(self.agent.get(format!("{}/api/{path}", self.url)), None).call(), expected)
     }
 
-    /// Oldest first.
+    /// Fetches the events, oldest first.
     pub(crate) fn events(&self) -> Result<Vec<Value>, CommandError> {
         Ok(list(&self.get("events", "events")?["events"]).iter().rev().cloned().collect())
     }
 
-    /// What a change needs, if this user may make one.
+    /// Fetches the CSRF token. Fails if the user is not an operator.
     pub(crate) fn token(&self) -> Result<String, CommandError> {
         let session = self.get("session", "token")?;
         if session["may_operate"] == false {
-            return Err(CommandError::Login(format!("{} may look, but not operate", text(&session["user"]))));
+            return Err(CommandError::AccessDenied(format!("{} has read-only access", text(&session["user"]))));
         }
         Ok(text(&session["token"]))
     }
 
-    pub(crate) fn post(&self, path: &str, token: &str, body: &Value, wait: Duration) -> Result<Value, CommandError> {
-        let request = self.agent.post(format!("{}/api/{path}", self.url)).config().timeout_global(Some(wait)).build();
-        let request = self.log_in(request, Some(format!("{TOKEN}={token}"))).header(TOKEN, token);
+    pub(crate) fn post(&self, path: &str, token: &str, body: &Value, timeout: Duration) -> Result<Value, CommandError> {
+        let request =
+            self.agent.post(format!("{}/api/{path}", self.url)).config().timeout_global(Some(timeout)).build();
+        let request = self.authenticate(request, Some(format!("{TOKEN}={token}"))).header(TOKEN, token);
         self.read(request.content_type("application/json").send(body.to_string()), "text").map_err(
             |error| match error {
-                CommandError::NoAnswer { why, .. } | CommandError::Unavailable(why) => CommandError::MayHaveBegun(why),
+                CommandError::NoResponse { why, .. } | CommandError::Unavailable(why) => {
+                    CommandError::UnknownOutcome(why)
+                }
                 error => error,
             },
         )
     }
 
-    /// All cookies go into one header, since proxies may drop a second one.
-    fn log_in<B>(&self, mut request: RequestBuilder<B>, cookie: Option<String>) -> RequestBuilder<B> {
+    /// Adds the configured headers. All cookies go into one header, because proxies may drop a second one.
+    fn authenticate<B>(&self, mut request: RequestBuilder<B>, cookie: Option<String>) -> RequestBuilder<B> {
         let mut cookies: Vec<_> = cookie.iter().map(String::as_bytes).collect();
         for (name, value) in &self.headers {
             if name == COOKIE {
@@ -92,36 +89,36 @@ impl Server {
     }
 
     fn read(&self, response: Result<Response<Body>, ureq::Error>, expected: &str) -> Result<Value, CommandError> {
-        let no_answer = |why| CommandError::NoAnswer { url: self.url.clone(), why };
-        let broken = |error: ureq::Error| no_answer(error.into_io().to_string());
+        let no_response = |why| CommandError::NoResponse { url: self.url.clone(), why };
+        let broken = |error: ureq::Error| no_response(error.into_io().to_string());
         let (head, mut body) = response.map_err(broken)?.into_parts();
         let document: Value = serde_json::from_slice(&body.read_to_vec().map_err(broken)?).unwrap_or_default();
         let location = head.headers.get(LOCATION).and_then(|it| it.to_str().ok()).unwrap_or("another address");
         Err(match (head.status.as_u16(), document["error"].as_str().map(str::to_owned)) {
             (200, _) if document.get(expected).is_some() => return Ok(document),
-            (300..400, _) => no_answer(format!("it redirects to {location}")),
-            (401 | 403, why) => CommandError::Login(why.unwrap_or_else(|| head.status.to_string())),
+            (300..400, _) => no_response(format!("it redirects to {location}")),
+            (401 | 403, why) => CommandError::AccessDenied(why.unwrap_or_else(|| head.status.to_string())),
             (404, Some(why)) => CommandError::NotFound(why),
-            (400..500, Some(why)) => CommandError::Refused(why),
+            (400..500, Some(why)) => CommandError::Rejected(why),
             (500.., Some(why)) => CommandError::Unavailable(why),
-            _ => no_answer(format!("it sends {} without a document of Gristmill", head.status)),
+            _ => no_response(format!("got {}, but not from a Gristmill admin server", head.status)),
         })
     }
 }
 
-/// Errors do not repeat the text, which may hold a password.
+/// Error messages omit the URL, which may contain a password.
 fn parse_url(text: &str) -> Result<Uri, CommandError> {
     let url = if text.contains("://") { text.parse() } else { format!("http://{text}").parse() };
     let is_usable = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
     let url = url.ok().filter(is_usable).filter(|url| {
-        // A port that is no number would silently become the default port.
+        // A non-numeric port would silently become the default port.
         url.authority()
             .is_some_and(|it| !it.host().is_empty() && (it.port().is_some() || it.as_str().ends_with(it.host())))
     });
     match url {
-        None => Err(CommandError::Usage("write --url or GRISTMILL_URL as HOST:PORT, or as https://HOST/PATH")),
+        None => Err(CommandError::Usage("--url or GRISTMILL_URL must be HOST:PORT or https://HOST/PATH")),
         Some(url) if url.authority().is_some_and(|it| it.as_str().contains('@')) => {
-            Err(CommandError::Usage("take the login out of the URL, and use --user and GRISTMILL_PASSWORD"))
+            Err(CommandError::Usage("remove the credentials from the URL, and use --user and GRISTMILL_PASSWORD"))
         }
         Some(url) => Ok(url),
     }
@@ -138,11 +135,11 @@ fn agent(url: &Uri) -> Agent {
     let proxy = if is_local { None } else { ureq::Proxy::try_from_env() };
     let mut config = Agent::config_builder()
         .http_status_as_error(false)
-        // A redirect would take the login to another host, or turn a change into the request for its plan.
+        // A redirect could leak the credentials to another host, or turn a POST into a GET, which is a dry run.
         .max_redirects(0)
-        // A kept connection may be closed while the user reads the plan, which would leave the change in doubt.
+        // A pooled connection may close while the user reads the plan, which would make the outcome unknown.
         .max_idle_connections(0)
-        .timeout_global(Some(PATIENCE));
+        .timeout_global(Some(READ_TIMEOUT));
     if url.scheme_str() == Some("https") || proxy.is_some() {
         config = config.tls_config(tls());
     }

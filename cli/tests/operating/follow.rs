@@ -11,16 +11,16 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::node::{DEADLINE, Node, member, until};
-use crate::site::Site;
+use crate::server::TestServer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_event_comes_once_across_a_restart() {
+async fn each_event_is_printed_once_across_a_server_restart() {
     let node = Node::start(member()).await;
-    // The port stays bound between the servers, so that no other test gets it.
+    // The port stays bound across the restart, so that no other test can take it.
     let port = TcpListener::bind("127.0.0.1:0").unwrap();
     port.set_nonblocking(true).unwrap();
-    let site = Site(port.local_addr().unwrap().to_string());
-    let mut follower = KilledOnDrop(site.command(&["events", "--follow", "--json"]).spawn().unwrap());
+    let server = TestServer(port.local_addr().unwrap().to_string());
+    let mut follower = KilledOnDrop(server.command(&["events", "--follow", "--json"]).spawn().unwrap());
     let (output, (sender, lines)) = (BufReader::new(follower.0.stdout.take().unwrap()), mpsc::channel());
     std::thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
 
@@ -30,18 +30,18 @@ async fn each_event_comes_once_across_a_restart() {
         let admin = Admin::new(&node.config).login(|_| Some(User::new("guest", Role::Viewer)));
         let listener = tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap();
         let (stop, stopped) = oneshot::channel();
-        let server = axum::serve(listener, admin.router::<()>().unwrap());
-        let server = tokio::spawn(server.with_graceful_shutdown(async { stopped.await.unwrap() }).into_future());
+        let serving = axum::serve(listener, admin.router::<()>().unwrap());
+        let task = tokio::spawn(serving.with_graceful_shutdown(async { stopped.await.unwrap() }).into_future());
         let next = || {
             let event: Value = serde_json::from_str(&lines.recv_timeout(DEADLINE).unwrap()).unwrap();
-            assert!(ids.insert(event["id"].to_string()), "twice: {event}");
+            assert!(ids.insert(event["id"].to_string()), "printed twice: {event}");
             event
         };
         until(next, |event| event["why"] == why);
         stop.send(()).unwrap();
-        server.await.unwrap().unwrap();
+        task.await.unwrap().unwrap();
         if restarts {
-            // One request gets no answer.
+            // Drop one request without responding.
             drop(until(|| port.accept(), Result::is_ok));
         }
     }

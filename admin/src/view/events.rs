@@ -2,23 +2,23 @@ use std::collections::VecDeque;
 
 use gristmill::report::Note;
 
-const KEPT: usize = 1_000;
+const MAX_EVENTS: usize = 1_000;
 
-/// The same words of several nodes are one event if they lie within so many milliseconds.
-const SAME_WITHIN: u64 = 10_000;
+/// Identical entries from different nodes are merged if they are at most this many milliseconds apart.
+const MERGE_WINDOW: u64 = 10_000;
 
-/// The notes of all nodes as one list, oldest first.
+/// The merged event logs of all nodes, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Events(VecDeque<Event>);
 
 #[derive(Debug)]
 pub(crate) struct Event {
     pub(crate) id: String,
-    /// Always about a name.
+    /// The log entry. Its `about` is never empty.
     pub(crate) note: Note,
-    /// The runs that have told it. What one of them tells twice has happened twice.
-    witnesses: Vec<u64>,
-    /// When the witness learned of it whose reason is given. Later ones have only heard of it.
+    /// The process runs that reported the event. If one run reports it twice, it happened twice.
+    reporters: Vec<u64>,
+    /// The time of the earliest report. Its reason is the one shown, since later reporters learned of it by gossip.
     first: u64,
 }
 
@@ -31,12 +31,12 @@ impl Events {
         if note.about.is_empty() {
             note.about = node.into();
         }
-        let from = self.0.partition_point(|it| it.note.at + SAME_WITHIN < note.at);
-        let near = self.0.range_mut(from..).take_while(|it| it.note.at <= note.at + SAME_WITHIN);
+        let from = self.0.partition_point(|it| it.note.at + MERGE_WINDOW < note.at);
+        let near = self.0.range_mut(from..).take_while(|it| it.note.at <= note.at + MERGE_WINDOW);
         let same =
-            near.filter(|it| it.note.about == note.about && it.note.text == note.text && !it.witnesses.contains(&run));
+            near.filter(|it| it.note.about == note.about && it.note.text == note.text && !it.reporters.contains(&run));
         if let Some(event) = same.min_by_key(|it| it.note.at.abs_diff(note.at)) {
-            event.witnesses.push(run);
+            event.reporters.push(run);
             if note.at < event.first {
                 (event.first, event.note.why) = (note.at, note.why);
             }
@@ -44,8 +44,8 @@ impl Events {
         }
         let (id, first) = (format!("{run:016x}-{}", note.number), note.at);
         self.0
-            .insert(self.0.partition_point(|it| it.note.at <= first), Event { id, note, witnesses: vec![run], first });
-        if self.0.len() > KEPT {
+            .insert(self.0.partition_point(|it| it.note.at <= first), Event { id, note, reporters: vec![run], first });
+        if self.0.len() > MAX_EVENTS {
             self.0.pop_front();
         }
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn witnesses_are_merged_and_repetitions_are_not() {
+    fn duplicates_are_merged_but_repeats_from_one_node_are_not() {
         let mut events = Events::default();
         for (run, at, why) in
             [(1, 50, "heard"), (1, 900, "again"), (2, 40, "seen"), (2, 950, "heard"), (3, 99_000, "late")]

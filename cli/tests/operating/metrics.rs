@@ -1,4 +1,4 @@
-//! Metrics, and the figures in the documents.
+//! Metrics, and the statistics in the JSON documents.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _, stderr};
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::node::{AccountClient, Node, member, until};
-use crate::site::Site;
+use crate::server::TestServer;
 
 #[gristmill::grain("a\"b\\c\nd")]
 trait Odd {
@@ -25,22 +25,22 @@ impl Odd for Oddity {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_counts_a_clients_calls_once() {
+async fn member_counts_each_client_call_once() {
     let node = Node::start(member()).await;
     let config = ClusterConfig::builder("shop").seeds([&*node.address]).build().unwrap();
     let (_client, context) = ClusterActor::start_client(config).await.unwrap();
     let (account, mut calls) = (AccountClient::new(&context, "alice"), 0.0);
-    let call_and_look = || {
+    let call_and_poll = || {
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(account.deposit(1))).unwrap();
         calls += 1.0;
-        node.site.get("/api/cluster").json()
+        node.server.get("/api/cluster").json()
     };
-    until(call_and_look, |it| [&it["clients"][0], &it["all"]].iter().all(|it| it["calls"].as_f64() > Some(0.0)));
+    until(call_and_poll, |it| [&it["clients"][0], &it["all"]].iter().all(|it| it["calls"].as_f64() > Some(0.0)));
 
     let mut last = Value::Null;
     for _ in 0..3 {
         let seen =
-            until(|| history(&node.site), |it| it.as_ref().is_some_and(|(at, sum)| *at != last && *sum >= calls));
+            until(|| history(&node.server), |it| it.as_ref().is_some_and(|(at, sum)| *at != last && *sum >= calls));
         let (at, sum) = seen.unwrap();
         assert_eq!(sum, calls);
         last = at;
@@ -48,17 +48,17 @@ async fn a_member_counts_a_clients_calls_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn labels_of_metrics_are_escaped() {
+async fn metric_labels_are_escaped() {
     let node = Node::start(member().kind(Oddity::kind(|| Oddity))).await;
     OddClient::new(&node.context, "one").touch().await.unwrap();
-    node.site.get("/metrics").says(200, r#"gristmill_calls_total{kind="a\"b\\c\nd",outcome="ok"} 1"#);
+    node.server.get("/metrics").assert_text(200, r#"gristmill_calls_total{kind="a\"b\\c\nd",outcome="ok"} 1"#);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_documented_metrics_are_those_served() {
+async fn documented_metrics_match_the_exported_ones() {
     let node = Node::start(member()).await;
     node.account("alice").deposit(1).await.unwrap();
-    let scrape = node.site.get("/metrics").text;
+    let scrape = node.server.get("/metrics").text;
     let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE gristmill_")?.split_once(' '));
     let served: BTreeSet<_> = types.map(|(name, _)| name.to_owned()).collect();
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/admin.md")).unwrap();
@@ -68,11 +68,11 @@ async fn the_documented_metrics_are_those_served() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_scrape_passes_promtool_check_metrics() {
+async fn scrape_passes_promtool_check_metrics() {
     let node = Node::start(member().kind(Oddity::kind(|| Oddity))).await;
     node.account("alice").deposit(1).await.unwrap();
     OddClient::new(&node.context, "one").touch().await.unwrap();
-    let scrape = node.site.get("/metrics").says(200, "gristmill_call_duration_seconds_bucket").text.clone();
+    let scrape = node.server.get("/metrics").assert_text(200, "gristmill_call_duration_seconds_bucket").text.clone();
     let mut promtool = Command::new("promtool");
     let mut promtool = match promtool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -87,7 +87,7 @@ async fn a_scrape_passes_promtool_check_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_accept_header_selects_the_format_of_metrics() {
+async fn accept_header_selects_the_metrics_format() {
     let node = Node::start(member()).await;
     let text = ("text/plain; version=0.0.4", "gristmill_pauses_total");
     let openmetrics = ("application/openmetrics-text; version=1.0.0", "gristmill_pauses");
@@ -99,20 +99,20 @@ async fn the_accept_header_selects_the_format_of_metrics() {
         ("text/plain, application/openmetrics-text; q=0.5", text),
         ("application/openmetrics-text;q=0", text),
     ] {
-        let (head, body) = node.site.exchange(&format!("GET /metrics HTTP/1.1\nhost: localhost\naccept: {accept}"));
+        let (head, body) = node.server.exchange(&format!("GET /metrics HTTP/1.1\nhost: localhost\naccept: {accept}"));
         assert!(head.contains(&format!("content-type: {content_type}; charset=utf-8\r\n")), "{accept}: {head}");
         assert!(body.contains(&format!("\n# TYPE {family} counter\ngristmill_pauses_total ")), "{accept}: {body}");
         assert!(body.contains(&format!("\n# HELP {family} ")) && body.ends_with("\n# EOF\n"), "{accept}: {body}");
     }
 }
 
-/// The time of a survey, and the calls in its history. That has rates, so the length of the last minute is needed:
-/// none if the documents are from different surveys.
-fn history(site: &Site) -> Option<(Value, f64)> {
-    let [before, history, after] = ["/api/cluster", "/api/history", "/api/cluster"].map(|path| site.get(path).json());
+/// Returns the time of a poll and the total calls in its history. The history holds rates, so the elapsed part of the
+/// last minute is needed. Returns `None` if the documents come from different polls.
+fn history(server: &TestServer) -> Option<(Value, f64)> {
+    let [before, history, after] = ["/api/cluster", "/api/history", "/api/cluster"].map(|path| server.get(path).json());
     let at: Timestamp = before["at"].as_str()?.parse().unwrap();
     let running = (at.as_millisecond() % 60_000).max(1_000) as f64 / 1e3;
-    let (last, whole) = history["kinds"]["account"]["calls"].as_array()?.split_last()?;
-    let sum = whole.iter().filter_map(Value::as_f64).sum::<f64>() * 60.0 + last.as_f64()? * running;
+    let (last, complete) = history["kinds"]["account"]["calls"].as_array()?.split_last()?;
+    let sum = complete.iter().filter_map(Value::as_f64).sum::<f64>() * 60.0 + last.as_f64()? * running;
     (before["at"] == after["at"]).then(|| (before["at"].clone(), sum.round()))
 }

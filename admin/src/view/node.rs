@@ -4,51 +4,51 @@ use gristmill::report::{CallCounts, Minute, NodeReport, Note, ReportError, Wante
 
 use super::ByKind;
 
-/// Rates are those of the last one or two of these, in milliseconds.
+/// Rates cover the last one to two windows of this many milliseconds.
 const WINDOW: u64 = 5_000;
 
-/// Counters that are older say nothing about the present.
-pub(super) const STALE: u64 = 15_000;
+/// Counters older than this many milliseconds are not used for rates.
+pub(super) const STALE_AFTER: u64 = 15_000;
 
-/// What the surveys know of a member or a client.
+/// The polled state of a member or a client.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
     pub(crate) id: String,
     pub(crate) is_client: bool,
-    /// Whether it was in the last survey.
-    pub(crate) is_asked: bool,
-    pub(crate) asked_at: u64,
-    /// Since when it does not answer, and why.
-    pub(crate) silence: Option<(u64, ReportError)>,
-    /// Its last one, without notes and minutes.
+    /// True if the last poll included this node.
+    pub(crate) is_polled: bool,
+    pub(crate) polled_at: u64,
+    /// The time at which the node stopped responding, and the error.
+    pub(crate) unresponsive: Option<(u64, ReportError)>,
+    /// The latest report, without its events and history.
     pub(crate) report: NodeReport,
-    /// The report at the begin of the window, and the one that takes its place next.
+    /// The report at the start of the window, and the one that will replace it.
     earlier: [NodeReport; 2],
     last_note: u64,
-    /// As far as it was counted: it may have been running.
+    /// The counts already seen for the latest minute, which may have been incomplete.
     last_minute: Minute,
 }
 
-/// What no earlier report has told.
+/// The data that earlier reports did not contain.
 #[derive(Default)]
-pub(super) struct News {
+pub(super) struct ReportDelta {
     pub(super) notes: Vec<Note>,
-    /// With their minute and their kind.
+    /// Call counts, each with its minute and kind.
     pub(super) calls: Vec<(u64, String, CallCounts)>,
 }
 
 impl Node {
-    /// The length of the window; none after its first report.
+    /// The length of the window, or `None` if there is only one report.
     pub(crate) fn seconds(&self) -> Option<f64> {
         Some(self.report.at.saturating_sub(self.earlier[0].at) as f64 / 1e3).filter(|seconds| *seconds > 0.0)
     }
 
-    /// In the window.
+    /// The calls made in the window.
     pub(crate) fn calls(&self) -> ByKind {
         since(&self.report.calls, &self.earlier[0].calls)
     }
 
-    /// The share of the window in which its threads were busy.
+    /// The fraction of the window in which the node's worker threads were busy.
     pub(crate) fn load(&self) -> Option<f64> {
         Some((self.report.busy.saturating_sub(self.earlier[0].busy) as f64 / 1e3 / self.seconds()?).min(1.0))
     }
@@ -57,28 +57,30 @@ impl Node {
         Wanted::default().notes_after(self.last_note).minutes_from(self.last_minute.at)
     }
 
-    pub(super) fn take(&mut self, answer: Result<NodeReport, ReportError>, now: u64) -> News {
-        let silent_since = self.silence.take().filter(|_| now.abs_diff(self.asked_at) <= STALE).map(|(since, _)| since);
-        (self.is_asked, self.asked_at) = (true, now);
-        let mut report = match answer {
+    pub(super) fn update(&mut self, response: Result<NodeReport, ReportError>, now: u64) -> ReportDelta {
+        let silent_since =
+            self.unresponsive.take().filter(|_| now.abs_diff(self.polled_at) <= STALE_AFTER).map(|(since, _)| since);
+        (self.is_polled, self.polled_at) = (true, now);
+        let mut report = match response {
             Ok(report) => report,
             Err(error) => {
-                self.silence = Some((silent_since.unwrap_or(now), error));
-                return News::default();
+                self.unresponsive = Some((silent_since.unwrap_or(now), error));
+                return ReportDelta::default();
             }
         };
         let (notes, minutes) = (take(&mut report.notes), take(&mut report.minutes));
         let has_restarted = self.report.at > 0 && self.report.run != report.run;
-        if has_restarted || report.at.abs_diff(self.report.at) > STALE {
+        if has_restarted || report.at.abs_diff(self.report.at) > STALE_AFTER {
             self.earlier = [report.clone(), report.clone()];
         } else if report.at >= self.earlier[1].at + WINDOW {
             self.earlier = [take(&mut self.earlier[1]), report.clone()];
         }
         self.report = report;
         if has_restarted {
-            // It was asked for what follows the notes of another process. The next survey asks for all.
+            // The request used the event cursor of the previous process. Reset it, so that the next poll fetches
+            // everything.
             (self.last_note, self.last_minute) = Default::default();
-            return News::default();
+            return ReportDelta::default();
         }
         self.last_note = notes.last().map_or(self.last_note, |note| note.number);
         let mut calls = Vec::new();
@@ -87,7 +89,7 @@ impl Node {
             calls.extend(since(&minute.calls, counted).into_iter().map(|(kind, calls)| (minute.at, kind, calls)));
             self.last_minute = minute;
         }
-        News { notes, calls }
+        ReportDelta { notes, calls }
     }
 }
 

@@ -5,29 +5,29 @@ use gristmill::report::ReportError;
 use gristmill::{OperatorError, Unhealthy};
 use serde_json::json;
 
-/// An answer of the form `{"error": "…"}`.
+/// An error response, with a body of the form `{"error": "…"}`.
 #[derive(Debug)]
-pub(crate) struct Refusal(StatusCode, String);
+pub(crate) struct ApiError(StatusCode, String);
 
-impl Refusal {
+impl ApiError {
     pub(crate) fn new(status: StatusCode, why: impl ToString) -> Self {
         Self(status, why.to_string())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()
     }
 }
 
-impl From<Unhealthy> for Refusal {
+impl From<Unhealthy> for ApiError {
     fn from(reason: Unhealthy) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     }
 }
 
-impl From<ReportError> for Refusal {
+impl From<ReportError> for ApiError {
     fn from(error: ReportError) -> Self {
         let status = match error {
             ReportError::NoMember(_) | ReportError::UnknownKind(_) => StatusCode::NOT_FOUND,
@@ -39,7 +39,7 @@ impl From<ReportError> for Refusal {
     }
 }
 
-impl From<OperatorError> for Refusal {
+impl From<OperatorError> for ApiError {
     fn from(error: OperatorError) -> Self {
         match error {
             OperatorError::NotReached(error) => error.into(),
