@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. They expect one scrape job for each cluster, with all its members and clients.
-# The thresholds are a start: set them to what your service promises.
+# Alert rules for Prometheus. They expect one scrape job per cluster, covering all its members and clients.
+# The thresholds are a starting point: adjust them to your service level objectives.
 groups:
   - name: gristmill
     rules:
@@ -10,21 +10,21 @@ groups:
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the calls to {{ $labels.kind }} fail"
+          summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.kind }} are failing"
 
       - alert: GristmillCallsAreSlow
         expr: histogram_quantile(0.99, sum by (job, kind, le) (rate(gristmill_call_duration_seconds_bucket[5m]))) > 1
         for: 10m
         labels: { severity: page }
         annotations:
-          summary: "More than 1% of the calls to {{ $labels.kind }} take over a second"
+          summary: "The p99 latency of calls to {{ $labels.kind }} is above 1 s"
 
       - alert: GristmillStoredCallsWait
         expr: max by (job) (gristmill_stored_calls_wait_seconds) > 60
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "Stored calls have waited for {{ $value | humanizeDuration }}"
+          summary: "The oldest durable call has been pending for {{ $value | humanizeDuration }}"
 
       # Each of these gauges covers the slots of one member, so the sum covers the cluster.
       - alert: GristmillDurableCallsBackUp
@@ -32,7 +32,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} durable calls wait for their grains"
+          summary: "{{ $value | humanize }} durable calls are queued for their grains"
 
       - alert: GristmillDurableCallsFail
         expr: sum by (job) (gristmill_durable_calls_failing) > 0
@@ -53,9 +53,9 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} durable calls were refused, and stay until they are retried or removed"
+          summary: "{{ $value | humanize }} dead letters are waiting to be retried or removed"
 
-      # A process that has ended exports nothing: the second line finds it, in a job that had Gristmill within a day.
+      # A stopped process exports nothing. The second line detects it in any job with Gristmill metrics in the last day.
       - alert: GristmillNodeDoesNotServe
         expr: |
           gristmill_ready == 0
@@ -70,7 +70,7 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Fewer than three members run: the loss of one more may stop the cluster"
+          summary: "Fewer than three members are running: losing one more may stop the cluster"
 
       - alert: GristmillMessagesAreLost
         expr: increase(gristmill_lost_messages_total[15m]) > 0
@@ -83,11 +83,11 @@ groups:
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} stands still for {{ $value | humanizePercentage }} of the time"
+          summary: "{{ $labels.instance }} is stalled for {{ $value | humanizePercentage }} of the time"
 
       - alert: GristmillWrongSetting
         expr: gristmill_warnings > 0
         for: 30m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has a problem with its settings, certificate or database: see its /ready"
+          summary: "{{ $labels.instance }} has a settings, certificate or database warning: see the dashboard"
