@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use crate::node::TestNode;
 use crate::wire::Wire;
 
-/// Only a test that fails waits so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Only a failing test waits this long.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + Sync;
 
-/// Nodes in this process, which have numbers in the order of their start. The members share a storage in memory.
+/// A cluster of nodes in this process, numbered in start order. The members share an in-memory storage backend.
 #[derive(Debug)]
 pub struct TestCluster {
     settings: TestClusterBuilder,
@@ -50,7 +50,7 @@ impl TestClusterBuilder {
         self
     }
 
-    /// The timers of every node; default [`Timing::test`].
+    /// The timing of every node; default [`Timing::test`].
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
@@ -65,10 +65,10 @@ impl TestClusterBuilder {
         self
     }
 
-    /// Starts the members one after the other, and waits until they agree on the topology.
+    /// Starts the members one by one, and waits until they agree on the topology.
     ///
     /// # Panics
-    /// A member does not start, or they do not agree in time.
+    /// If a member fails to start, or the members do not agree in time.
     pub async fn start(self) -> TestCluster {
         let members = self.members;
         let (network, registry) = (MemoryNetwork::new(), MemoryProvider::new());
@@ -89,7 +89,7 @@ impl fmt::Debug for TestClusterBuilder {
 }
 
 impl TestCluster {
-    /// A cluster of one member, with the timers of tests.
+    /// Creates a builder for a cluster of one member, with [`Timing::test`].
     pub fn builder() -> TestClusterBuilder {
         let configure = Arc::new(|builder| builder);
         TestClusterBuilder { members: 1, kinds: Vec::new(), timing: Timing::test(), configure }
@@ -101,17 +101,17 @@ impl TestCluster {
         &self.network
     }
 
-    /// A node, running or not.
+    /// The node with this number, running or stopped.
     ///
     /// # Panics
-    /// There is none.
+    /// If there is no such node.
     #[must_use]
     #[expect(clippy::indexing_slicing, reason = "a test that names a node which was never started is wrong")]
     pub fn member(&self, node: usize) -> &TestNode {
         &self.nodes[node]
     }
 
-    /// The nodes that run, clients included.
+    /// The running nodes, including clients.
     pub fn running(&self) -> impl Iterator<Item = &TestNode> {
         self.nodes.iter().filter(|node| node.is_running())
     }
@@ -119,7 +119,7 @@ impl TestCluster {
     /// Starts one more member and returns its number.
     ///
     /// # Panics
-    /// It does not start.
+    /// If the member fails to start.
     pub async fn add_member(&mut self) -> usize {
         self.add_member_with(|builder| builder).await
     }
@@ -127,7 +127,7 @@ impl TestCluster {
     /// Starts one more member, with changes to its configuration.
     ///
     /// # Panics
-    /// It does not start.
+    /// If the member fails to start.
     pub async fn add_member_with(
         &mut self,
         configure: impl FnOnce(ClusterConfigBuilder) -> ClusterConfigBuilder,
@@ -141,7 +141,7 @@ impl TestCluster {
     /// Starts a client and returns its number.
     ///
     /// # Panics
-    /// It does not start.
+    /// If the client fails to start.
     pub async fn add_client(&mut self) -> usize {
         let host = self.next_host();
         let node = self.start(true, &host, &format!("{host}:0"), |builder| builder).await;
@@ -149,11 +149,11 @@ impl TestCluster {
         self.nodes.len() - 1
     }
 
-    /// Crashes a member if it runs, and starts it again at its address. It keeps its number, gets another id, and loses
-    /// the settings of [`add_member_with`](Self::add_member_with).
+    /// Crashes a member if it is running, and restarts it at the same address. It keeps its number, gets a new id, and
+    /// loses the settings of [`add_member_with`](Self::add_member_with).
     ///
     /// # Panics
-    /// It does not start.
+    /// If the member fails to start.
     pub async fn restart(&mut self, node: usize) {
         self.crash(node).await;
         let old = self.member(node);
@@ -191,7 +191,7 @@ impl TestCluster {
         started.unwrap_or_else(|error| panic!("a node did not start: {error}\n{}", self.describe()))
     }
 
-    /// Shuts a node down in order; the second time it does nothing.
+    /// Shuts a node down gracefully. Does nothing if the node is already stopped.
     ///
     /// # Errors
     /// See [`ShutdownError`].
@@ -199,15 +199,15 @@ impl TestCluster {
         self.node(node).stop(Shutdown::graceful(Duration::from_secs(10))).await
     }
 
-    /// Ends a node like the end of its process: its connections are reset, and its address is free.
+    /// Simulates a process crash: the node's connections are reset, and its address is released.
     pub async fn crash(&mut self, node: usize) {
         self.member(node).wire.unplug();
         self.network.crash(&self.member(node).host);
-        // Its wire is unplugged: no other node notices the shutdown.
+        // The node is disconnected, so no other node sees the shutdown.
         drop(self.node(node).stop(Shutdown::immediate()).await);
     }
 
-    /// Cuts both directions between each of these and each of those.
+    /// Partitions the nodes in `these` from the nodes in `those`, in both directions.
     pub fn partition(&self, these: impl IntoIterator<Item = usize>, those: impl IntoIterator<Item = usize>) {
         let those: Vec<_> = those.into_iter().collect();
         for one in these {
@@ -217,19 +217,20 @@ impl TestCluster {
         }
     }
 
-    /// Makes a node look like one whose process stands still: what it sends and gets waits until [`heal`](Self::heal).
-    /// Unlike such a process, it goes on.
+    /// Makes a node look stalled to the others: its traffic is held until [`heal`](Self::heal). Unlike a paused
+    /// process, the node keeps running.
     pub fn stall(&self, node: usize) {
         self.partition([node], (0..self.nodes.len()).filter(|other| *other != node));
     }
 
-    /// Heals all cuts, and ends all stalls.
+    /// Heals all partitions and ends all stalls.
     pub fn heal(&self) {
         self.network.heal();
     }
 
-    /// Moves the [time of day](gristmill::GrainContext::time_of_day) ahead at once, for all nodes on this runtime.
-    /// Reminders and calls for later that are due then come within a second. Timers and deadlines do not notice.
+    /// Advances the [wall clock](gristmill::GrainContext::time_of_day) instantly, for all nodes on this runtime.
+    /// Reminders and scheduled calls that become due are delivered within a second. Timers and deadlines are
+    /// unaffected.
     pub fn jump(&self, by: Duration) {
         gristmill::generated::jump_clock(by);
     }
@@ -254,10 +255,10 @@ impl TestCluster {
         self.running().all(|node| agrees(&node.context().topology()))
     }
 
-    /// Waits until all members count each other, so that a partition is decided as promised.
+    /// Waits until all members count each other as settled, which the guarantees for partitions require.
     ///
     /// # Panics
-    /// They do not within half a minute, or their metrics are off.
+    /// After 30 seconds, which also happens if metrics are disabled.
     pub async fn settled(&self) {
         let members = || self.running().filter(|node| !node.client);
         let count = |node: &TestNode| node.context().metrics().map(|metrics| metrics.settled_members);
@@ -268,16 +269,16 @@ impl TestCluster {
     /// Waits until the condition holds.
     ///
     /// # Panics
-    /// It does not within half a minute.
+    /// If the condition does not hold within 30 seconds.
     pub async fn eventually(&self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !condition(self) {
-            assert!(Instant::now() < deadline, "never happened: {what}\n{}", self.describe());
+            assert!(Instant::now() < deadline, "timed out waiting until {what}\n{}", self.describe());
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
-    /// The state of every node, for people.
+    /// A human-readable description of every node.
     #[must_use]
     pub fn describe(&self) -> String {
         self.nodes.iter().map(|node| node.describe() + "\n").collect()

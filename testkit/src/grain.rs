@@ -6,7 +6,7 @@ use tokio::sync::Semaphore;
 
 use crate::message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 
-/// Makes kinds of [`TestGrain`]s, and counts what their grains did on all nodes. A clone shares it.
+/// Creates kinds of [`TestGrain`]s, and counts their activity on all nodes. Clones share the counters.
 #[derive(Debug, Clone)]
 pub struct Probe(Arc<Shared>);
 
@@ -48,7 +48,7 @@ impl Probe {
         self.make(name, Activation::Succeeds)
     }
 
-    /// A kind whose grains refuse to activate.
+    /// A kind whose grains fail to activate.
     #[must_use]
     pub fn failing_kind(&self, name: &str) -> Kind {
         self.make(name, Activation::Fails)
@@ -71,7 +71,7 @@ impl Probe {
         Kind::new(name, move || TestGrain { probe: probe.clone(), activation, alive: None, turns: 0, sum: 0 })
     }
 
-    /// Ends this many waits, now or later.
+    /// Releases this many current or future waiters.
     pub fn release(&self, waiting: usize) {
         self.0.gate.add_permits(waiting);
     }
@@ -88,7 +88,7 @@ impl Probe {
         self.record(identity).alive
     }
 
-    /// The most activations of the identity that existed at once.
+    /// The maximum number of concurrent activations of the identity.
     #[must_use]
     pub fn most_alive(&self, identity: impl Into<ClusterIdentity>) -> u64 {
         self.record(identity).most_alive
@@ -100,7 +100,7 @@ impl Probe {
         self.record(identity).turns
     }
 
-    /// Activations of the identity that wait.
+    /// Activations of the identity that are waiting for [`release`](Self::release).
     #[must_use]
     pub fn waiting(&self, identity: impl Into<ClusterIdentity>) -> u64 {
         self.record(identity).waiting
@@ -116,7 +116,7 @@ impl Probe {
         self.records().get(&identity.into()).cloned().unwrap_or_default()
     }
 
-    fn note(&self, identity: &ClusterIdentity, change: impl FnOnce(&mut Record)) {
+    fn update(&self, identity: &ClusterIdentity, change: impl FnOnce(&mut Record)) {
         change(self.records().entry(identity.clone()).or_default());
     }
 
@@ -124,13 +124,13 @@ impl Probe {
         self.0.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn pass(&self, identity: &ClusterIdentity) {
-        self.note(identity, |record| record.waiting += 1);
-        let left = Left(|| self.note(identity, |record| record.waiting -= 1));
+    async fn wait_for_release(&self, identity: &ClusterIdentity) {
+        self.update(identity, |record| record.waiting += 1);
+        let guard = OnDrop(|| self.update(identity, |record| record.waiting -= 1));
         if let Ok(permit) = self.0.gate.acquire().await {
             permit.forget();
         }
-        drop(left);
+        drop(guard);
     }
 }
 
@@ -140,16 +140,16 @@ impl Default for Probe {
     }
 }
 
-/// Runs when it is dropped, also with the future around it.
-struct Left<F: Fn()>(F);
+/// Runs a closure when dropped, which includes cancellation of the enclosing future.
+struct OnDrop<F: Fn()>(F);
 
-impl<F: Fn()> Drop for Left<F> {
+impl<F: Fn()> Drop for OnDrop<F> {
     fn drop(&mut self) {
         (self.0)();
     }
 }
 
-/// A grain that does what its messages say. Made by a [`Probe`].
+/// A grain whose behaviour is controlled by its messages. A [`Probe`] creates it.
 #[derive(Debug)]
 pub struct TestGrain {
     probe: Probe,
@@ -178,10 +178,10 @@ impl Grain for TestGrain {
                 return Err(GrainError::new(ErrorCode::FailedPrecondition, "told not to activate"));
             }
             Activation::Panics => panic!("told to panic"),
-            Activation::Held => self.probe.pass(context.identity()).await,
+            Activation::Held => self.probe.wait_for_release(context.identity()).await,
         }
         self.alive = Some(context.identity().clone());
-        self.probe.note(context.identity(), |record| {
+        self.probe.update(context.identity(), |record| {
             record.activations += 1;
             record.alive += 1;
             record.most_alive = record.most_alive.max(record.alive);
@@ -191,12 +191,12 @@ impl Grain for TestGrain {
 
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
         self.turns += 1;
-        self.probe.note(context.identity(), |record| record.turns += 1);
+        self.probe.update(context.identity(), |record| record.turns += 1);
         if call.is::<Add>() {
             self.sum += call.decode::<Add>()?.amount;
             Reply::message(&Total { value: self.sum })
         } else if call.is::<Wait>() {
-            self.probe.pass(context.identity()).await;
+            self.probe.wait_for_release(context.identity()).await;
             self.said(String::new(), context)
         } else if call.is::<Fail>() {
             Err(GrainError::new(ErrorCode::FailedPrecondition, call.decode::<Fail>()?.text))
@@ -215,14 +215,14 @@ impl Grain for TestGrain {
     }
 
     async fn on_deactivate(&mut self, reason: DeactivationReason, context: &GrainContext) {
-        self.probe.note(context.identity(), |record| record.deactivations.push(reason));
+        self.probe.update(context.identity(), |record| record.deactivations.push(reason));
     }
 }
 
 impl Drop for TestGrain {
     fn drop(&mut self) {
         if let Some(identity) = self.alive.take() {
-            self.probe.note(&identity, |record| record.alive -= 1);
+            self.probe.update(&identity, |record| record.alive -= 1);
         }
     }
 }

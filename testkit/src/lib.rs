@@ -1,8 +1,8 @@
-//! Whole clusters for tests, in one process or [in many](ProcessCluster), and the simulator ([`simulation`]).
+//! Test clusters, in one process or [in many](ProcessCluster), and the deterministic simulator ([`simulation`]).
 //!
-//! A [`TestCluster`] runs nodes on a network in memory, records their events and waits for conditions. A [`Probe`]
-//! makes kinds of [`TestGrain`]s, which do what a message tells them to, and counts what they did on all nodes.
-//! Everything panics when it cannot do what the test asks for.
+//! A [`TestCluster`] runs nodes on an in-memory network, records their events and waits for conditions. A [`Probe`]
+//! creates kinds of [`TestGrain`]s, whose behaviour is controlled by messages, and counts their activity on all nodes.
+//! Helpers panic when they fail, which fails the test.
 //!
 //! ```
 //! use gristmill::GrainError;
@@ -25,13 +25,13 @@
 //!
 //! # let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
 //! # runtime.block_on(async {
-//! // A grain alone needs no cluster.
+//! // A grain can be unit tested without a cluster.
 //! assert_eq!(Sum::default().add(2).await, Ok(2));
 //!
 //! let mut cluster = TestCluster::builder().members(2).kind(Sum::kind(Sum::default)).start().await;
 //! assert_eq!(CounterClient::new(cluster.member(0).context(), "a").add(2).await, Ok(2));
 //! cluster.crash(1).await;
-//! cluster.eventually("the crash is noticed", |cluster| cluster.all_agree()).await;
+//! cluster.eventually("the crash is detected", |cluster| cluster.all_agree()).await;
 //! assert_eq!(CounterClient::new(cluster.member(0).context(), "b").add(1).await, Ok(1));
 //! # });
 //! ```

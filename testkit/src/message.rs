@@ -2,15 +2,15 @@
 
 use prost::Message;
 
-/// Add to the grain's sum; the answer is a [`Total`].
+/// Adds to the grain's sum. The reply is a [`Total`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Add {
-    /// How much.
+    /// The amount to add.
     #[prost(int64, tag = "1")]
     pub amount: i64,
 }
 
-/// The sum of what was [`Add`]ed to this activation.
+/// The sum of all [`Add`] messages to this activation.
 #[derive(Clone, PartialEq, Message)]
 pub struct Total {
     /// The sum.
@@ -18,7 +18,7 @@ pub struct Total {
     pub value: i64,
 }
 
-/// Say it; the answer is [`Said`]. Tests publish it, too.
+/// Echoes a text. The reply is [`Said`]. Tests also publish it to topics.
 #[derive(Clone, PartialEq, Message)]
 pub struct Say {
     /// The text.
@@ -27,22 +27,22 @@ pub struct Say {
 }
 
 impl Say {
-    /// To say `text`.
+    /// Creates a message that echoes `text`.
     pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into() }
     }
 }
 
-/// What a grain has said.
+/// The reply of a test grain, which identifies the activation.
 #[derive(Clone, PartialEq, Message)]
 pub struct Said {
     /// The text.
     #[prost(string, tag = "1")]
     pub text: String,
-    /// The id of its member.
+    /// The id of the hosting member.
     #[prost(string, tag = "2")]
     pub member: String,
-    /// Its activation.
+    /// The id of the activation.
     #[prost(string, tag = "3")]
     pub activation: String,
     /// The number of messages that this activation has handled.
@@ -50,11 +50,11 @@ pub struct Said {
     pub turn: u64,
 }
 
-/// Wait for [`Probe::release`](crate::Probe::release); the answer is empty text [`Said`].
+/// Blocks until [`Probe::release`](crate::Probe::release). The reply is [`Said`] with an empty text.
 #[derive(Clone, PartialEq, Message)]
 pub struct Wait {}
 
-/// Refuse, with [`FailedPrecondition`](gristmill::ErrorCode::FailedPrecondition) and this text.
+/// Makes the grain reject the call with [`FailedPrecondition`](gristmill::ErrorCode::FailedPrecondition).
 #[derive(Clone, PartialEq, Message)]
 pub struct Fail {
     /// The error's message.
@@ -62,21 +62,21 @@ pub struct Fail {
     pub text: String,
 }
 
-/// Panic.
+/// Makes the grain panic.
 #[derive(Clone, PartialEq, Message)]
 pub struct Panic {}
 
-/// Stop this activation; the answer is empty text [`Said`].
+/// Deactivates the grain. The reply is [`Said`] with an empty text.
 #[derive(Clone, PartialEq, Message)]
 pub struct Stop {}
 
-/// Ask another grain to [`Say`] it; the answer is what that grain [`Said`].
+/// Sends [`Say`] to another grain, and returns that grain's [`Said`].
 #[derive(Clone, PartialEq, Message)]
 pub struct Forward {
-    /// The kind of the other.
+    /// The kind of the target grain.
     #[prost(string, tag = "1")]
     pub kind: String,
-    /// The name of the other.
+    /// The name of the target grain.
     #[prost(string, tag = "2")]
     pub identity: String,
     /// The text.

@@ -31,54 +31,54 @@ impl TestNode {
         Ok(Self { host, wire, client, cluster: Some(cluster), context, events })
     }
 
-    /// Its context. After a shutdown or crash every call fails.
+    /// The node's context. After a shutdown or crash every call fails.
     #[must_use]
     pub const fn context(&self) -> &ClusterContext {
         &self.context
     }
 
-    /// A context to call a grain's methods with, without activating it. The grains that it calls are those of the
-    /// cluster, which may host others than in production. So what calls the grain back, such as its own background
-    /// work, does not reach it: to test that, host the grain.
+    /// Creates a context for calling a grain's methods directly, without activating it. Its outgoing calls go to the
+    /// cluster, which may host test doubles. Calls back to the grain, such as its own background work, do not reach
+    /// this instance; to test those, host the grain.
     #[must_use]
     pub fn grain_context(&self, identity: impl Into<ClusterIdentity>) -> GrainContext {
         gristmill::generated::grain_context(&self.context, identity.into())
     }
 
-    /// A turn for the grain of this context, to call a method with that takes one. `save` changes only the memory then,
-    /// and nothing is sent.
+    /// Creates a turn for the grain of this context, to pass to a method that takes one. In this turn `save` changes
+    /// only the in-memory state, and nothing is sent.
     ///
     /// # Errors
-    /// The node has no storage.
+    /// Fails if the node has no storage backend.
     pub fn turn(&self, context: &GrainContext) -> Result<Turn, GrainError> {
         gristmill::generated::turn(context)
     }
 
-    /// Its member id.
+    /// The node's member id.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.context.id()
     }
 
-    /// The name of its host in the network.
+    /// The node's host name in the network.
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Whether the test has neither shut it down nor crashed it.
+    /// Whether the node has been neither shut down nor crashed by the test.
     #[must_use]
     pub const fn is_running(&self) -> bool {
         self.cluster.is_some()
     }
 
-    /// Every event since before its start, in order.
+    /// All events of the node in order, including those during startup.
     #[must_use]
     pub fn events(&self) -> Vec<ClusterEvent> {
         lock(&self.events).clone()
     }
 
-    /// The changes of its topology, in order.
+    /// The node's topology updates, in order.
     #[must_use]
     pub fn topologies(&self) -> Vec<Arc<TopologyUpdated>> {
         let updated = |event| match event {
@@ -88,12 +88,12 @@ impl TestNode {
         self.events().into_iter().filter_map(updated).collect()
     }
 
-    /// Counts its events that match.
+    /// Counts the matching events.
     pub fn count(&self, which: impl Fn(&ClusterEvent) -> bool) -> usize {
         lock(&self.events).iter().filter(|event| which(event)).count()
     }
 
-    /// Whether any of its events matches.
+    /// Whether any event matches.
     pub fn saw(&self, which: impl Fn(&ClusterEvent) -> bool) -> bool {
         lock(&self.events).iter().any(which)
     }
@@ -105,7 +105,7 @@ impl TestNode {
         }
     }
 
-    /// Its state, for people.
+    /// A human-readable description of the node.
     pub(crate) fn describe(&self) -> String {
         let topology = self.context.topology();
         let members: Vec<_> = topology.members().iter().map(|member| member.address.as_str()).collect();

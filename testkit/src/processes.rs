@@ -1,4 +1,4 @@
-//! Members that are processes of their own, so that a test can kill them.
+//! Members in child processes, so that a test can kill them.
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::cell::Cell;
@@ -15,20 +15,21 @@ use gristmill::{
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-/// Tells a process that it is a member: a line each for its address, its seeds and the folder.
-const MEMBER: &str = "GRISTMILL_TEST_MEMBER";
+/// Marks a process as a member. The value has one line each for its address, its seeds and the shared folder.
+const MEMBER_VARIABLE: &str = "GRISTMILL_TEST_MEMBER";
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const GRACE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
     static HAS_STARTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Members in other processes on loopback, and a client in this one. Dropped, it kills them and removes their folder.
+/// A cluster of members in child processes on loopback, with a client in this process. Dropping it kills the members
+/// and removes their folder.
 ///
-/// Each member is the running test or program once more, which does not return from [`start`](Self::start). So start it
-/// first, once, on the thread of the test, and do not pause tokio's time. Each method panics after a minute.
+/// Each member re-executes the running test or program, and never returns from [`start`](Self::start). So call `start`
+/// first, once, on the test's thread, and do not pause Tokio's clock. Each method panics after a timeout of one minute.
 ///
 /// ```no_run
 /// use gristmill::SqliteStorage;
@@ -52,17 +53,18 @@ pub struct ProcessCluster {
 
 #[derive(Debug)]
 struct Members {
-    /// Those that run this test alone.
+    /// The command line arguments that run only this test.
     arguments: Vec<String>,
     folder: PathBuf,
     addresses: Vec<String>,
-    /// None for one that the test has ended.
+    /// `None` for a member that the test has stopped.
     processes: Vec<Option<Child>>,
 }
 
 impl ProcessCluster {
-    /// Starts so many members, and returns when all have joined. `configure` runs in each, with a folder that they
-    /// share. It adds kinds and a storage, but no addresses and no secret. The timing is [`Timing::fast_lan`].
+    /// Starts the members, and returns when all have joined. `configure` runs in each member and receives a shared
+    /// folder. It should add kinds and a storage backend, but no addresses and no secret. The timing is
+    /// [`Timing::fast_lan`].
     pub async fn start(
         members: usize,
         configure: impl AsyncFnOnce(ClusterConfigBuilder, &Path) -> ClusterConfigBuilder,
@@ -70,23 +72,29 @@ impl ProcessCluster {
         Self::start_with(members, configure, async |_, _| {}).await
     }
 
-    /// The same, and each member runs `beside` once it has joined: a server in front of the grains, for example.
+    /// Like [`start`](Self::start), but each member also runs `beside` once it has joined, for example a server in
+    /// front of the grains.
     pub async fn start_with(
         members: usize,
         configure: impl AsyncFnOnce(ClusterConfigBuilder, &Path) -> ClusterConfigBuilder,
         beside: impl AsyncFnOnce(ClusterContext, &Path),
     ) -> Self {
-        assert!(!HAS_STARTED.replace(true), "a test starts one ProcessCluster: members only get as far as the first");
+        assert!(
+            !HAS_STARTED.replace(true),
+            "a test can start only one ProcessCluster: members never get past the first"
+        );
         let before = Instant::now();
         thread::sleep(Duration::from_millis(1));
-        assert!(Instant::now() > before, "a ProcessCluster needs the real time: remove `start_paused`");
-        // By their name, members of other tests are refused that get the port of a killed one.
+        assert!(Instant::now() > before, "a ProcessCluster needs real time: remove `start_paused`");
+        // A unique cluster name keeps out members of other tests that reuse the port of a killed member.
         let config = |folder: &Path| {
             ClusterConfig::builder(folder.file_name().unwrap_or_default().to_string_lossy()).timing(Timing::fast_lan())
         };
-        if let [listen, seeds, folder] = env::var(MEMBER).unwrap_or_default().splitn(3, '\n').collect::<Vec<_>>()[..] {
+        if let [listen, seeds, folder] =
+            env::var(MEMBER_VARIABLE).unwrap_or_default().splitn(3, '\n').collect::<Vec<_>>()[..]
+        {
             let config = configure(config(folder.as_ref()).listen(listen).seeds([seeds]), folder.as_ref()).await;
-            be_member(config, async |context| beside(context, folder.as_ref()).await).await;
+            run_member(config, async |context| beside(context, folder.as_ref()).await).await;
         }
         let mut members = Members::new(members);
         (0..members.addresses.len()).for_each(|member| members.spawn(member));
@@ -102,14 +110,14 @@ impl ProcessCluster {
         };
         let (client, context) = tokio::select! {
             started = started => started,
-            () = members.until("a member answers", None, || false) => unreachable!("it panics"),
+            () = members.until("a member responds", None, || false) => unreachable!("the wait panics"),
         };
         let all = members.addresses.len();
         members.until("all have joined", None, || context.topology().members().len() == all).await;
         Self { members, client, context }
     }
 
-    /// The client, to call grains with.
+    /// The client's context, for calling grains.
     #[must_use]
     pub const fn context(&self) -> &ClusterContext {
         &self.context
@@ -127,10 +135,14 @@ impl ProcessCluster {
     pub fn owner(&self, grain: impl Into<ClusterIdentity>) -> usize {
         let grain = grain.into();
         let Some(owner) = self.context.owner(&grain) else { panic!("no member hosts the kind {:?}", grain.kind) };
-        self.members.addresses.iter().position(|it| it == owner.address.as_str()).expect("it is not of this cluster")
+        self.members
+            .addresses
+            .iter()
+            .position(|it| it == owner.address.as_str())
+            .expect("the owner is not in this cluster")
     }
 
-    /// Kills a member at once. Returns when the client knows, unless no member is left to tell it.
+    /// Kills a member immediately. Returns when the client has learned of it, or if no other member is running.
     pub async fn kill(&mut self, member: usize) {
         self.members.kill(member);
         self.gone(member).await;
@@ -141,43 +153,46 @@ impl ProcessCluster {
         (0..self.members.addresses.len()).for_each(|member| self.members.kill(member));
     }
 
-    /// Shuts a member down in order, with 10 s for its grains.
+    /// Shuts a member down gracefully, with 10 s for its grains to drain.
     pub async fn shutdown(&mut self, member: usize) {
-        let (process, deadline) = (self.members.process(member), Instant::now() + PATIENCE);
+        let (process, deadline) = (self.members.process(member), Instant::now() + WAIT_TIMEOUT);
         drop(process.stdin.take());
         while matches!(process.try_wait(), Ok(None)) && Instant::now() < deadline {
             sleep(Duration::from_millis(10)).await;
         }
-        assert!(matches!(process.try_wait(), Ok(Some(end)) if end.success()), "member {member} did not end in order");
+        assert!(
+            matches!(process.try_wait(), Ok(Some(end)) if end.success()),
+            "member {member} did not shut down gracefully"
+        );
         self.kill(member).await;
     }
 
-    /// Starts a member again at its address, and returns when it has joined. One that still runs is killed first.
+    /// Restarts a member at the same address, and returns when it has joined. A running member is killed first.
     pub async fn restart(&mut self, member: usize) {
         let (context, address) = (&self.context, self.members.addresses[member].clone());
         let old = id_at(context, &address);
         self.members.kill(member);
         self.members.spawn(member);
         self.members
-            .until("it has joined", Some(member), || id_at(context, &address).is_some_and(|id| Some(id) != old))
+            .until("the member has joined", Some(member), || id_at(context, &address).is_some_and(|id| Some(id) != old))
             .await;
     }
 
-    /// Lets the process of a member stand still. The others declare it dead after a few seconds.
+    /// Pauses a member's process with `SIGSTOP`. The other members declare it dead after a few seconds.
     #[cfg(unix)]
     pub fn stall(&mut self, member: usize) {
         self.members.signal(member, "STOP");
     }
 
-    /// Lets it go on. If it was declared dead, it ends.
+    /// Resumes a paused member. If it was declared dead, it exits.
     #[cfg(unix)]
     pub fn resume(&mut self, member: usize) {
         self.members.signal(member, "CONT");
     }
 
-    /// Waits until the client knows that a member has left or is dead, unless no member is left to tell it.
+    /// Waits until the client has learned that a member has left or is dead, or until no member is running.
     pub async fn gone(&mut self, member: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.members.any_runs() && id_at(&self.context, &self.members.addresses[member]).is_some() {
             assert!(Instant::now() < deadline, "member {member} is still in {:?}", self.context.topology());
             sleep(Duration::from_millis(10)).await;
@@ -199,8 +214,8 @@ impl Members {
             Some(test) => [test, "--exact", "--include-ignored", "--nocapture"].map(String::from).into(),
         };
         let folder = env::temp_dir().join(format!("gristmill-test-{:016x}", rand::random::<u64>()));
-        fs::create_dir(&folder).expect("cannot make a temporary folder");
-        // Below the ports of outgoing connections, so that they are still free for a restart.
+        fs::create_dir(&folder).expect("cannot create a temporary folder");
+        // Below the ephemeral port range, so that the ports are still free for a restart.
         let addresses = (rand::random_range(10_000..30_000)..32_000).map(|port| format!("127.0.0.1:{port}"));
         let addresses = addresses.filter(|address| TcpListener::bind(address).is_ok()).take(count).collect();
         Self { arguments, folder, addresses, processes: (0..count).map(|_| None).collect() }
@@ -209,12 +224,12 @@ impl Members {
     fn spawn(&mut self, member: usize) {
         let mut command = Command::new(env::current_exe().expect("this program has no path"));
         let role = format!("{}\n{}\n{}", self.addresses[member], self.addresses.join(","), self.folder.display());
-        command.args(&self.arguments).env(MEMBER, role).stdin(Stdio::piped()).stdout(Stdio::null());
+        command.args(&self.arguments).env(MEMBER_VARIABLE, role).stdin(Stdio::piped()).stdout(Stdio::null());
         self.processes[member] = Some(command.spawn().expect("cannot start this program again"));
     }
 
     fn process(&mut self, member: usize) -> &mut Child {
-        self.processes[member].as_mut().expect("this member was ended before")
+        self.processes[member].as_mut().expect("this member was already stopped")
     }
 
     fn any_runs(&mut self) -> bool {
@@ -230,16 +245,16 @@ impl Members {
     #[cfg(unix)]
     fn signal(&mut self, member: usize, signal: &str) {
         let process = self.process(member);
-        assert!(matches!(process.try_wait(), Ok(None)), "member {member} has ended");
+        assert!(matches!(process.try_wait(), Ok(None)), "member {member} has exited");
         let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {}", process.id())]).status();
         assert!(sent.is_ok_and(|status| status.success()), "cannot signal member {member}");
     }
 
-    /// Waits while one member starts, or all.
+    /// Waits for a condition while the member `only`, or every member, is starting.
     async fn until(&mut self, what: &str, only: Option<usize>, holds: impl Fn() -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !holds() {
-            assert!(Instant::now() < deadline, "waited in vain until {what}");
+            assert!(Instant::now() < deadline, "timed out waiting until {what}");
             for member in only.map_or(0..self.processes.len(), |only| only..only + 1) {
                 if let Ok(Some(end)) = self.process(member).try_wait() {
                     panic!("member {member} did not start ({end}); it was run with {:?}", self.arguments);
@@ -261,12 +276,12 @@ fn id_at(context: &ClusterContext, address: &str) -> Option<MemberId> {
     context.topology().members().iter().rfind(|member| member.address.as_str() == address).map(|member| member.id)
 }
 
-/// Ends with its standard input, and so with the test, however that ends.
-async fn be_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(ClusterContext)) -> ! {
+/// Runs a member until its standard input closes, so that it never outlives the test.
+async fn run_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(ClusterContext)) -> ! {
     let (close, closed) = oneshot::channel::<()>();
     thread::spawn(|| {
         drop((io::copy(&mut io::stdin(), &mut io::sink()), close));
-        thread::sleep(GRACE * 2);
+        thread::sleep(SHUTDOWN_TIMEOUT * 2);
         exit(1)
     });
     let started = ClusterActor::start_member(config.build().expect("the configuration is invalid")).await;
@@ -276,9 +291,9 @@ async fn be_member(config: ClusterConfigBuilder, beside: impl AsyncFnOnce(Cluste
             _ = closed => {}
             _ = cluster.ended() => {}
         }
-        let ended = cluster.shutdown(Shutdown::graceful(GRACE)).await;
-        exit(ended.inspect_err(|error| eprintln!("a member has ended: {error}")).map_or(1, |()| 0))
+        let ended = cluster.shutdown(Shutdown::graceful(SHUTDOWN_TIMEOUT)).await;
+        exit(ended.inspect_err(|error| eprintln!("a member has stopped: {error}")).map_or(1, |()| 0))
     };
     let ((), ()) = tokio::join!(beside(context), ending);
-    unreachable!("the process has ended")
+    unreachable!("the process has exited")
 }

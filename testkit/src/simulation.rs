@@ -1,19 +1,20 @@
-//! Whole clusters of core machines on a virtual clock: one thread, one queue, one seed.
+//! Deterministic simulation of a cluster of core state machines: one thread, one event queue, one seed.
 //!
-//! # What it is for
-//! It drives the machines of the product through their inputs and effects, hundreds of nodes under every [`Kind`] of
-//! fault, and checks after each step the rules of `invariant.rs`: the membership always, and on top of it either
-//! topology, gossip and consensus, or grains, in a [`Trial`]. The same seed gives the same history.
+//! # Purpose
+//! The simulator drives the production state machines through their inputs and effects on a virtual clock, with
+//! hundreds of nodes and every [`Kind`] of fault. After each step it checks the invariants in `check/invariant.rs`. It
+//! always simulates membership, and on top of it either topology, gossip and consensus, or grains; see [`Trial`]. The
+//! same seed produces the same history.
 //!
-//! # What it does not show
-//! Messages are datagrams: what TCP would repeat is lost here, which is harder on the protocol. No connection is slow
-//! because another message is large. A node handles a message in no time unless it is stalled.
+//! # Limits
+//! Messages are datagrams: a message that TCP would retransmit is lost, which is harder on the protocol. There is no
+//! head-of-line blocking. A node handles a message instantly unless it is stalled.
 //!
 //! ```text
 //!          ┌────────────── queue (time, order) ──────────────┐
 //!          v                                                 │
 //!   message, timer, failure ──> Node(Membership) ──> effects ┤
-//!          ^                        │                Network: lose, double, delay, cut
+//!          ^                        │                Network: drop, duplicate, delay, cut
 //!   Schedule: faults                └─> events ──> History, Checker
 //! ```
 //!
@@ -29,7 +30,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-// Hosts and processes are numbered by the simulator itself and never go away.
+// Hosts and processes are indexed by numbers that the simulator assigns, and are never removed.
 #![allow(clippy::indexing_slicing)]
 
 mod engine;

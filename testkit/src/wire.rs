@@ -6,7 +6,7 @@ use gristmill::{MemoryHost, Network};
 use gristmill_transport::network::BoxFuture;
 use gristmill_transport::{Listener, Stream};
 
-/// The network of one host, which it loses when it crashes: what still runs of it reaches no other host.
+/// The network interface of one host. A crash unplugs it, so that the node's remaining tasks reach no other host.
 #[derive(Debug)]
 pub(crate) struct Wire {
     host: MemoryHost,
@@ -39,7 +39,7 @@ impl Network for Wire {
         Box::pin(async move {
             self.check()?;
             let stream = self.host.connect(address).await?;
-            // It may have waited for a cut to heal.
+            // The connection attempt may have waited for a partition to heal.
             self.check()?;
             Ok(stream)
         })

@@ -1,6 +1,6 @@
-//! Many processes that start at the same time. Not among the other end-to-end tests, which would be short of time
-//! beside them.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // helpers of tests, too
+//! Many processes that start at the same time. This test is separate from the other end-to-end tests, because it would
+//! starve them of CPU time.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 #[allow(dead_code)] // the other tests use the rest
 #[path = "e2e/process.rs"]
@@ -10,20 +10,20 @@ use std::time::{Duration, Instant};
 
 use process::Node;
 
-/// Enough to keep two cores busy for longer than a join may take without progress.
-const MANY: usize = 30;
+/// Enough processes to keep two cores busy for longer than a join may go without progress.
+const NODES: usize = 30;
 
 #[test]
 fn many_processes_join_at_once() {
     let seed = Node::spawn(&[]);
     let flags = ["--seed", &seed.address()];
-    let nodes: Vec<Node> = (0..MANY).map(|_| Node::spawn(&flags)).collect();
-    // A start that gives up says so.
+    let nodes: Vec<Node> = (0..NODES).map(|_| Node::spawn(&flags)).collect();
+    // A node that fails to start prints `* failed`.
     let deadline = Instant::now() + Duration::from_secs(180);
     for node in &nodes {
-        let says = |what: &str| node.lines().iter().any(|line| line.starts_with(what));
-        while !says("* started") {
-            assert!(!says("* failed") && Instant::now() < deadline, "not all join");
+        let printed = |what: &str| node.lines().iter().any(|line| line.starts_with(what));
+        while !printed("* started") {
+            assert!(!printed("* failed") && Instant::now() < deadline, "a node failed to join");
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -1,24 +1,25 @@
-//! A node as a process, driven by lines. The end-to-end tests run clusters of these.
+//! A node process with a line-based control protocol. The end-to-end tests run clusters of these.
 //!
 //! ```text
 //! node [--listen HOST:PORT] [--seed HOST:PORT]… [--cluster NAME] [--fast] [--rejoin]
 //! ```
 //!
-//! A line on stdin is `TAG COMMAND`, its answer on stdout `TAG ok …` or `TAG err …`. Answers may come in another order.
+//! A request on stdin is `TAG COMMAND`; its response on stdout is `TAG ok …` or `TAG err …`. Responses may be out of
+//! order.
 //!
-//! | command | answer |
+//! | command | response |
 //! | --- | --- |
 //! | `call IDENTITY MILLISECONDS` | `ADDRESS TURN` of the grain of kind `echo` |
-//! | `queue IDENTITY COUNT` | nothing, after so many one-way messages to the grain of kind `slow` |
-//! | `begun` | when a `slow` grain last began something here: microseconds since 1970, by the wall clock |
-//! | `where IDENTITY` | the address of its owner |
+//! | `queue IDENTITY COUNT` | empty, after `COUNT` one-way messages to the grain of kind `slow` |
+//! | `begun` | when a `slow` grain last started a turn or hook on this node, in microseconds since the Unix epoch |
+//! | `where IDENTITY` | the address of the owner |
 //! | `topology` | `ADDRESS=ID…`, sorted |
 //! | `settled` | the number of settled members |
-//! | `clock` | seconds since 1970, by the wall clock |
-//! | `leave` | nothing, after a graceful shutdown |
+//! | `clock` | the wall clock, in seconds since the Unix epoch |
+//! | `leave` | empty, after a graceful shutdown |
 //!
-//! Other lines on stdout are `* started ADDRESS ID`, `* failed REASON`, and `* event …`: changes of a status as
-//! `status ADDRESS BEFORE NOW`, other events as `Debug` writes them. The process ends with its stdin.
+//! The other lines on stdout are `* started ADDRESS ID`, `* failed REASON`, and `* event …`: status changes as `status
+//! ADDRESS BEFORE NOW`, other events in their `Debug` format. The process exits when its stdin closes.
 
 use std::error::Error;
 use std::num::NonZeroUsize;
@@ -39,7 +40,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 async fn main() -> Result<(), Failure> {
     let mut commands = BufReader::new(tokio::io::stdin()).lines();
     let config = config(std::env::args().skip(1))?;
-    tokio::spawn(tell(config.events()));
+    tokio::spawn(print_events(config.events()));
     match ClusterActor::start_member(config).await {
         Ok((cluster, context)) => {
             println!("* started {} {}", context.address(), context.id());
@@ -62,7 +63,7 @@ async fn serve(
         let (cluster, context) = (Arc::clone(&cluster), context.clone());
         tokio::spawn(async move {
             let (tag, command) = line.split_once(' ').unwrap_or((&line, ""));
-            match obey(&cluster, &context, command).await {
+            match execute(&cluster, &context, command).await {
                 Ok(answer) => println!("{tag} ok {answer}"),
                 Err(error) => println!("{tag} err {error}"),
             }
@@ -71,12 +72,12 @@ async fn serve(
     Ok(())
 }
 
-async fn obey(cluster: &Cluster, context: &ClusterContext, command: &str) -> Result<String, Failure> {
+async fn execute(cluster: &Cluster, context: &ClusterContext, command: &str) -> Result<String, Failure> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[..] {
         ["call", identity, milliseconds] => {
             let grain = context.grain(("echo", identity)).deadline(Duration::from_millis(milliseconds.parse()?));
-            // The variant of an error, as tests ask for it.
+            // Tests match on the name of the error variant.
             let turn: Turn = grain.request(Turn::default()).await.map_err(|error| format!("{error:?}"))?;
             Ok(format!("{} {}", turn.member, turn.number))
         }
@@ -106,7 +107,7 @@ async fn obey(cluster: &Cluster, context: &ClusterContext, command: &str) -> Res
     }
 }
 
-async fn tell(mut events: EventStream) {
+async fn print_events(mut events: EventStream) {
     while let Some(event) = events.next().await {
         match event {
             ClusterEvent::MemberStatusChanged { member, from, to, .. } => {
@@ -129,7 +130,7 @@ fn config(mut arguments: impl Iterator<Item = String>) -> Result<ClusterConfig, 
             "--seed" => seeds.push(value()?),
             "--fast" => fast = true,
             "--rejoin" => on_eviction = OnEviction::Rejoin,
-            _ => return Err(format!("no such flag: {flag}").into()),
+            _ => return Err(format!("unknown flag: {flag}").into()),
         }
     }
     let mut builder = ClusterConfig::builder(cluster)
@@ -158,10 +159,10 @@ impl Grain for Echo {
     }
 }
 
-/// When a [`Slow`] grain last began something.
+/// When a [`Slow`] grain last started a turn or hook.
 static BEGUN: AtomicU64 = AtomicU64::new(0);
 
-/// Its messages wait for each other.
+/// A grain whose turns are slow enough for messages to queue up.
 struct Slow;
 
 impl Slow {

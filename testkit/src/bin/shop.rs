@@ -1,12 +1,13 @@
-//! The member of the guide, and a client that calls its accounts. The end-to-end tests run them as containers.
+//! The member program from the guide, and a client that calls its accounts. The end-to-end tests run them in
+//! containers.
 //!
 //! ```text
 //! shop         a member
 //! shop call    a client, with the same environment
 //! ```
 //!
-//! The client prints `members N` when their number changes, `answered N` after each hundred calls, and `error …` for
-//! each call that failed.
+//! The client prints `members N` when the member count changes, `answered N` after every hundred calls, and `error …`
+//! for each failed call.
 
 /// The program that the guide shows.
 #[allow(missing_docs, unreachable_pub)]

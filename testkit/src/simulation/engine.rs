@@ -16,36 +16,36 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::fault::{Fault, Kind, Schedule};
-use super::gossip::{Gossiping, Step};
+use super::gossip::{GossipState, Step};
 use super::history::{End, History, Life, ProcessId};
 use super::invariant::{Checker, Violation};
 use super::network::{Host, Network};
 use super::node::{Bug, Clock, Node};
-use super::placement::{self, Placement, Placing};
+use super::placement::{self, Placement, PlacementState};
 
-/// How long a leaving process takes to drain, unless its placement is simulated.
-const DRAIN: Duration = Duration::from_millis(50);
+/// The drain time of a leaving process when grains are not simulated.
+const DRAIN_TIME: Duration = Duration::from_millis(50);
 
-/// What is simulated.
+/// The settings of a simulation.
 #[derive(Debug, Clone)]
 pub struct SimulationConfig {
-    /// Decides everything random: the same seed gives the same history.
+    /// Seeds all random choices: the same seed produces the same history.
     pub seed: u64,
-    /// Hosts that run a settled member from the beginning.
+    /// The number of hosts that run an established member from the start.
     pub hosts: usize,
-    /// Hosts beyond these, empty until a fault starts a process there.
+    /// The number of additional hosts, idle until a fault starts a process on them.
     pub spare: usize,
-    /// How many hosts are seeds, from the first.
+    /// The number of seed nodes, counted from the first host.
     pub seeds: usize,
-    /// The timing of all processes.
+    /// The membership settings of all processes.
     pub membership: Config,
-    /// Checks what each process knows after every step, and takes a false death for a violation.
+    /// Checks each process's member table after every step, and treats a false positive death as a violation.
     pub strict: bool,
-    /// Members write and gossip values until then. `None`: no gossip.
+    /// Members write and gossip values until this time. `None` disables gossip.
     pub gossip_until: Option<Timestamp>,
     /// Members run grains and call them.
     pub grains: bool,
-    /// What is wrong with every process.
+    /// A defect injected into every process.
     pub bug: Option<Bug>,
 }
 
@@ -71,11 +71,11 @@ impl SimulationConfig {
 pub(super) struct Process {
     pub(super) host: Host,
     pub(super) id: MemberId,
-    /// As it was last, if the process has ended.
+    /// Keeps its final state after the process has stopped.
     pub(super) node: Node,
     pub(super) runs: bool,
-    pub(super) gossiping: Option<Gossiping>,
-    pub(super) placing: Option<Placing>,
+    pub(super) gossip_state: Option<GossipState>,
+    pub(super) placement_state: Option<PlacementState>,
     pub(super) clock: Clock,
 }
 
@@ -86,14 +86,15 @@ struct HostState {
     crashed: bool,
     stalled_until: Timestamp,
     clock: Clock,
-    /// The last process here was cut off from these members: the next one returns to them and forms no cluster.
+    /// The previous process on this host and the members it was cut off from. The next process rejoins them instead of
+    /// forming a new cluster.
     cut_off: Option<(MemberId, Vec<MemberId>)>,
-    /// The process after that has not joined.
-    has_tried: bool,
+    /// The most recent process on this host failed to join.
+    has_failed_to_join: bool,
 }
 
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum SimulationEvent {
     Message {
         from: ProcessId,
         to: ProcessId,
@@ -105,11 +106,11 @@ pub(super) enum Happening {
     },
     Gossip {
         process: ProcessId,
-        step: Step,
+        step: GossipStep,
     },
     Placement {
         process: ProcessId,
-        step: placement::Step,
+        step: PlacementStep,
     },
     SendFailed {
         process: ProcessId,
@@ -125,7 +126,7 @@ pub(super) enum Happening {
         request: RequestId,
         answer: Result<JoinAnswer, ContactFailure>,
     },
-    /// A process has lost its connection to another one, and tries it again.
+    /// A process has lost its connection to a peer and reconnects.
     Reconnect {
         from: ProcessId,
         to: ProcessId,
@@ -138,38 +139,38 @@ pub(super) enum Happening {
     Drained(ProcessId),
 }
 
-/// A cluster in one thread.
+/// A simulated cluster that runs on one thread.
 #[derive(Debug)]
 pub struct Simulation {
     pub(super) config: SimulationConfig,
     pub(super) now: Timestamp,
-    queue: BTreeMap<(Timestamp, u64), Happening>,
+    queue: BTreeMap<(Timestamp, u64), SimulationEvent>,
     queued: u64,
     pub(super) network: Network,
     hosts: Vec<HostState>,
     pub(super) processes: Vec<Process>,
-    /// Joins that wait for an answer: the joiner and the host that it asks.
+    /// Pending join requests: the joiner and the host it contacted.
     joins: BTreeMap<RequestId, (ProcessId, Host)>,
     requests: u64,
     faults: Vec<(Timestamp, Fault)>,
-    // Of the network, the nodes and gossip: more draws of one leave the others as they are.
+    // Separate generators for the network, the nodes and gossip, so that extra draws from one do not affect the others.
     network_rng: Xoshiro256PlusPlus,
     rng: Xoshiro256PlusPlus,
     pub(super) gossip_rng: Xoshiro256PlusPlus,
-    pub(super) placement: Placement,
-    /// A hash over all that has happened, in order.
+    pub(super) placement: Workload,
+    /// A hash of all steps, in order.
     pub(super) trace: u64,
     pub(super) history: History,
     pub(super) checker: Checker,
-    /// A line for each fault, start, end and change of a view, if it is kept.
+    /// If enabled, one line for each fault, process start, process stop and view change.
     pub(super) log: Option<Vec<String>>,
 }
 
 impl Simulation {
-    /// A cluster that has long agreed on its members.
+    /// Creates a cluster whose membership has already converged.
     ///
     /// # Panics
-    /// When the timing is not valid.
+    /// If the membership settings are invalid.
     #[must_use]
     pub fn new(config: SimulationConfig) -> Self {
         let rng = |salt: u64| Xoshiro256PlusPlus::seed_from_u64(config.seed ^ salt);
@@ -186,7 +187,7 @@ impl Simulation {
             network_rng: rng(0x6e65_7477_6f72_6b00),
             rng: rng(0x6e6f_6465_7300_0000),
             gossip_rng: rng(0x7368_6172_696e_6700),
-            placement: Placement::new(config.seed),
+            placement: Workload::new(config.seed),
             trace: config.seed,
             history: History::default(),
             checker: Checker::new(&config.membership),
@@ -201,14 +202,14 @@ impl Simulation {
                 stalled_until: Timestamp::ZERO,
                 clock: Clock::new(&mut simulation.rng),
                 cut_off: None,
-                has_tried: false,
+                has_failed_to_join: false,
             });
         }
         simulation.form();
         simulation
     }
 
-    /// Adds what goes wrong.
+    /// Adds the faults of a schedule.
     pub fn schedule(&mut self, schedule: &Schedule) {
         for (at, fault) in &schedule.0 {
             if fault.hosts.iter().any(|host| host.0 >= self.hosts.len()) {
@@ -216,32 +217,32 @@ impl Simulation {
             }
             let number = self.faults.len();
             self.faults.push((*at, fault.clone()));
-            self.push(*at, Happening::Fault { number, begins: true });
+            self.push(*at, SimulationEvent::Fault { number, begins: true });
             if !fault.lasts.is_zero() {
-                self.push(*at + fault.lasts, Happening::Fault { number, begins: false });
+                self.push(*at + fault.lasts, SimulationEvent::Fault { number, begins: false });
             }
         }
     }
 
-    /// Goes on until this time.
+    /// Runs until the given time.
     ///
     /// # Errors
-    /// The first rule that is broken. The state is that of the moment.
+    /// Returns the first violation. The simulation stops at the step that caused it.
     pub fn run_until(&mut self, until: Timestamp) -> Result<(), Violation> {
         while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
             self.now = entry.key().0;
-            let happening = entry.remove();
-            self.step(happening);
+            let event = entry.remove();
+            self.step(event);
             self.checker.result()?;
         }
         self.now = until;
         Ok(())
     }
 
-    /// Goes on until all members [agree](Self::agreed), and returns the time, or `None` if they do not before `limit`.
+    /// Runs until all members [agree](Self::agreed). Returns the time, or `None` if they do not agree before `limit`.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// Returns the first violation.
     pub fn run_until_agreed(&mut self, limit: Timestamp) -> Result<Option<Timestamp>, Violation> {
         while self.agreed().is_err() {
             if self.now >= limit {
@@ -252,13 +253,13 @@ impl Simulation {
         Ok(Some(self.now))
     }
 
-    /// The time of an observer outside.
+    /// The true simulated time, independent of the hosts' clocks.
     #[must_use]
     pub const fn now(&self) -> Timestamp {
         self.now
     }
 
-    /// What has happened.
+    /// The history so far.
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history
@@ -270,7 +271,7 @@ impl Simulation {
         self.hosts[host.0].process
     }
 
-    /// The machines that run, by host.
+    /// The membership state machines of the running processes, by host.
     pub fn running(&self) -> impl Iterator<Item = (Host, &Membership)> {
         self.running_processes().map(|(_, process)| (process.host, process.node.machine()))
     }
@@ -279,12 +280,12 @@ impl Simulation {
         self.hosts.iter().filter_map(|host| host.process).map(|id| (id, &self.processes[id.0]))
     }
 
-    /// Whether every running process is a member and knows exactly the running ones.
+    /// Checks that membership has converged: every running process is a member and sees exactly the running processes.
     ///
     /// # Errors
-    /// The first difference, in words.
+    /// Describes the first difference.
     pub fn agreed(&self) -> Result<(), String> {
-        if self.queue.values().any(|happening| matches!(happening, Happening::Start(_))) {
+        if self.queue.values().any(|event| matches!(event, SimulationEvent::Start(_))) {
             return Err("a process is about to start".into());
         }
         let count = self.running().count();
@@ -293,7 +294,7 @@ impl Simulation {
             if machine.phase() != Phase::Up {
                 return Err(format!("{} is {:?}", self.name(id), machine.phase()));
             }
-            // The last member of a larger cluster takes itself for cut off and declares no other one dead.
+            // The last member of a larger cluster considers itself isolated and declares no other member dead.
             if count == 1 && machine.is_isolated() {
                 return Ok(());
             }
@@ -303,16 +304,16 @@ impl Simulation {
                 status => status != MemberStatus::Suspect,
             };
             if let Some(wrong) = machine.records().find(|record| !is_right(record)) {
-                return Err(format!("{} holds {} for {}", self.name(id), wrong.id(), wrong.status()));
+                return Err(format!("{} sees {} as {}", self.name(id), wrong.id(), wrong.status()));
             }
             if known != count {
-                return Err(format!("{} counts {known} members of {count}", self.name(id)));
+                return Err(format!("{} sees {known} members instead of {count}", self.name(id)));
             }
         }
         Ok(())
     }
 
-    /// `n3.7`: the process of this number, on host 3.
+    /// The display name of a process: `n3.7` is process 7, on host 3.
     pub(super) fn name(&self, process: ProcessId) -> String {
         format!("{}.{}", self.processes[process.0].host, process.0)
     }
@@ -322,21 +323,21 @@ impl Simulation {
         self.processes.get(number).filter(|process| process.id == member).map(|_| ProcessId(number))
     }
 
-    /// Whether a fault that excuses a split has begun.
-    pub(super) fn is_split_excused(&self) -> bool {
-        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.excuses_split())
+    /// Whether a fault that permits split brain has started.
+    pub(super) fn is_split_brain_permitted(&self) -> bool {
+        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.permits_split_brain())
     }
 
-    /// Whether a fault has begun after which a living member may not hear that it is suspected.
-    pub(super) fn is_hearing_excused(&self) -> bool {
-        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.excuses_hearing())
+    /// Whether a fault has started that can keep a live member from learning that it is suspected.
+    pub(super) fn may_miss_suspicion(&self) -> bool {
+        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.hides_suspicion())
     }
 
     pub(super) fn have_clocks_drifted(&self) -> bool {
         self.faults.iter().any(|(at, fault)| *at <= self.now && fault.kind == Kind::Drift)
     }
 
-    /// Since when no fault has disturbed the host.
+    /// The time at which the last fault that affects the host ends.
     pub(super) fn healthy_since(&self, host: Host) -> Timestamp {
         let begun = self.faults.iter().filter(|(at, fault)| *at <= self.now && fault.disturbs(host));
         begun.map(|(at, fault)| *at + fault.lasts).max().unwrap_or_default()
@@ -347,9 +348,9 @@ impl Simulation {
         self.hosts[host.0].cut_off.as_ref().map(|(_, members)| &**members)
     }
 
-    pub(super) fn push(&mut self, at: Timestamp, happening: Happening) {
+    pub(super) fn push(&mut self, at: Timestamp, event: SimulationEvent) {
         self.queued += 1;
-        self.queue.insert((at, self.queued), happening);
+        self.queue.insert((at, self.queued), event);
     }
 
     pub(super) fn mix(&mut self, value: u64) {
@@ -358,7 +359,7 @@ impl Simulation {
             .wrapping_mul(0x2545_f491_4f6c_dd1d);
     }
 
-    pub(super) fn note(&mut self, what: impl FnOnce(&Self) -> String) {
+    pub(super) fn log(&mut self, what: impl FnOnce(&Self) -> String) {
         if let Some(mut log) = self.log.take() {
             log.push(format!("{:>9.3} {}", self.now.since_origin().as_secs_f64(), what(self)));
             self.log = Some(log);
@@ -367,35 +368,35 @@ impl Simulation {
 
     // ---- one step ----
 
-    fn step(&mut self, happening: Happening) {
-        if let Some(process) = happening.process() {
+    fn step(&mut self, event: SimulationEvent) {
+        if let Some(process) = event.process() {
             let Process { host, runs, .. } = self.processes[process.0];
             if !runs {
-                return self.missed(happening);
+                return self.missed(event);
             }
             let stalled_until = self.hosts[host.0].stalled_until;
             if stalled_until > self.now {
-                return self.push(stalled_until, happening);
+                return self.push(stalled_until, event);
             }
         }
-        match happening {
-            Happening::Message { from, to, message } => {
+        match event {
+            SimulationEvent::Message { from, to, message } => {
                 let from = self.processes[from.0].id;
                 self.feed(to, Input::Received { from, message });
             }
-            Happening::Timer { process, epoch } => self.feed(process, Input::Timer(epoch)),
-            Happening::Gossip { process, step } => self.gossip_step(process, step),
-            Happening::Placement { process, step } => self.placement_step(process, step),
-            Happening::SendFailed { process, member, failure } => {
+            SimulationEvent::Timer { process, epoch } => self.feed(process, Input::Timer(epoch)),
+            SimulationEvent::Gossip { process, step } => self.gossip_step(process, step),
+            SimulationEvent::Placement { process, step } => self.placement_step(process, step),
+            SimulationEvent::SendFailed { process, member, failure } => {
                 self.feed(process, Input::SendFailed { member, failure });
             }
-            Happening::Join { request, joiner, .. } => {
+            SimulationEvent::Join { request, joiner, .. } => {
                 let host = self.joins.get(&request).map(|(_, host)| *host);
                 if let Some(process) = host.and_then(|host| self.process_on(host)) {
                     self.feed(process, Input::JoinRequested { request, joiner });
                 }
             }
-            Happening::Answer { request, answer } => {
+            SimulationEvent::Answer { request, answer } => {
                 if let Some((asker, host)) = self.joins.remove(&request)
                     && self.processes[asker.0].runs
                 {
@@ -403,25 +404,25 @@ impl Simulation {
                     self.feed(asker, Input::JoinAnswered { address, answer });
                 }
             }
-            Happening::Fault { number, begins } => self.fault(number, begins),
-            Happening::Reconnect { from, to } => self.not_delivered(from, to),
-            Happening::Start(host) => self.start(host),
-            Happening::Drained(process) => self.feed(process, Input::Drained),
+            SimulationEvent::Fault { number, begins } => self.fault(number, begins),
+            SimulationEvent::Reconnect { from, to } => self.not_delivered(from, to),
+            SimulationEvent::Start(host) => self.start(host),
+            SimulationEvent::Drained(process) => self.feed(process, Input::Drained),
         }
     }
 
-    /// The process has ended before it happened.
-    fn missed(&mut self, happening: Happening) {
-        match happening {
-            Happening::Message { from, to, .. } => self.not_delivered(from, to),
-            Happening::Join { request, .. } => {
+    /// Handles an event whose process has already stopped.
+    fn missed(&mut self, event: SimulationEvent) {
+        match event {
+            SimulationEvent::Message { from, to, .. } => self.not_delivered(from, to),
+            SimulationEvent::Join { request, .. } => {
                 if let Some((asker, host)) = self.joins.get(&request).copied()
                     && !self.hosts[host.0].crashed
                 {
                     self.refuse_join(self.now, request, host, self.processes[asker.0].host);
                 }
             }
-            Happening::Gossip { process, step } => self.gossip_lost(process, step),
+            SimulationEvent::Gossip { process, step } => self.gossip_lost(process, step),
             _ => {}
         }
     }
@@ -447,18 +448,18 @@ impl Simulation {
         }
         if self.config.strict {
             let mut checker = mem::take(&mut self.checker);
-            checker.look(self, id);
+            checker.check_view(self, id);
             self.checker = checker;
         }
         if stopped {
-            // A machine that stops without a reason has not joined, or was fenced before and goes on.
+            // A machine that stops without an event either never joined, or was fenced earlier and kept running.
             let joined = self.history.lives[id.0].joined;
             let end = end.unwrap_or(if joined { End::Fenced } else { End::NotJoined });
             if end != End::Fenced || self.config.bug != Some(Bug::NeverFences) {
                 self.stopped(id, end);
             }
         } else if changed {
-            self.refresh(id);
+            self.refresh_gossip(id);
             self.refresh_placement(id);
         }
     }
@@ -479,7 +480,7 @@ impl Simulation {
                 if *to == MemberStatus::Dead {
                     life.dead.get_or_insert(self.now);
                 }
-                self.note(|all| format!("{} holds {} for {to}", all.name(id), all.name(subject)));
+                self.log(|all| format!("{} sees {} as {to}", all.name(id), all.name(subject)));
             }
             Event::SuspicionRefuted { member } if *member == self.processes[id.0].id => {
                 self.history.refutations += 1;
@@ -487,7 +488,7 @@ impl Simulation {
             Event::EvictionsHalted { .. } => self.history.halted += 1,
             Event::Joined => {
                 self.history.lives[id.0].joined = true;
-                self.note(|all| format!("{} has joined", all.name(id)));
+                self.log(|all| format!("{} has joined", all.name(id)));
             }
             Event::Fenced(fence) => {
                 let process = &self.processes[id.0];
@@ -508,14 +509,14 @@ impl Simulation {
             Effect::Send { to, message, .. } => self.send(id, to, message),
             Effect::SetTimer(timer) => {
                 let at = self.now + clock.real(timer.after);
-                self.push(at, Happening::Timer { process: id, epoch: timer.epoch });
+                self.push(at, SimulationEvent::Timer { process: id, epoch: timer.epoch });
             }
             Effect::Join { address, joiner } => self.join(id, &address, joiner),
             Effect::AnswerJoin { request, answer } => {
                 let Some((asker, _)) = self.joins.get(&request) else { return };
                 let asker = self.processes[asker.0].host;
-                if let [Some(after), _] = self.network.pass(&mut self.network_rng, here, asker) {
-                    self.push(self.now + after, Happening::Answer { request, answer: Ok(answer) });
+                if let [Some(after), _] = self.network.transmit(&mut self.network_rng, here, asker) {
+                    self.push(self.now + after, SimulationEvent::Answer { request, answer: Ok(answer) });
                 }
             }
         }
@@ -531,13 +532,13 @@ impl Simulation {
         if self.network.is_cut(here, there) {
             return self.send_failed(from, to, SendFailure::Unreachable);
         }
-        for after in self.network.pass(&mut self.network_rng, here, there).into_iter().flatten() {
+        for after in self.network.transmit(&mut self.network_rng, here, there).into_iter().flatten() {
             let message = message.clone();
-            self.push(self.now + after, Happening::Message { from, to: target, message });
+            self.push(self.now + after, SimulationEvent::Message { from, to: target, message });
         }
     }
 
-    /// The sender learns that the process has ended.
+    /// Reports to the sender that the target process has stopped.
     fn not_delivered(&mut self, from: ProcessId, to: ProcessId) {
         let (here, there) = (self.processes[from.0].host, self.processes[to.0].host);
         let state = &self.hosts[there.0];
@@ -551,11 +552,11 @@ impl Simulation {
 
     fn send_failed(&mut self, process: ProcessId, member: MemberId, failure: SendFailure) {
         let after = match failure {
-            // The connection attempt runs out.
+            // The connection attempt times out.
             SendFailure::Unreachable => self.config.membership.probe_interval * 3,
             _ => self.latency(),
         };
-        self.push(self.now + after, Happening::SendFailed { process, member, failure });
+        self.push(self.now + after, SimulationEvent::SendFailed { process, member, failure });
     }
 
     fn latency(&mut self) -> Duration {
@@ -570,12 +571,12 @@ impl Simulation {
         let here = self.processes[asker.0].host;
         let silent = Err(ContactFailure::Unreachable("no answer".into()));
         let limit = self.now + self.config.membership.probe_interval * 2;
-        self.push(limit, Happening::Answer { request, answer: silent });
-        if let [Some(after), _] = self.network.pass(&mut self.network_rng, here, host) {
+        self.push(limit, SimulationEvent::Answer { request, answer: silent });
+        if let [Some(after), _] = self.network.transmit(&mut self.network_rng, here, host) {
             let at = self.now + after;
             match &self.hosts[host.0] {
                 HostState { process: Some(process), .. } => {
-                    self.push(at, Happening::Join { to: *process, request, joiner });
+                    self.push(at, SimulationEvent::Join { to: *process, request, joiner });
                 }
                 HostState { crashed: true, .. } => {}
                 _ => self.refuse_join(at, request, host, here),
@@ -587,7 +588,7 @@ impl Simulation {
         if !self.network.is_cut(from, to) {
             let refused = Err(ContactFailure::Absent("connection refused".into()));
             let at = at + self.latency();
-            self.push(at, Happening::Answer { request, answer: refused });
+            self.push(at, SimulationEvent::Answer { request, answer: refused });
         }
     }
 
@@ -596,7 +597,7 @@ impl Simulation {
     fn fault(&mut self, number: usize, begins: bool) {
         let fault = self.faults[number].1.clone();
         if begins {
-            self.note(|_| format!("fault: {fault}"));
+            self.log(|_| format!("fault: {fault}"));
         }
         let host = fault.hosts.first().copied().unwrap_or(Host(0));
         let state = &mut self.hosts[host.0];
@@ -608,14 +609,14 @@ impl Simulation {
             Kind::Kill => self.kill(host),
             Kind::Restart => {
                 self.kill(host);
-                self.push(self.now, Happening::Start(host));
+                self.push(self.now, SimulationEvent::Start(host));
             }
             Kind::Leave => {
                 if let Some(process) = state.process {
                     self.feed(process, Input::Leave);
                     self.stop_gossip(process);
                     if !self.shut_down_placement(process) {
-                        self.push(self.now + DRAIN, Happening::Drained(process));
+                        self.push(self.now + DRAIN_TIME, SimulationEvent::Drained(process));
                     }
                 }
             }
@@ -632,7 +633,7 @@ impl Simulation {
         }
     }
 
-    /// Members that were connected to the process see the connection reset, dial again and are refused.
+    /// Kills the process on a host. Its peers see the connection reset, reconnect and are refused.
     fn kill(&mut self, host: Host) {
         let Some(id) = self.process_on(host) else { return };
         self.end_process(host);
@@ -640,7 +641,7 @@ impl Simulation {
         for (process, peer) in peers {
             if !self.network.is_cut(host, peer) && !self.network.is_cut(peer, host) {
                 let after = self.latency() + self.latency();
-                self.push(self.now + after, Happening::Reconnect { from: process, to: id });
+                self.push(self.now + after, SimulationEvent::Reconnect { from: process, to: id });
             }
         }
     }
@@ -658,27 +659,27 @@ impl Simulation {
         process.runs = false;
         self.hosts[process.host.0].process = None;
         self.history.lives[id.0].ended = Some((self.now, end));
-        self.note(|all| format!("{} ends: {end:?}", all.name(id)));
+        self.log(|all| format!("{} stops: {end:?}", all.name(id)));
     }
 
-    /// The machine has stopped. A process that did not leave starts again.
+    /// Handles a stopped membership machine. The process restarts unless it left gracefully.
     fn stopped(&mut self, id: ProcessId, end: End) {
         self.halt_placement(id, end);
         self.ended(id, end);
         let Process { host, id, .. } = self.processes[id.0];
         if end != End::Left {
             let state = &mut self.hosts[host.0];
-            state.has_tried = end == End::NotJoined;
+            state.has_failed_to_join = end == End::NotJoined;
             if end == End::Evicted {
                 state.cut_off = Some((id, Vec::new()));
             }
-            self.push(self.now + self.config.membership.probe_interval * 5, Happening::Start(host));
+            self.push(self.now + self.config.membership.probe_interval * 5, SimulationEvent::Start(host));
         }
     }
 
     // ---- starts ----
 
-    /// Starts the first processes as members that have known each other for long.
+    /// Starts the initial processes as members of a converged cluster.
     fn form(&mut self) {
         let ids: Vec<_> = (0..self.config.hosts).map(|host| self.new_process(Host(host))).collect();
         let up = |process: &Process| {
@@ -687,7 +688,7 @@ impl Simulation {
         };
         let records: Vec<_> = self.processes.iter().map(up).collect();
         for id in ids {
-            // Within the first interval, so that the probes of no two go together.
+            // Staggered over the first interval, so that probes are not synchronized.
             let begin = Timestamp::new(self.rng.random_range(Duration::ZERO..self.config.membership.probe_interval));
             let seeds = self.seeds();
             let process = &mut self.processes[id.0];
@@ -704,11 +705,11 @@ impl Simulation {
             let timers = out.drain_effects().filter(|effect| matches!(effect, Effect::SetTimer(_)));
             if let Some(Effect::SetTimer(timer)) = timers.last() {
                 let at = begin + process.clock.real(timer.after);
-                self.push(at, Happening::Timer { process: id, epoch: timer.epoch });
+                self.push(at, SimulationEvent::Timer { process: id, epoch: timer.epoch });
             }
             self.history.lives[id.0].joined = true;
             self.start_gossip(id);
-            self.refresh(id);
+            self.refresh_gossip(id);
             self.refresh_placement(id);
             self.start_placement(id);
             self.assume_confirmed(id);
@@ -723,10 +724,10 @@ impl Simulation {
         let node = Node::new(&self.config.membership, member, self.rng.random(), self.config.bug);
         (state.process, state.crashed) = (Some(process), false);
         let clock = state.clock;
-        let (gossiping, placing) = (self.new_gossiping(id), self.new_placing(id, clock));
-        self.processes.push(Process { host, id, node, runs: true, gossiping, placing, clock });
+        let (gossip_state, placement_state) = (self.new_gossip_state(id), self.new_placement_state(id, clock));
+        self.processes.push(Process { host, id, node, runs: true, gossip_state, placement_state, clock });
         self.history.lives.push(Life::default());
-        self.note(|all| format!("{} starts", all.name(process)));
+        self.log(|all| format!("{} starts", all.name(process)));
         process
     }
 
@@ -737,8 +738,8 @@ impl Simulation {
         let is_any_up = self.running().any(|(_, machine)| machine.phase() == Phase::Up);
         let state = &self.hosts[host.0];
         let input = match &state.cut_off {
-            // When no member is left and the nodes that returned have waited in vain, an operator starts the cluster.
-            Some((was, members)) if is_any_up || !state.has_tried => {
+            // If no member is left and a rejoin has already failed, an operator bootstraps the cluster.
+            Some((was, members)) if is_any_up || !state.has_failed_to_join => {
                 let through = self.hosts.iter().map(|state| state.address.clone()).collect();
                 Input::Return { through, was: *was, members: members.clone() }
             }
@@ -755,8 +756,8 @@ impl Simulation {
     }
 }
 
-impl Happening {
-    /// The process that has to run for it.
+impl SimulationEvent {
+    /// The process that must be running to handle this event.
     const fn process(&self) -> Option<ProcessId> {
         match self {
             Self::Message { to: process, .. }

@@ -1,4 +1,4 @@
-//! What goes wrong in a cluster, as data.
+//! Faults and fault schedules, their text format, and random schedules.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,36 +12,36 @@ use rand::{RngExt, SeedableRng};
 
 use super::network::Host;
 
-/// What goes wrong. A fault of a host without a process does nothing.
+/// The kind of a fault. A fault on a host without a process has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The host vanishes with its process: connections to it time out.
+    /// The host goes down with its process: connections to it time out.
     Crash,
-    /// The process ends; its host refuses connections.
+    /// The process is killed; its host refuses connections.
     Kill,
     /// A new process replaces the one on the host, if there is one.
     Restart,
     /// The process leaves gracefully.
     Leave,
-    /// The process stands still: messages and timers wait for the end.
+    /// The process is paused: its messages and timers wait until the fault ends.
     Stall,
-    /// The clock runs at `amount` thousandths of its speed from now on.
+    /// From now on the host's clock runs at `amount` thousandths of the true rate.
     Drift,
     /// The host receives nothing.
     Deaf,
     /// The host sends nothing.
     Mute,
-    /// Nothing passes from the first host to the second.
+    /// The link from the first host to the second is cut.
     Cut,
-    /// Nothing passes between these hosts and the others.
+    /// These hosts are partitioned from the others.
     Partition,
     /// `amount` percent of all messages are lost.
     Loss,
     /// `amount` percent of all messages arrive twice.
     Duplicate,
-    /// Each message takes up to `amount` milliseconds longer, so that they overtake each other.
+    /// Each message is delayed by up to `amount` milliseconds, which reorders messages.
     Delay,
-    /// `amount` percent of what the host sends is lost.
+    /// A faulty network card: `amount` percent of the host's outgoing messages are lost.
     Bad,
 }
 
@@ -68,38 +68,38 @@ impl Kind {
     }
 }
 
-/// One fault. It carries its own end, so that a schedule without it is still sound.
+/// One fault. It includes its duration, so a schedule stays valid when any fault is removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// What goes wrong.
+    /// The kind of fault.
     pub kind: Kind,
-    /// Where; empty: everywhere.
+    /// The affected hosts; empty means all.
     pub hosts: Vec<Host>,
-    /// How much; see [`Kind`].
+    /// The severity; see [`Kind`].
     pub amount: u32,
-    /// For how long.
+    /// The duration.
     pub lasts: Duration,
 }
 
 impl Fault {
-    /// A fault of these hosts for so long.
+    /// Creates a fault on these hosts with this duration.
     pub fn new(kind: Kind, hosts: impl Into<Vec<Host>>, lasts: Duration) -> Self {
         Self { kind, hosts: hosts.into(), amount: 0, lasts }
     }
 
-    /// Whether the membership promises nothing about partitions once this has begun: it needs processes that run,
-    /// clocks of equal speed, and messages that arrive within a side.
-    pub(super) const fn excuses_split(&self) -> bool {
+    /// Whether this fault voids the protection against split brain, which assumes that processes do not stall, clocks
+    /// run at the same rate, and messages arrive within each side of a partition.
+    pub(super) const fn permits_split_brain(&self) -> bool {
         matches!(self.kind, Kind::Stall | Kind::Drift | Kind::Loss | Kind::Delay | Kind::Bad)
     }
 
-    /// Whether a member may be suspected for long and not hear of it, once this has begun.
-    pub(super) const fn excuses_hearing(&self) -> bool {
-        self.excuses_split() && !matches!(self.kind, Kind::Stall)
+    /// Whether this fault can keep a member from learning for a long time that it is suspected.
+    pub(super) const fn hides_suspicion(&self) -> bool {
+        self.permits_split_brain() && !matches!(self.kind, Kind::Stall)
             || matches!(self.kind, Kind::Deaf | Kind::Mute | Kind::Cut)
     }
 
-    /// Whether a healthy process on this host may be taken for dead while it lasts.
+    /// Whether a healthy process on this host may be declared dead during this fault.
     pub(super) fn disturbs(&self, host: Host) -> bool {
         match self.kind {
             Kind::Partition | Kind::Loss | Kind::Delay => true,
@@ -109,12 +109,13 @@ impl Fault {
     }
 }
 
-/// Faults with their times, in any order. As text one fault a line: `@1500ms partition n0,n2 for 3000ms`.
+/// Faults and their start times, in any order. The text format has one fault per line: `@1500ms partition n0,n2 for
+/// 3000ms`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Schedule(pub Vec<(Timestamp, Fault)>);
 
 impl Schedule {
-    /// When the last fault is over.
+    /// The time at which the last fault ends.
     #[must_use]
     pub fn end(&self) -> Timestamp {
         self.0.iter().map(|(at, fault)| *at + fault.lasts).max().unwrap_or_default()
@@ -147,7 +148,7 @@ impl FromStr for Schedule {
     fn from_str(text: &str) -> Result<Self, String> {
         let lines = text.lines().filter(|line| !line.trim().is_empty());
         lines
-            .map(|line| parse(line).ok_or_else(|| format!("this is no fault: {line}")))
+            .map(|line| parse(line).ok_or_else(|| format!("invalid fault: {line}")))
             .collect::<Result<_, _>>()
             .map(Self)
     }
@@ -173,15 +174,15 @@ fn parse(line: &str) -> Option<(Timestamp, Fault)> {
     Some((at, fault))
 }
 
-/// Hosts beyond the first ones that a random schedule may start.
-pub(super) const SPARE: usize = 2;
+/// The number of spare hosts on which a random schedule may start processes.
+pub(super) const SPARE_HOSTS: usize = 2;
 
-/// The size of a cluster and what happens to it, from one seed.
+/// Generates a cluster size and a fault schedule from a seed.
 ///
-/// Swarm testing (Groce et al., ISSTA 2012): each schedule draws from a random subset of the kinds of faults, because
-/// some failures need that others are absent. Two thirds of the processes that end come back on the same host. With
-/// `splits` there are partitions, and no fault that excuses a split.
-pub(super) fn random(seed: u64, most_hosts: usize, config: &Config, splits: bool) -> (usize, Schedule) {
+/// Swarm testing (Groce et al., ISSTA 2012): each schedule draws from a random subset of the fault kinds, because some
+/// failures occur only when other faults are absent. Two thirds of the stopped processes restart on the same host. With
+/// `splits`, the schedule has partitions and no fault that permits split brain.
+pub(super) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool) -> (usize, Schedule) {
     // `None`: a process starts on a spare host.
     const KINDS: [Option<Kind>; 14] = [
         Some(Kind::Crash),
@@ -200,14 +201,14 @@ pub(super) fn random(seed: u64, most_hosts: usize, config: &Config, splits: bool
         Some(Kind::Delay),
     ];
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x7363_6865_6475_6c65);
-    let hosts = rng.random_range(2..=most_hosts.max(2));
+    let hosts = rng.random_range(2..=max_hosts.max(2));
     let mut enabled: Vec<_> = KINDS.into_iter().filter(|_| rng.random::<bool>()).collect();
     if splits {
-        let excuses = |kind: Kind| Fault::new(kind, [], Duration::ZERO).excuses_split();
+        let excuses = |kind: Kind| Fault::new(kind, [], Duration::ZERO).permits_split_brain();
         enabled.retain(|kind| kind.is_none_or(|kind| kind != Kind::Partition && !excuses(kind)));
         enabled.push(Some(Kind::Partition));
     }
-    // To milliseconds, so that the printed schedule is the one that was run.
+    // Truncated to milliseconds, so that the printed schedule is exactly the one that ran.
     let time = |intervals: f64| Duration::from_millis(config.probe_interval.mul_f64(intervals).as_millis() as u64);
     let mut schedule = Schedule::default();
     for _ in 0..rng.random_range(1..=12) {
@@ -251,23 +252,23 @@ pub(super) fn random(seed: u64, most_hosts: usize, config: &Config, splits: bool
     (hosts, schedule)
 }
 
-/// Members come and go, several at a time, on a network that loses and delays little.
-pub(super) fn deploys(seed: u64, most_hosts: usize, config: &Config) -> (usize, Schedule) {
+/// Generates a schedule in which members join and leave, several at a time, with little message loss and delay.
+pub(super) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, Schedule) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x6465_706c_6f79_7300);
-    let hosts = rng.random_range(1..=most_hosts.max(1));
+    let hosts = rng.random_range(1..=max_hosts.max(1));
     let mut schedule = Schedule::default();
     let mut add = |at, kind, host: Option<usize>, amount, lasts| {
         let hosts: Vec<_> = host.into_iter().map(Host).collect();
         schedule.0.push((Timestamp::new(at), Fault { amount, ..Fault::new(kind, hosts, lasts) }));
     };
-    let time = |rng: &mut Xoshiro256PlusPlus, most: u32| {
-        let most = config.probe_interval * most;
-        Duration::from_millis(rng.random_range(0..=most.as_millis() as u64))
+    let time = |rng: &mut Xoshiro256PlusPlus, max: u32| {
+        let max = config.probe_interval * max;
+        Duration::from_millis(rng.random_range(0..=max.as_millis() as u64))
     };
     let all = config.probe_interval * 20;
-    for (kind, most) in [(Kind::Loss, 10), (Kind::Duplicate, 50), (Kind::Delay, 50)] {
+    for (kind, max) in [(Kind::Loss, 10), (Kind::Duplicate, 50), (Kind::Delay, 50)] {
         if rng.random_ratio(1, 3) {
-            add(Duration::ZERO, kind, None, rng.random_range(1..=most), all);
+            add(Duration::ZERO, kind, None, rng.random_range(1..=max), all);
         }
     }
     for _ in 0..rng.random_range(1..=4) {
@@ -298,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_printed_schedule_is_read_again() {
+    fn schedule_round_trips_through_text() {
         for seed in 0..200 {
             let (_, schedule) = random(seed, 12, &Config::test(), false);
             assert_eq!(schedule.to_string().parse(), Ok(schedule));

@@ -1,7 +1,7 @@
-//! Topology, gossip and consensus of each process, driven as a node drives them.
+//! Simulates topology, gossip and consensus, driving each process's gossip as a node does.
 //!
-//! A delta is a question with an answer; without one in time it has failed. Random numbers of its own leave the history
-//! of the membership as it would be without gossip.
+//! A delta is a request, and fails if no response arrives in time. Gossip has its own random number generator, so
+//! enabling it does not change the membership history.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,20 +17,21 @@ use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::{MemberId, TopologyHash, cluster};
 use rand::RngExt;
 
-use super::engine::{Happening, Simulation};
+use super::engine::{Simulation, SimulationEvent};
 use super::history::ProcessId;
 use super::node::Bug;
 
-/// The keys that members write: those of the product, a unique value, one of two values, and one that comes and goes.
+/// The keys that members write: the two built-in ones, a unique value, one of two values, and one that is set and
+/// removed.
 pub(super) const KEYS: [&str; 5] = [HEARTBEAT, TOPOLOGY, "unique", "build", "fleeting"];
 
-/// What happens to the gossip of one process.
+/// A gossip event of one process.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum GossipStep {
     Timer(TimerEpoch),
     /// Writes a value.
     Write,
-    /// A delta that waits for an answer until `deadline`.
+    /// A delta whose sender waits for a response until `deadline`.
     Delta {
         from: ProcessId,
         delta: Delta,
@@ -44,22 +45,22 @@ pub(super) enum Step {
     },
 }
 
-/// The machines of one process.
+/// The gossip state machine and topology of one process, with an optional injected defect.
 #[derive(Debug)]
-pub(super) struct Gossiping {
+pub(super) struct GossipState {
     pub(super) me: MemberId,
     pub(super) gossip: Gossip,
     pub(super) topology: Arc<Topology>,
-    /// The topology, and the build, that all members have.
+    /// The reported consensus on the topology and on the build.
     pub(super) agreed: [(&'static str, Option<GossipValue>); 2],
     bug: Option<Bug>,
-    /// All members that have ever been, where the defect needs them.
+    /// All members ever seen; recorded only for the defect that needs them.
     known: BTreeSet<MemberId>,
     written: u64,
 }
 
-impl Gossiping {
-    /// Handles one input and returns what has happened.
+impl GossipState {
+    /// Handles one input and returns the resulting events.
     fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> Vec<Event> {
         let has_changed = matches!(input, Input::MembersChanged { .. } | Input::Stop);
         match (self.bug, &mut input) {
@@ -109,7 +110,7 @@ impl Gossiping {
 }
 
 impl Simulation {
-    /// Gossip at the pace of the probes: the order of what happens matters, not its rate.
+    /// Gossips at the probe interval: the order of events matters, not their rate.
     pub(super) fn gossip_config(interval: Duration) -> gossip::Config {
         gossip::Config {
             interval,
@@ -119,10 +120,10 @@ impl Simulation {
         }
     }
 
-    pub(super) fn new_gossiping(&mut self, me: MemberId) -> Option<Gossiping> {
+    pub(super) fn new_gossip_state(&mut self, me: MemberId) -> Option<GossipState> {
         self.config.gossip_until?;
         let config = Self::gossip_config(self.config.membership.probe_interval);
-        Some(Gossiping {
+        Some(GossipState {
             me,
             gossip: Gossip::new(config, me, self.gossip_rng.random()),
             topology: Arc::default(),
@@ -134,75 +135,76 @@ impl Simulation {
     }
 
     pub(super) fn start_gossip(&mut self, id: ProcessId) {
-        self.gossip(id, Input::Start, None);
+        self.feed_gossip(id, Input::Start, None);
         self.write_value(id);
     }
 
     pub(super) fn stop_gossip(&mut self, id: ProcessId) {
-        self.gossip(id, Input::Stop, None);
+        self.feed_gossip(id, Input::Stop, None);
     }
 
-    /// The members have changed: the topology may be another one.
-    pub(super) fn refresh(&mut self, id: ProcessId) {
+    /// Applies a membership change, which may change the topology.
+    pub(super) fn refresh_gossip(&mut self, id: ProcessId) {
         let process = &mut self.processes[id.0];
-        let Some(gossiping) = &mut process.gossiping else { return };
+        let Some(gossip_state) = &mut process.gossip_state else { return };
         let machine = process.node.machine();
         let now = process.clock.at(self.now);
-        let Some(mut updated) = machine.topology_after(&gossiping.topology, now) else { return };
-        gossiping.topology = Arc::clone(&updated.topology);
+        let Some(mut updated) = machine.topology_after(&gossip_state.topology, now) else { return };
+        gossip_state.topology = Arc::clone(&updated.topology);
         if self.config.bug == Some(Bug::TakesTheDeadForLeft) {
             updated.left.append(&mut updated.dead);
         }
         let members =
             updated.topology.members().iter().map(|member| member.id).filter(|id| *id != process.id).collect();
         let value = topology_value(updated.topology.hash());
-        // The member that left is asked, not the observer, which may have forgotten it.
+        // Check the member that left, because the observer may have forgotten it.
         let stage = |id| self.process_of(id).map(|id| self.processes[id.0].node.machine().me().stage());
-        let has_said_so = updated.left.iter().all(|member| stage(member.id) >= Some(Stage::Leaving));
-        if let Err(what) = self.checker.values.topology_updated(id, &updated, has_said_so) {
+        let has_announced = updated.left.iter().all(|member| stage(member.id) >= Some(Stage::Leaving));
+        if let Err(what) = self.checker.values.topology_updated(id, &updated, has_announced) {
             let name = self.name(id);
-            self.checker.broken(self.now, "G4", format!("{name} has a new topology, but {what}: {updated:?}"));
+            self.checker.report(self.now, "G4", format!("{name} has a new topology, but {what}: {updated:?}"));
         }
-        self.gossip(id, Input::MembersChanged { members }, None);
-        self.gossip(id, Input::Set { key: TOPOLOGY.into(), value }, None);
+        self.feed_gossip(id, Input::MembersChanged { members }, None);
+        self.feed_gossip(id, Input::Set { key: TOPOLOGY.into(), value }, None);
     }
 
-    pub(super) fn gossip_step(&mut self, id: ProcessId, step: Step) {
+    pub(super) fn gossip_step(&mut self, id: ProcessId, step: GossipStep) {
         match step {
-            Step::Timer(epoch) => self.gossip(id, Input::Timer(epoch), None),
-            Step::Write => self.write_value(id),
-            Step::Delta { from, delta, deadline } => {
-                // Answered within this step: any number will do.
+            GossipStep::Timer(epoch) => self.feed_gossip(id, Input::Timer(epoch), None),
+            GossipStep::Write => self.write_value(id),
+            GossipStep::Delta { from, delta, deadline } => {
+                // The response comes within this step, so any request id works.
                 let request = RequestId::new(0);
                 let asker = (from, delta.id, deadline);
-                self.gossip(id, Input::Requested { request, delta }, Some(asker));
+                self.feed_gossip(id, Input::Requested { request, delta }, Some(asker));
             }
-            Step::Answer { from, id: delta, answer, deadline } => {
+            GossipStep::Answer { from, id: delta, answer, deadline } => {
                 let from = self.processes[from.0].id;
                 let input = match answer {
                     Some(ack) if self.now <= deadline => Input::Answered { from, ack },
                     _ => Input::Failed { to: from, delta },
                 };
-                self.gossip(id, input, None);
+                self.feed_gossip(id, input, None);
             }
         }
     }
 
-    /// The process has ended, or cannot be reached.
-    pub(super) fn gossip_lost(&mut self, to: ProcessId, step: Step) {
-        if let Step::Delta { from, delta, deadline } = step {
-            let step = Step::Answer { from: to, id: delta.id, answer: None, deadline };
-            self.push(deadline, Happening::Gossip { process: from, step });
+    /// Fails a delta whose target has stopped or is unreachable.
+    pub(super) fn gossip_lost(&mut self, to: ProcessId, step: GossipStep) {
+        if let GossipStep::Delta { from, delta, deadline } = step {
+            let step = GossipStep::Answer { from: to, id: delta.id, answer: None, deadline };
+            self.push(deadline, SimulationEvent::Gossip { process: from, step });
         }
     }
 
-    /// A process writes a value, first its heartbeat.
+    /// Writes a random value. A process's first write is its heartbeat.
     fn write_value(&mut self, id: ProcessId) {
-        let (Some(until), Some(gossiping)) = (self.config.gossip_until, &mut self.processes[id.0].gossiping) else {
+        let (Some(until), Some(gossip_state)) = (self.config.gossip_until, &mut self.processes[id.0].gossip_state)
+        else {
             return;
         };
-        gossiping.written += 1;
-        let written = gossiping.written;
+        gossip_state.written += 1;
+        let written = gossip_state.written;
         let rng = &mut self.gossip_rng;
         let text = |text: String| GossipValue { type_name: "simulation.Text".into(), data: text.into() };
         let (key, value) = match if written == 1 { 0 } else { rng.random_range(0..6) } {
@@ -223,26 +225,26 @@ impl Simulation {
             Some(value) => Input::Set { key, value },
             None => Input::Remove { key },
         };
-        self.gossip(id, input, None);
+        self.feed_gossip(id, input, None);
         if self.now + pause <= until {
-            self.push(self.now + pause, Happening::Gossip { process: id, step: Step::Write });
+            self.push(self.now + pause, SimulationEvent::Gossip { process: id, step: GossipStep::Write });
         }
     }
 
-    /// One input of a process's gossip; `asker` waits for the answer to its delta until a deadline.
-    fn gossip(&mut self, id: ProcessId, input: Input, asker: Option<(ProcessId, DeltaId, Timestamp)>) {
+    /// Feeds one input to a process's gossip. `asker` waits for the response to its delta until a deadline.
+    fn feed_gossip(&mut self, id: ProcessId, input: Input, asker: Option<(ProcessId, DeltaId, Timestamp)>) {
         let process = &mut self.processes[id.0];
         let (here, clock) = (process.host, process.clock);
-        let Some(gossiping) = &mut process.gossiping else { return };
+        let Some(gossip_state) = &mut process.gossip_state else { return };
         let stops = input == Input::Stop;
         let writes = matches!(input, Input::Set { .. } | Input::Remove { .. });
         let mut out = Outbox::new();
-        let events = gossiping.handle(clock.at(self.now), input, &mut out);
-        if let Err((rule, what)) = self.checker.values.check(id, gossiping, &events, writes, stops) {
+        let events = gossip_state.handle(clock.at(self.now), input, &mut out);
+        if let Err((rule, what)) = self.checker.values.check(id, gossip_state, &events, writes, stops) {
             let what = format!("{}.{} {what}", here, id.0);
-            self.checker.broken(self.now, rule, what);
+            self.checker.report(self.now, rule, what);
         }
-        let digest = gossiping.gossip.digest().get();
+        let digest = gossip_state.gossip.digest().get();
         self.mix(digest ^ id.0 as u64);
         for effect in out.drain_effects() {
             match effect {
@@ -250,56 +252,56 @@ impl Simulation {
                     let Some(target) = self.process_of(to) else { continue };
                     let deadline = self.now + self.config.membership.probe_interval / 2;
                     let there = self.processes[target.0].host;
-                    let copies = self.network.pass(&mut self.gossip_rng, here, there);
+                    let copies = self.network.transmit(&mut self.gossip_rng, here, there);
                     if copies == [None, None] {
-                        self.gossip_lost(target, Step::Delta { from: id, delta, deadline });
+                        self.gossip_lost(target, GossipStep::Delta { from: id, delta, deadline });
                         continue;
                     }
                     for after in copies.into_iter().flatten() {
-                        let step = Step::Delta { from: id, delta: delta.clone(), deadline };
-                        self.push(self.now + after, Happening::Gossip { process: target, step });
+                        let step = GossipStep::Delta { from: id, delta: delta.clone(), deadline };
+                        self.push(self.now + after, SimulationEvent::Gossip { process: target, step });
                     }
                 }
                 Effect::Answer { answer, .. } => {
                     let Some((asker, delta, deadline)) = asker else { continue };
                     let there = self.processes[asker.0].host;
-                    let at = match self.network.pass(&mut self.gossip_rng, here, there) {
+                    let at = match self.network.transmit(&mut self.gossip_rng, here, there) {
                         [Some(after), _] => self.now + after,
                         _ => deadline.max(self.now) + Duration::from_nanos(1),
                     };
-                    let step = Step::Answer { from: id, id: delta, answer: answer.ok(), deadline };
-                    self.push(at, Happening::Gossip { process: asker, step });
+                    let step = GossipStep::Answer { from: id, id: delta, answer: answer.ok(), deadline };
+                    self.push(at, SimulationEvent::Gossip { process: asker, step });
                 }
                 Effect::SetTimer(timer) => {
-                    let step = Step::Timer(timer.epoch);
-                    self.push(self.now + clock.real(timer.after), Happening::Gossip { process: id, step });
+                    let step = GossipStep::Timer(timer.epoch);
+                    self.push(self.now + clock.real(timer.after), SimulationEvent::Gossip { process: id, step });
                 }
             }
         }
     }
 
-    /// Whether all processes have the same topology of exactly the running ones, and the same values of them. Always so
-    /// without gossip.
+    /// Checks that every topology lists exactly the running processes, and that all hold the same values. Always
+    /// succeeds without gossip.
     pub(super) fn values_agreed(&self) -> Result<(), String> {
         let members: BTreeSet<_> = self.running_processes().map(|(_, process)| process.id).collect();
         let mut first = None;
         for (id, process) in self.running_processes() {
-            let Some(gossiping) = &process.gossiping else { return Ok(()) };
+            let Some(gossip_state) = &process.gossip_state else { return Ok(()) };
             if members.len() == 1 && process.node.machine().is_isolated() {
                 return Ok(());
             }
             let differs = |what| format!("{} {what}", self.name(id));
-            self.checker.values.check_rest(id, gossiping, &members).map_err(differs)?;
-            let all = (gossiping.topology.hash(), gossiping.gossip.digest());
+            self.checker.values.check_quiescent(id, gossip_state, &members).map_err(differs)?;
+            let all = (gossip_state.topology.hash(), gossip_state.gossip.digest());
             if *first.get_or_insert(all) != all {
-                return Err(differs(format!("holds {all:?}, another one {first:?}")));
+                return Err(differs(format!("holds {all:?}, but another process holds {first:?}")));
             }
         }
         Ok(())
     }
 }
 
-/// The hash of a topology as a value.
+/// A topology hash as a gossip value.
 pub(super) fn topology_value(hash: TopologyHash) -> GossipValue {
     GossipValue::of(&cluster::ClusterTopology { topology_hash: hash.get(), ..Default::default() })
 }

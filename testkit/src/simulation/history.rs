@@ -1,12 +1,12 @@
-//! What happened to each process, and what was sent.
+//! The recorded history of each process, and message statistics.
 
 use gristmill_core::Timestamp;
 
-/// A process by number, in the order of their starts.
+/// The number of a process, in start order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub usize);
 
-/// How a process ended.
+/// The reason why a process stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// Its host crashed, or it was killed.
@@ -15,20 +15,21 @@ pub enum End {
     Left,
     /// It learned that it was declared dead.
     Evicted,
-    /// It did not reach the majority.
+    /// It fenced itself because it could not reach a majority.
     Fenced,
     /// It could not join.
     NotJoined,
 }
 
-/// The life of one process.
+/// The history of one node instance (a simulated process).
+#[doc(alias = "node instance")]
 #[derive(Debug, Clone, Default)]
 pub struct Life {
-    /// Whether it was a member at any time.
+    /// Whether the process was ever a member.
     pub joined: bool,
-    /// When and how it ended.
+    /// When and why it stopped.
     pub ended: Option<(Timestamp, End)>,
-    /// When another process first held it for dead.
+    /// When another process first saw it as dead.
     pub dead: Option<Timestamp>,
     /// When each other process learned that it is up.
     pub up_at: Vec<(ProcessId, Timestamp)>,
@@ -37,23 +38,23 @@ pub struct Life {
 }
 
 impl Life {
-    /// Whether it was declared dead while it ran.
+    /// Whether the process was declared dead while it was running (a false positive).
     #[must_use]
     pub fn is_false_death(&self) -> bool {
         self.dead.is_some_and(|dead| self.ended.is_none_or(|(ended, _)| dead < ended))
     }
 }
 
-/// What happened in a simulation.
+/// The recorded history of a simulation.
 #[derive(Debug, Default)]
 pub struct History {
-    /// Of each process, by number.
+    /// The history of each process, indexed by [`ProcessId`].
     pub lives: Vec<Life>,
-    /// Messages of the membership.
+    /// Membership messages sent.
     pub messages: u64,
-    /// Bytes of their payloads; not counted in strict simulations.
+    /// Payload bytes of those messages; not counted in strict simulations.
     pub bytes: u64,
-    /// How often a falsely suspected process refuted.
+    /// How often a process refuted a false suspicion.
     pub refutations: u64,
     /// How often a process halted its evictions.
     pub halted: u64,

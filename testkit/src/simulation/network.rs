@@ -1,4 +1,4 @@
-//! The network between the hosts: what it loses, doubles, delays and cuts.
+//! The network between the hosts, which drops, duplicates and delays messages, and cuts links.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,18 +18,18 @@ impl std::fmt::Display for Host {
     }
 }
 
-/// All links.
+/// The links between all hosts.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// Faults that last, by number.
+    /// The active network faults, by number.
     pub(super) faults: BTreeMap<usize, Fault>,
 }
 
 impl Network {
-    /// One data centre; messages overtake each other.
+    /// The latency within one data centre. Its variation reorders messages.
     const LATENCY: std::ops::RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(2);
 
-    /// Whether nothing can pass from one to the other, not even a connection attempt.
+    /// Whether the link is cut in this direction, for connection attempts too.
     pub(super) fn is_cut(&self, from: Host, to: Host) -> bool {
         self.faults.values().any(|Fault { kind, hosts, .. }| match kind {
             Kind::Deaf => hosts.contains(&to),
@@ -40,8 +40,8 @@ impl Network {
         })
     }
 
-    /// The latencies of the copies of one message that arrive.
-    pub(super) fn pass(&self, rng: &mut Xoshiro256PlusPlus, from: Host, to: Host) -> [Option<Duration>; 2] {
+    /// Transmits one message and returns the latency of each copy that arrives.
+    pub(super) fn transmit(&self, rng: &mut Xoshiro256PlusPlus, from: Host, to: Host) -> [Option<Duration>; 2] {
         if self.is_cut(from, to) {
             return [None, None];
         }
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_cut_the_directions_that_they_name() {
+    fn faults_cut_only_the_specified_directions() {
         let cut = |kind, hosts: &[Host]| {
             let network = network(kind, hosts, 0);
             let pairs = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
@@ -99,7 +99,7 @@ mod tests {
     fn loss_has_the_given_rate() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let network = network(Kind::Loss, &[], 20);
-        let lost = (0..10_000).filter(|_| network.pass(&mut rng, HOSTS[0], HOSTS[1]) == [None, None]).count();
+        let lost = (0..10_000).filter(|_| network.transmit(&mut rng, HOSTS[0], HOSTS[1]) == [None, None]).count();
         assert!((1_850..2_150).contains(&lost), "{lost}");
     }
 }

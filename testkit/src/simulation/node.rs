@@ -12,65 +12,65 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::trial::Trial;
 
-/// A defect that every process of a simulation has, to see that a rule finds it.
+/// A defect injected into every process of a simulation, to verify that a rule detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// Ignores suspicions of itself.
     NeverRefutes,
     /// Sends no pings.
     NeverProbes,
-    /// Never compares its table with others.
+    /// Never compares its member table with other members (no anti-entropy).
     NeverCompares,
-    /// Gossips the dead as living.
+    /// Gossips dead members as alive.
     Resurrects,
     /// Writes new versions of other members' records.
     WritesForOthers,
     /// Reports dead members as up.
     ReportsTheDead,
-    /// Falls back to an earlier version of its table.
+    /// Reverts to an earlier version of its member table.
     GoesBack,
-    /// Goes on although it does not reach the majority.
+    /// Keeps running although it cannot reach a majority.
     NeverFences,
-    /// Begins turns as if it had not stood still.
+    /// Starts turns after a stall although its lease has expired.
     IgnoresLease,
-    /// Takes the values that it has sent for received.
+    /// Assumes that every value it sent was received.
     TakesSentForReceived,
-    /// Keeps the values of members that are gone.
+    /// Keeps the values of departed members.
     KeepsValuesOfTheGone,
-    /// Forgets the values of living members.
+    /// Purges the values of live members.
     ForgetsTheLiving,
     /// Writes new versions of other members' values.
     WritesValuesOfOthers,
     /// Reports dead members as having left.
     TakesTheDeadForLeft,
-    /// Reports a consensus that has ended.
+    /// Keeps reporting a consensus that no longer holds.
     MissesDisagreement,
     /// Starts grains before others have confirmed that they know it.
     ServesAtOnce,
-    /// Takes the confirmation of one member for that of all.
+    /// Treats one member's confirmation as a confirmation by all.
     TakesOneConfirmationForAll,
-    /// Takes a confirmation of another topology for one of its own.
+    /// Accepts a confirmation of a different topology.
     TakesOldConfirmations,
     /// Lists no running grains when it confirms.
     ListsNoGrains,
-    /// Lists grains that have ended when it confirms.
+    /// Lists deactivated grains when it confirms.
     ListsTheEnded,
-    /// Takes the late end of an earlier activation for that of the present one.
+    /// Mistakes a delayed deactivation notice of an earlier activation for one of the current activation.
     TakesLateEnds,
-    /// Takes over the grains of a leaving member before that has confirmed.
+    /// Takes over the grains of a leaving member before that member has confirmed.
     PassesOverTheLeaving,
-    /// Forgets a leaving member before that has drained.
+    /// Forgets a leaving member before that member has drained.
     ForgetsTheLeaving,
-    /// Goes by its own clock alone.
+    /// Uses only its own clock for activation epochs.
     KeepsItsClock,
-    /// Never asks for a confirmation.
+    /// Never requests a confirmation.
     NeverAsks,
     /// Lets its grains run after it was declared dead.
     IgnoresHalt,
 }
 
 impl Bug {
-    /// Each defect, the rule that it breaks, and the seed of a history that shows it.
+    /// Each defect, the rule that it violates, and a seed that reproduces the violation.
     pub const PLANTED: [(Self, &'static str, u64); 26] = [
         (Self::NeverRefutes, "M4", 1),
         (Self::NeverProbes, "M5", 0),
@@ -100,10 +100,10 @@ impl Bug {
         (Self::IgnoresHalt, "A1", 185),
     ];
 
-    /// Whether the history of this seed breaks the rule with the defect, and none without.
+    /// Whether this seed violates the rule with the defect, and no rule without it.
     #[must_use]
     pub fn is_found(self, rule: &str, seed: u64) -> bool {
-        // Elsewhere gossip reaches every member, and comparisons have nothing to repair.
+        // Without partitions, gossip reaches every member and anti-entropy has nothing to repair.
         let trial = match self {
             Self::NeverCompares => Trial::splits(seed, 12),
             _ if rule.starts_with('A') => Trial::deploys(seed, 5),
@@ -114,16 +114,16 @@ impl Bug {
     }
 }
 
-/// What a process knows of a member.
+/// One process's view of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Belief {
+pub(super) struct MemberView {
     pub(super) member: MemberId,
     pub(super) incarnation: Incarnation,
     pub(super) stage: Stage,
     pub(super) status: MemberStatus,
 }
 
-/// A clock with an offset and a speed of its own.
+/// A host's clock, with its own offset and rate.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clock {
     since: Timestamp,
@@ -141,7 +141,7 @@ impl Clock {
         self.shown + now.since(self.since) * self.thousandths / 1000
     }
 
-    /// How much time passes while this clock shows so much.
+    /// The true time that passes while this clock advances by `shown`.
     pub(super) fn real(&self, shown: Duration) -> Duration {
         // Rounded up: a timer never fires early.
         if self.thousandths == 1000 { shown } else { shown * 1000 / self.thousandths + Duration::from_nanos(1) }
@@ -152,12 +152,12 @@ impl Clock {
     }
 }
 
-/// A membership with a defect.
+/// The membership state machine of one process, with an optional injected defect.
 #[derive(Debug)]
 pub(super) struct Node {
     machine: Membership,
     bug: Option<Bug>,
-    /// The newest records of living members, where the defect needs them.
+    /// The newest records of live members; recorded only for the defects that need them.
     seen: BTreeMap<MemberId, Arc<Record>>,
 }
 
@@ -174,15 +174,15 @@ impl Node {
         &mut self.machine
     }
 
-    pub(super) fn beliefs(&self) -> Vec<Belief> {
+    pub(super) fn views(&self) -> Vec<MemberView> {
         let goes_back = self.bug == Some(Bug::GoesBack) && self.seen.len() % 4 == 3;
-        let belief = |record: &Record| Belief {
+        let view = |record: &Record| MemberView {
             member: record.id(),
             incarnation: if goes_back { Incarnation::default() } else { record.incarnation() },
             stage: record.stage(),
             status: record.status(),
         };
-        self.machine.records().map(belief).collect()
+        self.machine.records().map(view).collect()
     }
 
     pub(super) fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) {
@@ -249,7 +249,7 @@ impl Node {
     }
 }
 
-/// Gives each message that is about to be sent to `change`, which returns whether it is sent at all.
+/// Passes each outgoing message to `change`, and drops it if that returns `false`.
 fn rewrite(out: &mut Outbox<Effect, Event>, mut change: impl FnMut(MemberId, &mut Message) -> bool) {
     let effects: Vec<_> = out.drain_effects().collect();
     for mut effect in effects {

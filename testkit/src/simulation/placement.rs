@@ -1,8 +1,8 @@
-//! Grains on top of the simulated membership: the activations of each process, driven as a node drives them.
+//! Simulates grain placement on top of membership, driving each process's activations as a node does.
 //!
-//! Each process calls identities all the time, at the owner in its own topology. Grains take random times to
-//! activate and to drain. What a node sends over connections is a datagram here: if it is lost, the next call or
-//! question does the same.
+//! Each process continuously calls identities at their owner in its own topology. Grains take random times to activate
+//! and to drain. Messages that a node sends over connections are datagrams here; the next call or confirmation request
+//! makes up for a lost one.
 
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -20,48 +20,48 @@ use prost::Message;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::engine::{Happening, Process, Simulation};
+use super::engine::{Process, Simulation, SimulationEvent};
 use super::history::{End, ProcessId};
 use super::node::{Bug, Clock};
 
-/// So few that each is often on the move.
+/// Few enough that each identity moves often.
 const IDENTITIES: u64 = 12;
-/// A grain that drains longer is stopped.
+/// A grain that takes longer to drain is stopped.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What wall clocks show when processes start, in seconds since 1970.
+/// The range of wall clock readings at process start, in seconds since the Unix epoch.
 const WALL_CLOCKS: Range<u64> = 2000..3000;
 
-/// What happens to the placement of one process.
+/// A placement event of one process.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum PlacementStep {
     Input(Input),
-    /// A caller on this process needs the next grain.
+    /// A caller on this process calls the next identity.
     Call,
 }
 
-/// What the grains of a whole cluster did.
+/// Grain statistics of the simulated cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GrainCounts {
-    /// Grains that started.
+    /// Activations started.
     pub activations: u64,
-    /// Those that ran on another process before.
+    /// Activations whose identity last ran on another process.
     pub moves: u64,
     /// How often an identity had to wait for another member.
     pub waits: u64,
-    /// How often a member was asked for its confirmation.
+    /// Topology confirmation requests sent.
     pub questions: u64,
-    /// Encoded bytes of the questions and the answers.
+    /// Encoded bytes of the confirmation requests and their responses.
     pub handover_bytes: u64,
-    /// The longest time between two answers of an identity.
+    /// The longest time between two replies of one identity.
     pub silence: Duration,
-    /// How long each two activations of one identity overlapped that were allowed to.
+    /// The duration of each permitted overlap of two activations of one identity.
     pub overlaps: Vec<Duration>,
 }
 
-/// The grains of the whole cluster.
+/// The grains of the cluster and the calls to them.
 #[derive(Debug)]
-pub(super) struct Placement {
+pub(super) struct Workload {
     rng: Xoshiro256PlusPlus,
     identities: Vec<Identity>,
     /// Call `n` goes to identity `n % IDENTITIES`.
@@ -73,7 +73,7 @@ pub(super) struct Placement {
 #[derive(Debug)]
 struct Identity {
     name: Arc<ClusterIdentity>,
-    /// Where it was started last.
+    /// The process of its latest activation.
     place: Option<ProcessId>,
     /// The greatest epoch of its activations.
     epoch: ActivationEpoch,
@@ -88,7 +88,7 @@ struct Grain {
     since: Timestamp,
 }
 
-impl Placement {
+impl Workload {
     pub(super) fn new(seed: u64) -> Self {
         let identity = |number: u64| Identity {
             name: Arc::new(ClusterIdentity::new("grain", number.to_string())),
@@ -105,32 +105,32 @@ impl Placement {
         }
     }
 
-    fn within(&mut self, most: u64) -> Duration {
-        self.rng.random_range(Duration::ZERO..=Duration::from_millis(most))
+    fn within(&mut self, max: u64) -> Duration {
+        self.rng.random_range(Duration::ZERO..=Duration::from_millis(max))
     }
 
-    /// Up to the short time, but one time in eight up to the long one.
+    /// A random duration of up to `short` milliseconds, or one time in eight up to `long`.
     fn mostly_within(&mut self, short: u64, long: u64) -> Duration {
-        let most = if self.rng.random_ratio(1, 8) { long } else { short };
-        self.within(most)
+        let max = if self.rng.random_ratio(1, 8) { long } else { short };
+        self.within(max)
     }
 }
 
-/// The activations of one process, with a defect.
+/// The activations of one process, with an optional injected defect.
 #[derive(Debug)]
-pub(super) struct Placing {
+pub(super) struct PlacementState {
     me: MemberId,
     activations: Activations,
     rendezvous: Arc<Rendezvous>,
-    /// The identities that have run here and have been this member's since then.
+    /// The identities that have run here and that this member has owned ever since.
     settled: Vec<Arc<ClusterIdentity>>,
     bug: Option<Bug>,
-    /// All that have ever run here, where the defect needs them.
+    /// All activations that have ever run here; recorded only if a defect is injected.
     started: Vec<(u64, ActivationId)>,
 }
 
-impl Placing {
-    /// Handles one input, and returns whether another identity waits for other members now.
+impl PlacementState {
+    /// Handles one input. Returns whether one more identity now waits for other members.
     fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> bool {
         if let Input::TopologyChanged(rendezvous) = &input {
             self.rendezvous = Arc::clone(rendezvous);
@@ -138,17 +138,17 @@ impl Placing {
         }
         let held = self.activations.held();
         if let Some(bug) = self.bug {
-            self.spoil(bug, now, &mut input, out);
+            self.inject(bug, now, &mut input, out);
         }
         self.activations.handle(now, input, out);
         if let Some(bug) = self.bug {
-            self.spoil_effects(bug, out);
+            self.inject_into_effects(bug, out);
         }
         self.activations.held() > held
     }
 
-    /// Changes an input as the defect says, or adds others before it.
-    fn spoil(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
+    /// Injects the defect by changing an input, or by inserting other inputs before it.
+    fn inject(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
         let topology = Arc::clone(self.rendezvous.topology());
         let (hash, clock) = (topology.handover_hash(), self.activations.clock());
         let confirmed = |member: &Member| Input::Confirmed(member.id, confirmation(hash, clock));
@@ -188,7 +188,7 @@ impl Placing {
         before.into_iter().for_each(|input| self.activations.handle(now, input, out));
     }
 
-    fn spoil_effects(&mut self, bug: Bug, out: &mut Outbox<Effect, Event>) {
+    fn inject_into_effects(&mut self, bug: Bug, out: &mut Outbox<Effect, Event>) {
         for mut effect in out.drain_effects().collect::<Vec<_>>() {
             match &mut effect {
                 Effect::AskConfirmation(_) if bug == Bug::NeverAsks => continue,
@@ -205,11 +205,11 @@ impl Placing {
 }
 
 impl Simulation {
-    pub(super) fn new_placing(&mut self, me: MemberId, clock: Clock) -> Option<Placing> {
+    pub(super) fn new_placement_state(&mut self, me: MemberId, clock: Clock) -> Option<PlacementState> {
         let wall_clock = Duration::from_secs(self.placement.rng.random_range(WALL_CLOCKS));
         let since_1970 = wall_clock - clock.at(self.now).since_origin();
         let config = Config { drain_timeout: DRAIN_TIMEOUT, ..Config::lan() };
-        self.config.grains.then(|| Placing {
+        self.config.grains.then(|| PlacementState {
             me,
             activations: Activations::new(config, me, since_1970),
             rendezvous: Arc::default(),
@@ -220,66 +220,67 @@ impl Simulation {
     }
 
     pub(super) fn start_placement(&mut self, id: ProcessId) {
-        if self.processes[id.0].placing.is_some() {
-            self.placement_step(id, Step::Call);
+        if self.processes[id.0].placement_state.is_some() {
+            self.placement_step(id, PlacementStep::Call);
         }
     }
 
-    /// All members have confirmed the first topology: as if the cluster had been there for long.
+    /// Makes all members confirm the initial topology, as in a long-running cluster.
     pub(super) fn assume_confirmed(&mut self, id: ProcessId) {
         (self.placement.counts.questions, self.placement.counts.handover_bytes) = (0, 0);
-        let Some(placing) = &self.processes[id.0].placing else { return };
-        let (me, topology) = (placing.me, Arc::clone(placing.rendezvous.topology()));
+        let Some(placement_state) = &self.processes[id.0].placement_state else { return };
+        let (me, topology) = (placement_state.me, Arc::clone(placement_state.rendezvous.topology()));
         for member in topology.members().iter().filter(|member| member.id != me) {
             let clock = ActivationEpoch::new(WALL_CLOCKS.end * 1_000_000);
-            self.place(id, Input::Confirmed(member.id, confirmation(topology.handover_hash(), clock)));
+            self.feed_placement(id, Input::Confirmed(member.id, confirmation(topology.handover_hash(), clock)));
         }
     }
 
-    /// The members have changed: identities may have other owners.
+    /// Applies a membership change, which may move identities to other owners.
     pub(super) fn refresh_placement(&mut self, id: ProcessId) {
         let process = &self.processes[id.0];
-        let Some(placing) = &process.placing else { return };
+        let Some(placement_state) = &process.placement_state else { return };
         let machine = process.node.machine();
-        if let Some(updated) = machine.topology_after(placing.rendezvous.topology(), process.clock.at(self.now)) {
-            self.place(id, Input::TopologyChanged(Arc::new(Rendezvous::new(updated.topology))));
+        if let Some(updated) = machine.topology_after(placement_state.rendezvous.topology(), process.clock.at(self.now))
+        {
+            self.feed_placement(id, Input::TopologyChanged(Arc::new(Rendezvous::new(updated.topology))));
         }
     }
 
-    /// The process leaves: its grains drain, if they are simulated.
+    /// Drains the grains of a leaving process. Returns `false` if grains are not simulated.
     pub(super) fn shut_down_placement(&mut self, id: ProcessId) -> bool {
-        let has_grains = self.processes[id.0].placing.is_some();
+        let has_grains = self.processes[id.0].placement_state.is_some();
         if has_grains {
-            // Its provider, subscriptions and gossip end first.
+            // Its provider, subscriptions and gossip stop first.
             let after = self.placement.within(5);
-            self.later(id, after, Input::ShutDown(DRAIN_TIMEOUT));
+            self.schedule_placement(id, after, Input::ShutDown(DRAIN_TIMEOUT));
         }
         has_grains
     }
 
-    /// The machine of the membership has stopped: no grain may run any more.
+    /// Checks that no grain still runs after the membership machine has stopped.
     pub(super) fn halt_placement(&mut self, id: ProcessId, end: End) {
         if end != End::Left {
-            self.place(id, Input::Halt);
+            self.feed_placement(id, Input::Halt);
         }
         if self.grains_lost(id) > 0 {
             let name = self.name(id);
-            self.checker.broken(self.now, "A1", format!("{name} has stopped and still runs grains"));
+            self.checker.report(self.now, "A1", format!("{name} has stopped and still runs grains"));
         }
     }
 
-    pub(super) fn placement_step(&mut self, id: ProcessId, step: Step) {
+    pub(super) fn placement_step(&mut self, id: ProcessId, step: PlacementStep) {
         match step {
-            Step::Input(input) => {
+            PlacementStep::Input(input) => {
                 if let Input::Ended(activation, _) | Input::ActivationFailed(activation, _) = &input {
                     self.grain_ended(id, *activation);
                 }
-                self.place(id, input);
+                self.feed_placement(id, input);
             }
-            Step::Call => {
+            PlacementStep::Call => {
                 self.call(id);
                 let after = self.placement.within(100);
-                self.push(self.now + after, Happening::Placement { process: id, step: Step::Call });
+                self.push(self.now + after, SimulationEvent::Placement { process: id, step: PlacementStep::Call });
             }
         }
     }
@@ -288,42 +289,46 @@ impl Simulation {
         self.placement.calls += 1;
         let request = RequestId::new(self.placement.calls);
         let identity = Arc::clone(&self.placement.identities[(request.get() % IDENTITIES) as usize].name);
-        let Some(placing) = &self.processes[id.0].placing else { return };
-        match placing.rendezvous.owner(&identity).map(|owner| owner.id) {
-            Some(owner) if owner == placing.me => self.place(id, Input::RequestedEarly(request, identity)),
-            Some(owner) => self.tell(id, owner, &Input::Requested(request, identity), 0),
+        let Some(placement_state) = &self.processes[id.0].placement_state else { return };
+        match placement_state.rendezvous.owner(&identity).map(|owner| owner.id) {
+            Some(owner) if owner == placement_state.me => {
+                self.feed_placement(id, Input::RequestedEarly(request, identity))
+            }
+            Some(owner) => self.send_placement(id, owner, &Input::Requested(request, identity), 0),
             None => {}
         }
     }
 
-    /// Sends an input from a process to another member, up to so many milliseconds late.
-    fn tell(&mut self, from: ProcessId, to: MemberId, input: &Input, late: u64) {
+    /// Sends an input to another member, with an extra delay of up to `late` milliseconds.
+    fn send_placement(&mut self, from: ProcessId, to: MemberId, input: &Input, late: u64) {
         let Some(to) = self.process_of(to) else { return };
         let (here, there) = (self.processes[from.0].host, self.processes[to.0].host);
-        for after in self.network.pass(&mut self.placement.rng, here, there).into_iter().flatten() {
+        for after in self.network.transmit(&mut self.placement.rng, here, there).into_iter().flatten() {
             let late = self.placement.mostly_within(0, late);
-            self.later(to, after + late, input.clone());
+            self.schedule_placement(to, after + late, input.clone());
         }
     }
 
-    fn later(&mut self, process: ProcessId, after: Duration, input: Input) {
-        self.push(self.now + after, Happening::Placement { process, step: Step::Input(input) });
+    fn schedule_placement(&mut self, process: ProcessId, after: Duration, input: Input) {
+        self.push(self.now + after, SimulationEvent::Placement { process, step: PlacementStep::Input(input) });
     }
 
-    /// One input of a process's activations.
-    fn place(&mut self, id: ProcessId, input: Input) {
+    /// Feeds one input to a process's activations.
+    fn feed_placement(&mut self, id: ProcessId, input: Input) {
         let process = &mut self.processes[id.0];
-        let Some(placing) = &mut process.placing else { return };
-        let (me, clock) = (placing.me, process.clock);
+        let Some(placement_state) = &mut process.placement_state else { return };
+        let (me, clock) = (placement_state.me, process.clock);
         let is_settled = match &input {
-            Input::Requested(_, identity) | Input::RequestedEarly(_, identity) => placing.settled.contains(identity),
+            Input::Requested(_, identity) | Input::RequestedEarly(_, identity) => {
+                placement_state.settled.contains(identity)
+            }
             _ => false,
         };
         let mut out = Outbox::new();
-        let served = placing.activations.serves();
-        let waits = placing.handle(clock.at(self.now), input, &mut out);
-        let (running, serves) = (placing.activations.len() as u64, placing.activations.serves());
-        let (topology, shared_clock) = (placing.activations.topology(), placing.activations.clock());
+        let served = placement_state.activations.serves();
+        let waits = placement_state.handle(clock.at(self.now), input, &mut out);
+        let (running, serves) = (placement_state.activations.len() as u64, placement_state.activations.serves());
+        let (topology, shared_clock) = (placement_state.activations.topology(), placement_state.activations.clock());
         if serves != served {
             self.begin_to_serve(id);
         }
@@ -331,44 +336,55 @@ impl Simulation {
         self.mix(running << 32 ^ u64::from(waits) << 16 ^ id.0 as u64);
         if waits && is_settled {
             let name = self.name(id);
-            self.checker.broken(self.now, "A2", format!("{name} lets a request wait for a grain that has not moved"));
+            self.checker.report(self.now, "A2", format!("{name} holds a request for a grain that has not moved"));
         }
         if out.drain_events().any(|event| matches!(event, Event::Drained(_))) {
-            self.push(self.now, Happening::Drained(id));
+            self.push(self.now, SimulationEvent::Drained(id));
         }
         for effect in out.drain_effects() {
             match effect {
                 Effect::Spawn(location, identity) => self.spawn(id, location, identity),
                 Effect::Answer(request, Ok(_)) => self.answered(request),
                 Effect::Answer(_, Err(_)) => {}
-                // The number of the request is that of the process that asks.
+                // The request id is the number of the requesting process.
                 Effect::AskConfirmation(member) => {
                     let question = TopologyConfirmationRequest { hash: topology.get(), clock: shared_clock.get() };
                     self.placement.counts.questions += 1;
                     self.placement.counts.handover_bytes += question.encoded_len() as u64;
                     let request = RequestId::new(id.0 as u64);
-                    self.tell(id, member, &Input::ConfirmationRequested(request, me, topology, shared_clock), 0);
+                    self.send_placement(
+                        id,
+                        member,
+                        &Input::ConfirmationRequested(request, me, topology, shared_clock),
+                        0,
+                    );
                 }
                 Effect::Confirm(request, confirmation) => {
                     let answer = TopologyConfirmation::from(&confirmation);
                     self.placement.counts.handover_bytes += answer.encoded_len() as u64;
                     let asker = self.processes[request.get() as usize].id;
-                    self.tell(id, asker, &Input::Confirmed(me, confirmation), 0);
+                    self.send_placement(id, asker, &Input::Confirmed(me, confirmation), 0);
                 }
                 Effect::Drain(activation, reason) => {
                     let after = self.placement.mostly_within(20, 600);
-                    self.later(id, after, Input::Ended(activation, reason));
+                    self.schedule_placement(id, after, Input::Ended(activation, reason));
                 }
                 Effect::Stop(activation) => {
                     self.grain_ended(id, activation);
-                    self.later(id, Duration::ZERO, Input::Ended(activation, DeactivationReason::Unresponsive));
+                    self.schedule_placement(
+                        id,
+                        Duration::ZERO,
+                        Input::Ended(activation, DeactivationReason::Unresponsive),
+                    );
                 }
                 Effect::Announce(location, identity, _) => {
                     let ended = Input::EndedElsewhere(me, identity.stable_hash(), location.activation, shared_clock);
                     let others = self.processes[id.0].node.machine().active().into_iter().map(|member| member.id);
-                    others.filter(|other| *other != me).for_each(|other| self.tell(id, other, &ended, 500));
+                    others.filter(|other| *other != me).for_each(|other| self.send_placement(id, other, &ended, 500));
                 }
-                Effect::SetTimer(timer) => self.later(id, clock.real(timer.after), Input::TimerFired(timer.epoch)),
+                Effect::SetTimer(timer) => {
+                    self.schedule_placement(id, clock.real(timer.after), Input::TimerFired(timer.epoch))
+                }
             }
         }
     }
@@ -376,13 +392,14 @@ impl Simulation {
     // ---- grains ----
 
     fn begin_to_serve(&mut self, id: ProcessId) {
-        self.note(|all| format!("{} serves", all.name(id)));
+        self.log(|all| format!("{} serves", all.name(id)));
         let serves = |process: &Process| {
             let is_up = process.node.machine().phase() == Phase::Up;
-            is_up && process.placing.as_ref().is_some_and(|placing| placing.activations.serves())
+            is_up
+                && process.placement_state.as_ref().is_some_and(|placement_state| placement_state.activations.serves())
         };
         if !self.running_processes().any(|(other, process)| other != id && serves(process)) {
-            // Its wall clock may be behind that of members that have gone.
+            // Its wall clock may be behind the clocks of former members.
             self.placement.identities.iter_mut().for_each(|identity| identity.epoch = ActivationEpoch::default());
         }
     }
@@ -391,12 +408,12 @@ impl Simulation {
         let Location { activation, epoch, .. } = location;
         let mut others = self.placement.grains.iter().filter(|grain| grain.identity == name);
         if let Some(other) = others.find(|other| !self.checker.may_overlap(self, process, other.process)) {
-            let what = format!("{name} starts on {} and runs on {}", self.name(process), self.name(other.process));
-            self.checker.broken(self.now, "A1", what);
+            let what = format!("{name} starts on {} while it runs on {}", self.name(process), self.name(other.process));
+            self.checker.report(self.now, "A1", what);
         }
-        self.note(|all| format!("{name} starts on {}", all.name(process)));
+        self.log(|all| format!("{name} starts on {}", all.name(process)));
         let mut is_late = false;
-        let Placement { identities, counts, grains, .. } = &mut self.placement;
+        let Workload { identities, counts, grains, .. } = &mut self.placement;
         if let Some(identity) = identities.iter_mut().find(|identity| identity.name == name) {
             is_late = identity.epoch >= epoch;
             identity.epoch = identity.epoch.max(epoch);
@@ -404,12 +421,12 @@ impl Simulation {
             counts.moves += u64::from(identity.place.replace(process).is_some_and(|before| before != process));
         }
         grains.push(Grain { process, activation, identity: Arc::clone(&name), since: self.now });
-        if is_late && !self.checker.may_run_late(self) {
-            let what = format!("{name} starts on {} with an epoch that is not greater", self.name(process));
-            self.checker.broken(self.now, "A4", what);
+        if is_late && !self.checker.may_regress_epoch(self) {
+            let what = format!("{name} starts on {} with an epoch that has not increased", self.name(process));
+            self.checker.report(self.now, "A4", what);
         }
-        if let Some(placing) = &mut self.processes[process.0].placing {
-            placing.settled.push(name);
+        if let Some(placement_state) = &mut self.processes[process.0].placement_state {
+            placement_state.settled.push(name);
         }
         let activates = self.placement.mostly_within(2, 100);
         let input = if self.placement.rng.random_ratio(1, 64) {
@@ -417,26 +434,26 @@ impl Simulation {
         } else {
             Input::Activated(activation)
         };
-        self.later(process, activates, input);
+        self.schedule_placement(process, activates, input);
         let ends = self.placement.within(1000);
         match self.placement.rng.random_range(0..8) {
-            0 => self.later(process, ends, Input::Ended(activation, DeactivationReason::Panicked)),
-            1..4 => self.later(process, ends, Input::Deactivate(activation, DeactivationReason::Idle)),
+            0 => self.schedule_placement(process, ends, Input::Ended(activation, DeactivationReason::Panicked)),
+            1..4 => self.schedule_placement(process, ends, Input::Deactivate(activation, DeactivationReason::Idle)),
             _ => {}
         }
     }
 
     fn grain_ended(&mut self, process: ProcessId, activation: ActivationId) {
-        let Placement { grains, counts, .. } = &mut self.placement;
+        let Workload { grains, counts, .. } = &mut self.placement;
         let is_it = |grain: &Grain| (grain.process, grain.activation) == (process, activation);
         let Some(place) = grains.iter().position(is_it) else { return };
         let ended = grains.swap_remove(place);
         let others = grains.iter().filter(|grain| grain.identity == ended.identity);
         counts.overlaps.extend(others.map(|other| self.now.since(other.since.max(ended.since))));
-        self.note(|all| format!("{} ends on {}", ended.identity, all.name(process)));
+        self.log(|all| format!("{} stops on {}", ended.identity, all.name(process)));
     }
 
-    /// The process has ended, and with it its grains, which are counted.
+    /// Removes the grains of a stopped process and returns their number.
     pub(super) fn grains_lost(&mut self, process: ProcessId) -> usize {
         let lost = self.placement.grains.iter().filter(|grain| grain.process == process);
         let lost: Vec<_> = lost.map(|grain| grain.activation).collect();
@@ -445,23 +462,23 @@ impl Simulation {
     }
 
     fn answered(&mut self, request: RequestId) {
-        let Placement { identities, counts, .. } = &mut self.placement;
+        let Workload { identities, counts, .. } = &mut self.placement;
         let identity = &mut identities[(request.get() % IDENTITIES) as usize];
         counts.silence = counts.silence.max(self.now.since(identity.answered_at));
         identity.answered_at = self.now;
     }
 
-    /// Whether each identity has answered a call since then.
+    /// Checks that each identity has replied to a call since the given time.
     pub(super) fn all_answered(&self, since: Timestamp) -> Result<(), String> {
-        // A member that hears no other one takes over nothing.
+        // An isolated member takes over no identities.
         let is_up = |machine: &Membership| machine.phase() == Phase::Up && !machine.is_isolated();
         let is_any_up = self.running().any(|(_, machine)| is_up(machine));
         let silent = self.placement.identities.iter().find(|identity| is_any_up && identity.answered_at < since);
-        silent.map_or(Ok(()), |identity| Err(format!("{} has no member that serves it", identity.name)))
+        silent.map_or(Ok(()), |identity| Err(format!("no member serves {}", identity.name)))
     }
 }
 
-/// Of a member that runs no grain.
+/// The confirmation of a member that runs no grains.
 fn confirmation(topology: TopologyHash, clock: ActivationEpoch) -> Confirmation {
     Confirmation { topology, running: Vec::new(), clock }
 }

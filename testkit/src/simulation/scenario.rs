@@ -1,4 +1,4 @@
-//! What is measured: a cluster, what happens to it, and the figures that follow.
+//! Scenarios that measure how a cluster responds to faults.
 
 use std::time::Duration;
 
@@ -14,40 +14,42 @@ use super::history::{End, Life, ProcessId};
 use super::invariant::Violation;
 use super::network::Host;
 
-/// How long each cluster runs before anything goes wrong.
+/// How long each cluster runs before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
 
-/// How soon all members know that one has ended, left or joined.
+/// The dissemination latency of a membership change: how soon all members learn of a death, leave or join.
+#[doc(alias = "dissemination")]
 #[derive(Debug, Default)]
 pub struct Spread {
-    /// Until the last member knew, for each trial.
+    /// For each trial, the time until the last member learned of the change.
     pub all: Vec<Duration>,
-    /// Trials in which not all members knew within two minutes.
+    /// Trials in which some member had not learned of it after two minutes.
     pub incomplete: usize,
     /// Other members that were declared dead.
     pub false_deaths: usize,
-    /// The first rule that was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
 }
 
 impl Spread {
-    /// The time that this part of the trials did not exceed, 0 to 1.
+    /// A percentile of the latency; `part` is between 0 and 1.
     #[must_use]
     pub fn within(&self, part: f64) -> Duration {
         percentile(&self.all, part)
     }
 }
 
-/// The value that this part of the values does not exceed, 0 to 1.
+/// A percentile of the values; `part` is between 0 and 1.
 #[must_use]
 pub fn percentile(values: &[Duration], part: f64) -> Duration {
     let mut values = values.to_vec();
     values.sort_unstable();
-    let place = (values.len().saturating_sub(1) as f64 * part).ceil() as usize;
-    values.get(place).copied().unwrap_or_default()
+    let index = (values.len().saturating_sub(1) as f64 * part).ceil() as usize;
+    values.get(index).copied().unwrap_or_default()
 }
 
-/// One random member ends as `kind` says; with [`Kind::Restart`] a new one joins instead.
+/// Measures dissemination after a random member stops as `kind` specifies. With [`Kind::Restart`] a new member joins
+/// instead.
 #[must_use]
 pub fn spread(config: &SimulationConfig, trials: u64, kind: Kind) -> Spread {
     let mut spread = Spread::default();
@@ -77,32 +79,32 @@ pub fn spread(config: &SimulationConfig, trials: u64, kind: Kind) -> Spread {
     spread
 }
 
-/// What a disturbance does to a cluster.
+/// The effect of a fault schedule on a cluster.
 #[derive(Debug, Default)]
 pub struct Disturbance {
-    /// Members that were declared dead although nothing was wrong with them.
+    /// Healthy members that were declared dead.
     pub healthy_killed: usize,
-    /// Running members that were declared dead, of those that something was wrong with.
+    /// Faulty members that were declared dead while still running.
     pub faulty_killed: usize,
-    /// From the end of the last fault until all agreed, if they did within ten minutes.
+    /// The time from the end of the last fault until membership converged, if it did within ten minutes.
     pub healed_after: Option<Duration>,
-    /// Members that were up when the last fault ended: faulty and healthy ones.
+    /// The numbers of faulty and of healthy members that were up when the last fault ended.
     pub serving: [usize; 2],
-    /// From the first fault until the last member was fenced.
+    /// The time from the first fault until the last member was fenced.
     pub fenced_after: Option<Duration>,
-    /// From the first fault until a member that goes on held a fenced one for dead, and took over its keys.
+    /// The time from the first fault until a surviving member saw a fenced one as dead and took over its keys.
     pub taken_over_after: Option<Duration>,
     /// How often a node halted its evictions.
     pub halted: u64,
-    /// Falsely suspected members that refuted.
+    /// How often a member refuted a false suspicion.
     pub refutations: u64,
-    /// Sent by each node in each second.
+    /// Bytes sent per node and second.
     pub bytes_per_second: f64,
-    /// The first rule that was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
 }
 
-/// Runs `schedule`, and then until all agree.
+/// Runs `schedule`, then continues until membership has converged.
 #[must_use]
 pub fn disturbed(config: &SimulationConfig, schedule: &Schedule) -> Disturbance {
     let mut simulation = Simulation::new(config.clone());
@@ -120,8 +122,8 @@ pub fn disturbed(config: &SimulationConfig, schedule: &Schedule) -> Disturbance 
     let history = simulation.history();
     let fenced = || history.lives.iter().filter(|life| life.ended.is_some_and(|(_, how)| how == End::Fenced));
     let begin = schedule.0.iter().map(|(at, _)| *at).min().unwrap_or_default();
-    let goes_on = |(observer, _): &&(ProcessId, Timestamp)| history.lives[observer.0].ended.is_none();
-    let taken_over = |life: &Life| life.gone_at.iter().filter(goes_on).map(|(_, at)| at.since(begin)).min();
+    let survives = |(observer, _): &&(ProcessId, Timestamp)| history.lives[observer.0].ended.is_none();
+    let taken_over = |life: &Life| life.gone_at.iter().filter(survives).map(|(_, at)| at.since(begin)).min();
     let killed = |is_faulty: bool| {
         let lives = history.lives.iter().enumerate().filter(|(_, life)| life.is_false_death());
         lives.filter(|(process, _)| faulty(simulation.processes[*process].host) == is_faulty).count()
@@ -140,7 +142,7 @@ pub fn disturbed(config: &SimulationConfig, schedule: &Schedule) -> Disturbance 
     }
 }
 
-/// `count` random hosts have a fault of this kind for so long.
+/// Creates a schedule in which `count` random hosts have a fault of this kind and duration.
 #[must_use]
 pub fn some(config: &SimulationConfig, count: usize, kind: Kind, lasts: Duration) -> Schedule {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(config.seed ^ 0x7069_636b);

@@ -1,4 +1,4 @@
-//! One random history from beginning to rest, and the smallest schedule that still breaks it.
+//! Runs one random history to quiescence, and shrinks a failing schedule.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -7,69 +7,69 @@ use gristmill_core::Timestamp;
 use gristmill_core::membership::{Config, Downing};
 
 use super::engine::{Simulation, SimulationConfig};
-use super::fault::{Fault, Kind, SPARE, Schedule, deploys, random};
+use super::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random};
 use super::history::{End, Life};
 use super::invariant::Violation;
 use super::network::Host;
 use super::node::Bug;
 use super::placement::GrainCounts;
 
-/// A history: the same trial always has the same outcome.
+/// One deterministic run: the same trial always has the same outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trial {
-    /// Of everything random.
+    /// Seeds all random choices.
     pub seed: u64,
-    /// Hosts at the beginning.
+    /// The initial number of hosts.
     pub hosts: usize,
-    /// What goes wrong.
+    /// The faults.
     pub schedule: Schedule,
-    /// What is wrong with every process.
+    /// A defect injected into every process.
     pub bug: Option<Bug>,
-    /// What happens in a partition.
+    /// The downing strategy for partitions.
     pub downing: Downing,
-    /// Simulates grains instead of shared values, and ends when all have answered.
+    /// Simulates grains instead of gossip values, and finishes when every grain has replied.
     pub grains: bool,
 }
 
-/// How it went.
+/// The result of a trial.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The first rule that was broken.
+    /// The first violation.
     pub violation: Option<Violation>,
-    /// From the last fault until all processes agreed on the members.
+    /// The time from the last fault until membership converged.
     pub settled_after: Duration,
-    /// From then until they agreed on topology and values.
+    /// The time from membership convergence until topology and values converged.
     pub shared_after: Duration,
-    /// A hash over all that happened.
+    /// A hash of all steps.
     pub trace: u64,
     /// Deaths for which rule P2 was checked.
     pub armed: u64,
-    /// From the agreement until all grains had answered a call.
+    /// The time from membership convergence until every grain had replied to a call.
     pub answered_after: Duration,
-    /// What the grains did.
+    /// Grain statistics.
     pub grains: GrainCounts,
 }
 
 impl Trial {
-    /// The history of this seed, with any faults.
+    /// Generates a trial with any kinds of faults.
     #[must_use]
     pub fn random(seed: u64, most_hosts: usize) -> Self {
         Self::new(seed, random(seed, most_hosts, &Self::timing(), false))
     }
 
-    /// The history of this seed, with partitions and without faults that excuse a split.
+    /// Generates a trial with partitions, and without faults that permit split brain.
     #[must_use]
     pub fn splits(seed: u64, most_hosts: usize) -> Self {
         Self::new(seed, random(seed, most_hosts, &Self::timing(), true))
     }
 
-    /// The history of this seed, in which members come and go, and no fault excuses that a grain runs twice.
+    /// Generates a trial in which members join and leave, without faults that permit duplicate activations.
     #[must_use]
     pub fn deploys(seed: u64, most_hosts: usize) -> Self {
         Self { grains: true, ..Self::new(seed, deploys(seed, most_hosts, &Self::timing())) }
     }
 
-    /// As [`random`](Self::random), with grains.
+    /// Like [`random`](Self::random), with grains.
     #[must_use]
     pub fn overlaps(seed: u64, most_hosts: usize) -> Self {
         Self { grains: true, ..Self::random(seed, most_hosts) }
@@ -79,16 +79,16 @@ impl Trial {
         Self { seed, hosts, schedule, bug: None, downing: Downing::KeepMajority, grains: false }
     }
 
-    /// So fast that forgetting is part of the history.
+    /// Short enough that departed members are forgotten within a trial.
     fn timing() -> Config {
         Config::test()
     }
 
-    /// How long all may take to agree after the last fault: the longest suspicion, forgetting the other side of a
-    /// partition, two rounds of contacts, and forming anew by the last of the seeds.
+    /// The bound on membership convergence after the last fault: the longest suspicion, forgetting the other side of a
+    /// partition, two rounds of contacts, and the last seed node forming a new cluster.
     fn bound(&self) -> Duration {
         let config = Self::timing();
-        let hosts = (self.hosts + SPARE) as u32;
+        let hosts = (self.hosts + SPARE_HOSTS) as u32;
         config.probe_interval * hosts
             + config.probe_interval * config.suspicion_multiplier * 6
             + config.quarantine_ttl * 3 / 2
@@ -97,23 +97,23 @@ impl Trial {
             + config.join_timeout
     }
 
-    /// How long all may take to have the same values, when they know the same members: a lost delta, a request for the
-    /// whole state, and two turns through all peers, by clocks that are wrong by a tenth.
+    /// The bound on value convergence once membership has converged: a lost delta, a full state request, and two rounds
+    /// through all peers, with clocks that drift by a tenth.
     fn values_bound(&self) -> Duration {
         let gossip = Simulation::gossip_config(Self::timing().probe_interval);
-        let turn = (self.hosts + SPARE).div_ceil(gossip.fanout.get()) as u32;
+        let turn = (self.hosts + SPARE_HOSTS).div_ceil(gossip.fanout.get()) as u32;
         (gossip.request_timeout + gossip.full_state_interval + gossip.interval * turn * 2) * 5 / 4
     }
 
-    /// How long a grain may take to answer when all know the same members: a slow drain, and questions that are lost.
-    const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+    /// The bound on a grain's reply once membership has converged: a slow drain, and lost confirmation requests.
+    const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
     fn simulation(&self) -> Simulation {
-        // In some histories the only seed restarts while other members go on.
+        // In some trials the only seed node restarts while the other members keep running.
         let has_one_seed = self.grains && self.seed.is_multiple_of(4);
         let mut simulation = Simulation::new(SimulationConfig {
-            spare: SPARE,
-            seeds: if has_one_seed { 1 } else { self.hosts + SPARE },
+            spare: SPARE_HOSTS,
+            seeds: if has_one_seed { 1 } else { self.hosts + SPARE_HOSTS },
             membership: Config { downing: self.downing, ..Self::timing() },
             strict: !self.grains,
             gossip_until: (!self.grains).then(|| self.schedule.end()),
@@ -123,14 +123,14 @@ impl Trial {
         });
         simulation.schedule(&self.schedule);
         if has_one_seed {
-            // Without it no other host could join any more.
+            // No other host can join without the seed node.
             let restart = Fault::new(Kind::Restart, [Host(0)], Duration::ZERO);
             simulation.schedule(&Schedule(vec![(self.schedule.end(), restart)]));
         }
         simulation
     }
 
-    /// Runs it. A machine that panics has broken its own invariants.
+    /// Runs the trial. A panic in a state machine counts as a violation of its own invariants.
     #[must_use]
     pub fn run(&self) -> Outcome {
         let run = || {
@@ -147,7 +147,7 @@ impl Trial {
         })
     }
 
-    /// What happens in it, a line for each fault, start, end and change of a view.
+    /// Runs the trial and returns its log: one line for each fault, process start, process stop and view change.
     #[must_use]
     pub fn log(&self) -> Vec<String> {
         let mut simulation = self.simulation();
@@ -162,15 +162,14 @@ impl Trial {
         let broken = |simulation: &Simulation, rule, what| Violation { at: simulation.now(), rule, what };
         let end = self.schedule.end();
         simulation.run_until(end)?;
-        // Where no side has the majority, all agree on the members that are missing, are fenced, and come back.
+        // If no side has a majority, all members agree on who is missing, are fenced, and rejoin.
         for round in 0..3 {
             let Some(agreed) = simulation.run_until_agreed(simulation.now() + self.bound())? else {
                 return Err(broken(simulation, "M5", simulation.agreed().err().unwrap_or_default()));
             };
             let is_fenced = |life: &Life| life.ended.is_some_and(|(at, how)| how == End::Fenced && at >= agreed);
             if self.grains {
-                while simulation.all_answered(agreed).is_err() && simulation.now().since(agreed) < Self::ANSWERED_WITHIN
-                {
+                while simulation.all_answered(agreed).is_err() && simulation.now().since(agreed) < Self::REPLY_TIMEOUT {
                     simulation.run_until(simulation.now() + Self::timing().gossip_interval)?;
                 }
                 if simulation.history().lives.iter().any(is_fenced) {
@@ -187,19 +186,21 @@ impl Trial {
                 (outcome.settled_after, outcome.shared_after) = (agreed.since(end), simulation.now().since(agreed));
             }
             let values_agreed = simulation.values_agreed();
-            // After the longest memory, which a stall prolongs, nothing may have changed, and nothing may be left.
+            // After the longest retention time, which a stall extends, nothing may have changed or be left over.
             simulation.run_until(simulation.now() + Self::timing().quarantine_ttl * 3)?;
             if !simulation.history().lives.iter().any(is_fenced) {
                 values_agreed.map_err(|what| broken(simulation, "G3", what))?;
-                simulation.agreed().map_err(|what| broken(simulation, "M5", format!("no longer: {what}")))?;
-                simulation.values_agreed().map_err(|what| broken(simulation, "G3", format!("no longer: {what}")))?;
-                return simulation.checker.rest(simulation);
+                simulation.agreed().map_err(|what| broken(simulation, "M5", format!("diverged again: {what}")))?;
+                simulation
+                    .values_agreed()
+                    .map_err(|what| broken(simulation, "G3", format!("diverged again: {what}")))?;
+                return simulation.checker.check_quiescent(simulation);
             }
         }
-        Err(broken(simulation, "M5", "members are fenced again and again".into()))
+        Err(broken(simulation, "M5", "members are fenced repeatedly".into()))
     }
 
-    /// The smallest trial found that breaks the same rule: with fewer and shorter faults, and fewer hosts.
+    /// Shrinks to the smallest trial found that violates the same rule: fewer and shorter faults, and fewer hosts.
     #[must_use]
     pub fn shrink(&self) -> Self {
         let rule = |trial: &Self| trial.run().violation.map(|violation| violation.rule);
@@ -216,16 +217,16 @@ impl Trial {
         let without = |range: std::ops::Range<usize>| with([&faults[..range.start], &faults[range.end..]].concat());
         let (half, count) = (faults.len() / 2, faults.len());
         let mut smaller = if count > 3 { vec![without(0..half), without(half..count)] } else { Vec::new() };
-        smaller.extend((0..count).map(|place| without(place..place + 1)));
+        smaller.extend((0..count).map(|index| without(index..index + 1)));
         let highest = faults.iter().flat_map(|(_, fault)| &fault.hosts).max().map_or(0, |host| host.0);
         if self.hosts > 2 && highest + 1 < self.hosts {
             smaller.push(Self { hosts: self.hosts - 1, ..self.clone() });
         }
-        for (place, (_, fault)) in faults.iter().enumerate() {
+        for (index, (_, fault)) in faults.iter().enumerate() {
             let lasts = Duration::from_millis(fault.lasts.as_millis() as u64 / 2);
             if lasts > Self::timing().probe_timeout {
                 let mut faults = faults.clone();
-                faults[place].1.lasts = lasts;
+                faults[index].1.lasts = lasts;
                 smaller.push(with(faults));
             }
         }

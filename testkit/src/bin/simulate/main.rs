@@ -1,8 +1,8 @@
-//! Simulates clusters, and reports broken rules and figures.
+//! Simulates clusters, and reports invariant violations and measurements.
 //!
-//! It ends with 1 when a rule was broken or a target missed, with 2 when it was called wrongly.
+//! The exit status is 1 if a rule was violated or a target missed, and 2 for a usage error.
 
-mod figures;
+mod measurements;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use gristmill_testkit::simulation::{Outcome, Schedule, Trial};
 
 const USAGE: &str = "\
 simulate --scenario chaos|splits|deploys|overlaps [--nodes N] [--seed N] [--trials N] [--downing off]
-    Random schedules of faults for at most N nodes. splits: partitions, and no faults that excuse a split. deploys:
-    grains, and members that come and go. overlaps: grains, and the faults of chaos.
+    Runs random fault schedules on at most N nodes. chaos: any faults. splits: partitions, and no faults that permit
+    split brain. deploys: grains, with members joining and leaving. overlaps: grains, with the faults of chaos.
 simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
 simulate --scenario transactions [--seed N] [--trials N]
-    Transactions and durable calls under random faults. With one trial it prints each input and effect.
+    Runs transactions and durable calls under random faults. With one trial, prints each input and effect.
 simulate --scenario figures|NAME [--quick]
-    Measures all figures, or one group, beside their targets. --quick: a tenth of the trials. Groups:";
+    Runs all measurements, or one group, and compares them with their targets. --quick: a tenth of the trials.
+    Groups:";
 
 struct Options {
     scenario: String,
@@ -41,13 +42,13 @@ fn main() -> ExitCode {
         (None, "deploys") => Ok(campaign(&options, Trial::deploys)),
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
         (None, "transactions") => Ok(transactions(&options)),
-        (None, name) => figures::measure(name, options.quick),
+        (None, name) => measurements::measure(name, options.quick),
     });
     match is_met {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {
-            eprintln!("{why}\n\n{USAGE} {}", figures::GROUPS.map(|(name, _)| name).join(", "));
+            eprintln!("{why}\n\n{USAGE} {}", measurements::GROUPS.map(|(name, _)| name).join(", "));
             ExitCode::from(2)
         }
     }
@@ -76,39 +77,42 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Options, String>
             "--schedule" => options.schedule = Some(value()?),
             "--quick" => options.quick = true,
             "--grains" => options.grains = true,
-            _ => return Err(format!("unknown: {argument}")),
+            _ => return Err(format!("unknown argument: {argument}")),
         }
     }
     Ok(options)
 }
 
-/// Runs random histories; prints each seed that breaks a rule, and the smallest schedule that does.
+/// Runs random trials. Prints each seed that violates a rule, and the smallest schedule that reproduces it.
 fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
-    let (mut outcomes, mut broken) = (Vec::new(), 0);
+    let (mut outcomes, mut failures) = (Vec::new(), 0);
     for seed in options.seed..options.seed + options.trials {
         let trial = Trial { downing: options.downing, ..random(seed, options.nodes) };
         let outcome = trial.run();
         if let Some(violation) = &outcome.violation {
-            broken += 1;
+            failures += 1;
             println!("failed: --scenario {} --nodes {} --seed {seed}: {violation}", options.scenario, options.nodes);
-            // Others probably have the same cause.
-            if broken <= 3 {
+            // Further failures probably have the same cause.
+            if failures <= 3 {
                 let small = trial.shrink();
                 println!("smallest schedule, for --nodes {} --seed {seed}:\n{}", small.hosts, small.schedule);
             }
         }
         outcomes.push(outcome);
     }
-    println!("{}: {broken} of {} histories from seed {} broke a rule", options.scenario, options.trials, options.seed);
+    println!(
+        "{}: {failures} of {} histories from seed {} violated a rule",
+        options.scenario, options.trials, options.seed
+    );
     let times = |of: fn(&Outcome) -> Duration| {
         let all: Vec<_> = outcomes.iter().map(of).collect();
         [0.5, 0.99, 1.0].map(|part| percentile(&all, part))
     };
-    println!("members agree after the last fault, p50, p99, max: {:?}", times(|outcome| outcome.settled_after));
+    println!("membership converges after the last fault, p50, p99, max: {:?}", times(|outcome| outcome.settled_after));
     if random(0, options.nodes).grains {
         let sum = |of: fn(&Outcome) -> u64| outcomes.iter().map(of).sum::<u64>();
-        println!("each grain answers after that: {:?}", times(|outcome| outcome.answered_after));
-        println!("longest time without an answer of a grain: {:?}", times(|outcome| outcome.grains.silence));
+        println!("every grain replies after that: {:?}", times(|outcome| outcome.answered_after));
+        println!("longest time without a reply from a grain: {:?}", times(|outcome| outcome.grains.silence));
         println!(
             "{} activations, {} moves, {} waits for another member",
             sum(|outcome| outcome.grains.activations),
@@ -117,33 +121,33 @@ fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
         );
         let overlaps: Vec<_> = outcomes.iter().flat_map(|outcome| outcome.grains.overlaps.clone()).collect();
         let lengths = [0.5, 0.99, 1.0].map(|part| percentile(&overlaps, part));
-        println!("{} overlaps that a fault excuses: {lengths:?}", overlaps.len());
+        println!("{} overlapping activations permitted by a fault: {lengths:?}", overlaps.len());
     } else {
-        println!("values agree after that: {:?}", times(|outcome| outcome.shared_after));
-        println!("P2 was checked in {}", outcomes.iter().filter(|outcome| outcome.armed > 0).count());
+        println!("values converge after that: {:?}", times(|outcome| outcome.shared_after));
+        println!("P2 was checked in {} histories", outcomes.iter().filter(|outcome| outcome.armed > 0).count());
     }
-    broken == 0
+    failures == 0
 }
 
-/// Runs random histories of the transaction machines, and prints each seed that breaks a rule.
+/// Runs random histories of the transaction state machines, and prints each seed that violates a rule.
 fn transactions(options: &Options) -> bool {
-    let (mut broken, mut totals) = (0, [0; 4]);
+    let (mut failures, mut totals) = (0, [0; 4]);
     for seed in options.seed..options.seed + options.trials {
         let report = gristmill_testkit::simulation::transactions::run(seed, None, options.trials == 1);
         report.log.iter().for_each(|line| println!("{line}"));
         if let Some(violation) = &report.violation {
-            broken += 1;
+            failures += 1;
             println!("failed: --scenario transactions --trials 1 --seed {seed}: {violation}");
         }
         let counts = [report.turns, report.calls, report.crashes, report.late_commits];
         totals.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
     }
     let [turns, calls, crashes, late] = totals;
-    println!("transactions: {broken} of {} histories from seed {} broke a rule", options.trials, options.seed);
+    println!("transactions: {failures} of {} histories from seed {} violated a rule", options.trials, options.seed);
     println!(
-        "{turns} turns, {calls} durable calls, {crashes} crashes, {late} commits applied after they were given up"
+        "{turns} turns, {calls} durable calls, {crashes} crashes, {late} commits applied after they were abandoned"
     );
-    broken == 0
+    failures == 0
 }
 
 fn replay(options: &Options, path: &str) -> Result<bool, String> {

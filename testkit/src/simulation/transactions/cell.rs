@@ -14,10 +14,10 @@ use rand::RngExt as _;
 use super::Defect;
 use super::oracle::{BROKEN, RELAY, Turn, number_of};
 use super::storage::Statement;
-use super::turn::{Ended, journal, state};
+use super::turn::{MethodResult, journal, state};
 use super::world::{Event, Owner, Query, World};
 
-/// The error of the storage: whether the commit may have been stored.
+/// The storage error: whether the commit may have been stored.
 pub(super) type IsUnknown = bool;
 pub(super) type Input = transaction::Input<Caller, Statement, IsUnknown>;
 type Effect = transaction::Effect<Caller, Statement, IsUnknown>;
@@ -26,30 +26,30 @@ type Effect = transaction::Effect<Caller, Statement, IsUnknown>;
 pub(super) struct Cell {
     pub(super) grain: usize,
     pub(super) process: usize,
-    /// None once the activation has ended.
+    /// `None` once the activation has stopped.
     pub(super) machine: Option<Machine<Caller, Statement, IsUnknown>>,
     pub(super) mailbox: VecDeque<Mail>,
     pub(super) phase: Phase,
     pub(super) is_draining: bool,
-    /// Another activation of the grain has existed during this one.
+    /// Another activation of the grain has overlapped with this one.
     pub(super) has_overlapped: bool,
     /// The state in memory.
     pub(super) count: u64,
-    /// The last turn that has changed it.
+    /// The last turn that changed the state.
     last_turn: Option<usize>,
-    /// The version that it has loaded.
+    /// The version that the activation loaded.
     version: Option<u64>,
     must_reload: bool,
-    /// The calls for which it has sent an attempt marker.
+    /// The calls for which the activation has sent an attempt marker.
     pub(super) marked: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Idle,
-    /// It waits for a load, a lookup, a save or its method.
+    /// Waiting for a load, a lookup, a save or its method.
     Busy,
-    /// It waits until the machine is settled.
+    /// Waiting until the machine is settled.
     Paused,
 }
 
@@ -60,10 +60,10 @@ pub(super) enum Mail {
     Ticket,
 }
 
-/// A call of a client.
+/// A client request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Request {
-    /// With the latest state that was answered when it was sent.
+    /// Carries the latest state that had been acknowledged when it was sent.
     Read(u64),
     Save,
     Turn,
@@ -73,9 +73,9 @@ pub(super) enum Request {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Caller {
     request: Option<Request>,
-    /// Its turn, if that has succeeded.
+    /// The caller's turn, if it succeeded.
     turn: Option<usize>,
-    /// The state that it has read, and the last turn of the activation that this has.
+    /// The state that the caller read, and the last turn of the activation that this state includes.
     read: (u64, Option<usize>),
     is_final: bool,
 }
@@ -116,7 +116,7 @@ impl World {
         Some(number)
     }
 
-    /// Does what the cell can do without waiting.
+    /// Runs the cell until it has to wait.
     pub(super) fn step(&mut self, number: usize) {
         while let cell = &mut self.cells[number]
             && let Some(machine) = &cell.machine
@@ -145,9 +145,9 @@ impl World {
         self.handle(cell, if self.has(Defect::NoRelease) { Input::Abort } else { Input::Close });
     }
 
-    /// Gives the machine an input, and performs its effects. The process may be killed before each.
+    /// Feeds an input to the machine and performs its effects. The process may be killed before each effect.
     pub(super) fn handle(&mut self, cell: usize, input: Input) {
-        self.note(|| format!("cell {cell} <- {input:?}"));
+        self.log(|| format!("cell {cell} <- {input:?}"));
         let (now, is_immortal) = (self.machine_clock(self.cells[cell].process), self.has(Defect::ImmortalProcesses));
         let is_alive = |id: MemberId| is_immortal || self.processes.iter().any(|process| process.id == id);
         let (Some(machine), mut out) = (&mut self.cells[cell].machine, transaction::Out::new()) else { return };
@@ -157,13 +157,13 @@ impl World {
                 self.crash(self.cells[cell].process);
             }
             if self.cells[cell].machine.is_some() {
-                self.note(|| format!("cell {cell} -> {effect:?}"));
+                self.log(|| format!("cell {cell} -> {effect:?}"));
                 self.perform(cell, effect);
             }
         }
     }
 
-    /// Takes the record that was loaded, or that the load has failed.
+    /// Handles the result of a load.
     pub(super) fn loaded(&mut self, number: usize, load: Load, record: Result<Option<(u64, u64)>, IsUnknown>) {
         let mut version = record.map(|record| record.map(|(version, _)| version));
         let cell = &mut self.cells[number];
@@ -182,13 +182,13 @@ impl World {
         self.handle(number, Input::Loaded(load, version));
     }
 
-    /// The method of a turn has ended.
+    /// Handles the completion of a turn's method.
     pub(super) fn end_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
         let (Cell { grain, count, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
         let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
         let turn = Turn { grain: *grain, count: *count, call, key, ..Turn::default() };
         let known = self.oracle.calls.len();
-        let Ended { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
+        let MethodResult { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
         self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
         let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
         (caller.turn, caller.is_final) =
@@ -326,7 +326,7 @@ impl World {
             }
             (Verdict::Duplicate(_) | Verdict::Failed(true), _) => Ok(()),
             (Verdict::Failed(false) | Verdict::Aborted, _) => turn.map_or(Ok(()), |turn| self.oracle.denied(turn)),
-            (Verdict::KeyReused, _) => Err(("T4", "a duplicate was taken for another call".into())),
+            (Verdict::KeyReused, _) => Err(("T4", "a duplicate was mistaken for a different call".into())),
         };
         self.check(checked);
         match request {
@@ -346,18 +346,18 @@ impl World {
         }
     }
 
-    /// The method that has called `save` returns.
+    /// Completes the method that called `save`.
     pub(super) fn end_save(&mut self, cell: usize) {
         self.cells[cell].phase = Phase::Idle;
         self.end_plain_turn(cell, Caller::default());
     }
 
-    /// Takes the outcome of a commit. An activation that is ending only removes markers without a state.
+    /// Handles the outcome of a commit. A stopping activation's commit has no state and only removes markers.
     pub(super) fn committed(&mut self, number: usize, result: Result<(), CommitError<IsUnknown>>, has_state: bool) {
         let cell = &self.cells[number];
         if result.is_err() && !has_state {
-            // The marker stays, and looks like a death if the process ends before the next attempt.
-            cell.marked.iter().for_each(|call| self.oracle.calls[*call].excuses += 1);
+            // The marker remains, and counts as a crash if the process stops before the next attempt.
+            cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
         }
         self.handle(number, Input::Committed(result));
     }

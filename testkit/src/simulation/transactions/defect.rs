@@ -1,4 +1,4 @@
-/// A defect that is planted around the machines, to show that a rule is really checked.
+/// A defect injected around the state machines, to verify that a rule detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Defect {
@@ -14,9 +14,9 @@ pub enum Defect {
     BlindCheck,
     /// A commit replaces any version of the record.
     AnyVersion,
-    /// A grain keeps the changes of a turn that has failed in its memory.
+    /// A grain keeps the changes of a failed turn in memory.
     NoReload,
-    /// Lost wakes are not made up for.
+    /// No sweeper recovers lost wakes.
     NoSweeper,
     /// Nothing expires, and no row is repaired.
     NoUpkeep,
@@ -26,18 +26,18 @@ pub enum Defect {
     EarlyClock,
     /// Later activations have lower epochs.
     FallingEpochs,
-    /// An activation that ends leaves its attempt marker.
+    /// An activation that stops does not clear its attempt marker.
     NoRelease,
     /// Every process counts as alive.
     ImmortalProcesses,
-    /// The upkeep takes calls for older than they are.
+    /// The upkeep job overestimates the age of calls.
     EarlyExpiry,
     /// A deletion finds no rows.
     ShallowDeletion,
 }
 
 impl Defect {
-    /// Each defect, with the rule that it breaks.
+    /// Each defect, with the rule that it violates.
     pub const PLANTED: &[(Self, &str)] = &[
         (Self::UnconditionalRemove, "T1"),
         (Self::ReversedInbox, "T2"),

@@ -1,4 +1,4 @@
-//! Follows what is really stored and answered, and checks the rules. It shares no logic with the machines.
+//! Tracks the actual commits and replies, and checks the rules. It shares no logic with the state machines.
 
 use std::collections::BTreeMap;
 
@@ -10,35 +10,35 @@ use prost::bytes::Bytes;
 
 use super::storage::{Statement, Storage};
 
-/// The first byte of the key of a row by which a turn shows that it was stored. Its number follows.
+/// The key prefix of the row that proves that a turn was stored. The turn's number follows.
 pub(super) const JOURNAL: u8 = b'J';
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1_000;
 
-/// The longest time that an operation takes to the storage, or its answer back.
+/// The maximum one-way latency between a process and the storage backend.
 pub(super) const MAX_LATENCY: u64 = 300;
 
-/// Grains are numbered. Those before this one have a state, and this one has none.
+/// The index of the stateless grain. Grains with lower indexes have state.
 pub(super) const RELAY: usize = 2;
 
 /// The grain that never activates.
 pub(super) const BROKEN: usize = 3;
 
-/// A rule, and how it was broken.
+/// On failure, the violated rule and a description.
 pub(super) type Checked = Result<(), (&'static str, String)>;
 
 /// One attempt of a method that has changed something.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
     pub(super) grain: usize,
-    /// The state that it has found: the number of turns since the grain was created.
+    /// The state that the turn started from: the number of turns since the grain was created.
     pub(super) count: u64,
     pub(super) call: Option<usize>,
     pub(super) key: Option<usize>,
     pub(super) actions: Vec<Action>,
     pub(super) deletes: bool,
     pub(super) is_stored: bool,
-    /// Its caller was told that nothing was stored.
+    /// The caller received a reply that nothing was stored.
     pub(super) is_denied: bool,
 }
 
@@ -55,20 +55,20 @@ pub(super) struct Call {
     pub(super) sender: usize,
     pub(super) target: usize,
     pub(super) due: Option<u64>,
-    /// The activation that has sent it. They are numbered in the order of their starts.
+    /// The activation that sent the call. Activations are numbered in start order.
     pub(super) cell: usize,
     pub(super) fallback: Option<usize>,
-    /// The call whose fallback it is.
+    /// The call for which this one is the fallback.
     pub(super) replaces: Option<usize>,
     pub(super) is_poison: bool,
-    /// The processes that it has killed.
+    /// The number of processes that the call has killed.
     pub(super) kills: u32,
-    /// The deaths that may be charged to it.
-    pub(super) excuses: u32,
-    /// Its method has returned an error, or an operator has retried it, so that it has lost its time and position.
+    /// The number of crashes that may be charged to the call.
+    pub(super) chargeable_crashes: u32,
+    /// The method returned an error or an operator retried the call, so it has lost its due time and position.
     pub(super) has_failed: bool,
     pub(super) was_rejected: bool,
-    /// Its rank among all calls that were sent, and when that was stored.
+    /// The call's position in the global send order, and the time at which the send was stored.
     pub(super) sent: Option<(usize, u64)>,
     pub(super) is_done: bool,
 }
@@ -80,17 +80,17 @@ pub(super) struct Oracle {
     pub(super) calls: Vec<Call>,
     /// The state of each grain.
     pub(super) counts: [u64; 4],
-    /// The latest state that a client was told of.
+    /// The latest state that was acknowledged to a client.
     pub(super) answered: [u64; 4],
-    /// A turn has tried to delete the grain, so that its state may go back.
+    /// A turn has tried to delete the grain, so its state may be reset.
     pub(super) may_be_deleted: [bool; 4],
-    /// The most that the clock of a process differs from the true time.
+    /// The maximum difference between a process's clock and the true time.
     pub(super) skew: u64,
     /// The turn that was stored for an idempotency key.
     keys: BTreeMap<(usize, usize), usize>,
     /// The scheduled calls, by grain and name.
     schedule: BTreeMap<(usize, u64), usize>,
-    /// The names that the commit which is being checked cancels or replaces.
+    /// The names that the current commit cancels or replaces.
     changing: Vec<(usize, u64)>,
     pub(super) sent: usize,
 }
@@ -128,7 +128,7 @@ impl Oracle {
         }
     }
 
-    /// Takes a commit just before it is applied. Returns the grain that it deletes.
+    /// Checks a commit just before it is applied. Returns the grain that it deletes.
     pub(super) fn commit(
         &mut self,
         write: &Write<Statement>,
@@ -152,7 +152,7 @@ impl Oracle {
             let (RowChange::Set(value) | RowChange::Append(value)) = change else { continue };
             let Some((number, stored)) = call_in(key, value) else { continue };
             let call = self.calls[number].clone();
-            rule(stored.deaths <= call.excuses, "D1", || {
+            rule(stored.deaths <= call.chargeable_crashes, "D1", || {
                 format!("call {number} has {} deaths: {call:?}", stored.deaths)
             })?;
             if Table::DeadLetters.has(key) {
@@ -181,7 +181,7 @@ impl Oracle {
         Ok(deleted)
     }
 
-    /// Takes the storage just after a grain with a record was deleted. New calls may have arrived.
+    /// Checks the stored rows just after a grain with a record was deleted. New calls may have arrived.
     pub(super) fn deleted(&self, grain: usize, storage: &Storage) -> Checked {
         let grain = &self.grains[grain];
         let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain)];
@@ -193,7 +193,7 @@ impl Oracle {
         rule(left.is_none() && storage.version(grain).is_none(), "E1", || format!("{grain} still has {left:?}"))
     }
 
-    /// A caller is told that this turn is stored, or gets a reply that depends on it.
+    /// Records that a caller received a confirmation of this turn, or a reply that depends on it.
     pub(super) fn confirmed(&mut self, turn: usize) -> Checked {
         let Turn { grain, count, is_stored, .. } = self.turns[turn];
         self.answered[grain] = self.answered[grain].max(count + 1);
@@ -202,25 +202,25 @@ impl Oracle {
 
     pub(super) fn denied(&mut self, turn: usize) -> Checked {
         self.turns[turn].is_denied = true;
-        rule(!self.turns[turn].is_stored, "T3", || format!("turn {turn} was stored, but its caller was told otherwise"))
+        rule(!self.turns[turn].is_stored, "T3", || format!("turn {turn} was stored, but was reported as not stored"))
     }
 
     pub(super) fn read(&self, grain: usize, count: u64, answered: u64) -> Checked {
         let holds = grain >= RELAY || self.may_be_deleted[grain] || count >= answered;
-        rule(holds, "T5", || format!("a read of grain {grain} found {count} after {answered} was answered"))
+        rule(holds, "T5", || format!("a read of grain {grain} found {count} after {answered} was acknowledged"))
     }
 
-    /// The grain begins to run a call, by the clock of its process.
+    /// Records that a grain starts to run a call. `clock` is the time on its process.
     pub(super) fn begins(&mut self, number: usize, clock: u64) -> Checked {
         let call = &mut self.calls[number];
         call.kills += u32::from(call.is_poison);
-        // It is found in up to 8 pages, and a marker may be lost with each fault of the storage.
+        // The call is found within 8 pages, and each storage fault may lose a marker.
         rule(call.kills < 5 * MAX_DEATHS, "D2", || format!("call {number} has killed {} processes", call.kills))?;
         let is_early = call.sender == call.target && !call.has_failed && call.due.is_some_and(|due| clock < due);
         rule(!is_early, "S2", || format!("call {number} runs at {clock}: {call:?}"))
     }
 
-    /// A call is in the storage from the start.
+    /// Records a call that is stored before the history starts.
     pub(super) fn plant(&mut self, number: usize, name: Option<u64>) {
         self.send(number, 0);
         self.schedule.extend(name.map(|name| ((self.calls[number].sender, name), number)));
@@ -231,17 +231,19 @@ impl Oracle {
         self.calls.iter().position(|call| call.sent.is_some() && !call.is_done && is_counted(call))
     }
 
-    /// A call has moved from a schedule to an inbox, or a fallback is sent. Other calls are sent by their turn.
+    /// Records that a call has moved from a schedule to an inbox, or that a fallback is sent. Other calls are sent by
+    /// their turn.
     fn appended(&mut self, number: usize, deleted: Option<usize>, now: u64) -> Checked {
         if let Some(first) = self.calls[number].replaces {
             let call = &self.calls[first];
             let is_old = call.sent.is_some_and(|(_, at)| now + 2 * self.skew > at + DAY);
-            let holds = call.was_rejected || call.excuses >= MAX_DEATHS || is_old || deleted == Some(call.target);
+            let holds =
+                call.was_rejected || call.chargeable_crashes >= MAX_DEATHS || is_old || deleted == Some(call.target);
             rule(holds, "F1", || format!("the fallback of call {first} was sent: {call:?}"))?;
             self.end(first)?;
             self.send(number, now);
         } else if self.calls[number].due.is_some() {
-            self.comes(number, now)?;
+            self.delivered(number, now)?;
         }
         Ok(())
     }
@@ -251,7 +253,7 @@ impl Oracle {
         let (Turn { grain, count, call, key, deletes, is_denied, .. }, actions) = (&*turn, turn.actions.clone());
         let (grain, count, call, key, deletes, is_denied) = (*grain, *count, *call, *key, *deletes, *is_denied);
         turn.is_stored = true;
-        rule(!is_denied, "T3", || format!("turn {number} was stored after its caller was told otherwise"))?;
+        rule(!is_denied, "T3", || format!("turn {number} was stored after it was reported as not stored"))?;
         if let Some(call) = call {
             self.applied(call, now)?;
         }
@@ -286,33 +288,35 @@ impl Oracle {
     fn applied(&mut self, number: usize, now: u64) -> Checked {
         let call = self.calls[number].clone();
         if call.due.is_some() && call.sender == call.target {
-            self.comes(number, now)?;
+            self.delivered(number, now)?;
         }
         self.end(number)?;
         let is_ordered =
             |call: &Call| call.due.is_none() && call.replaces.is_none() && !call.has_failed && !call.was_rejected;
-        let is_same_way = |other: &Call| (other.sender, other.target) == (call.sender, call.target);
+        let is_same_route = |other: &Call| (other.sender, other.target) == (call.sender, call.target);
         let passed = self
-            .pending(|other| is_ordered(&call) && is_ordered(other) && is_same_way(other) && other.sent < call.sent);
-        rule(passed.is_none(), "T2", || format!("call {number} has passed call {passed:?}"))
+            .pending(|other| is_ordered(&call) && is_ordered(other) && is_same_route(other) && other.sent < call.sent);
+        rule(passed.is_none(), "T2", || format!("call {number} has overtaken call {passed:?}"))
     }
 
-    /// A call leaves its schedule.
-    fn comes(&mut self, number: usize, now: u64) -> Checked {
+    /// Records that a scheduled call is delivered and leaves its schedule.
+    fn delivered(&mut self, number: usize, now: u64) -> Checked {
         let (call, due) = (&self.calls[number], self.calls[number].due.unwrap_or_default());
         let name = self.schedule.iter().find(|(_, other)| **other == number).map(|(name, _)| *name);
-        let name = name.ok_or_else(|| ("S1", format!("call {number} has come, but is not scheduled")))?;
+        let name = name.ok_or_else(|| ("S1", format!("call {number} was delivered, but is not scheduled")))?;
         self.schedule.remove(&name);
-        rule(call.has_failed || now + self.skew >= due, "S2", || format!("call {number} has come at {now}: {call:?}"))?;
-        // A call has no order if its commit was not confirmed when this one became due.
+        rule(call.has_failed || now + self.skew >= due, "S2", || {
+            format!("call {number} came early, at {now}: {call:?}")
+        })?;
+        // A call is unordered if its commit was not yet confirmed when this one became due.
         let is_before = |other: &Call| {
-            // At equal times the calls of an older activation come first, also if it has overlapped with a newer one.
+            // At equal times the calls of an older activation come first, even if it overlapped with a newer one.
             if other.due == call.due && other.cell > call.cell {
                 return false;
             }
             let was_known = other.sent.is_some_and(|(_, at)| at > 0 && at + self.skew + MAX_LATENCY < due);
-            let is_same_way = (other.sender, other.target) == (call.sender, call.target);
-            is_same_way
+            let is_same_route = (other.sender, other.target) == (call.sender, call.target);
+            is_same_route
                 && was_known
                 && !other.has_failed
                 && !other.was_rejected
@@ -324,7 +328,7 @@ impl Oracle {
             .filter(|(name, _)| !self.changing.contains(name))
             .map(|(_, other)| other)
             .find(|other| call.sender != RELAY && is_before(&self.calls[**other]));
-        rule(passed.is_none() || call.has_failed, "S3", || format!("scheduled call {number} has passed {passed:?}"))
+        rule(passed.is_none() || call.has_failed, "S3", || format!("scheduled call {number} has overtaken {passed:?}"))
     }
 
     fn send(&mut self, call: usize, now: u64) {

@@ -1,4 +1,4 @@
-//! A storage that keeps the contract of `GrainStorage`.
+//! An in-memory storage backend that follows the contract of `GrainStorage`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -17,9 +17,9 @@ pub(super) struct Storage {
     appended: u64,
 }
 
-/// Why nothing was stored.
+/// The reason why a commit was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum CommitRefusal {
     Conflict,
     Constraint,
 }
@@ -33,16 +33,16 @@ impl Storage {
         self.rows.range(range.clone()).take(limit).map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
-    pub(super) fn check(&self, Write { state, rows, statements }: &Write<Statement>) -> Result<(), Refusal> {
+    pub(super) fn check(&self, Write { state, rows, statements }: &Write<Statement>) -> Result<(), CommitRefusal> {
         let holds = |(key, change): &(Bytes, RowChange)| match change {
             RowChange::Add(_) => !self.rows.contains_key(key),
             RowChange::Remove => self.rows.contains_key(key),
             RowChange::Append(_) | RowChange::Set(_) | RowChange::Clear => true,
         };
         if !state.iter().all(|state| self.version(&state.grain) == state.old) || !rows.iter().all(holds) {
-            return Err(Refusal::Conflict);
+            return Err(CommitRefusal::Conflict);
         }
-        if statements.iter().any(|(_, violates)| *violates) { Err(Refusal::Constraint) } else { Ok(()) }
+        if statements.iter().any(|(_, violates)| *violates) { Err(CommitRefusal::Constraint) } else { Ok(()) }
     }
 
     pub(super) fn apply(&mut self, Write { state, rows, .. }: &Write<Statement>) {

@@ -1,4 +1,4 @@
-//! What the methods of the simulated grains do.
+//! The methods of the simulated grains.
 
 use gristmill_core::transaction::{NewData, Outcome, Outgoing, Rejection, RowChange, StoredCall, Transaction, keys};
 use gristmill_messages::Payload;
@@ -9,11 +9,11 @@ use super::oracle::{Action, BROKEN, Call, JOURNAL, RELAY, Turn};
 use super::storage::Statement;
 use super::world::World;
 
-/// What a method has done.
-pub(super) struct Ended {
+/// The result of a method.
+pub(super) struct MethodResult {
     pub(super) outcome: Outcome,
     pub(super) transaction: Box<Transaction<Statement>>,
-    /// Its number for the oracle.
+    /// The turn's number in the oracle.
     pub(super) turn: usize,
 }
 
@@ -30,8 +30,9 @@ pub(super) fn rejection() -> Outcome {
 }
 
 impl World {
-    /// Runs a method in a transactional turn. `turn` has the grain, its state, and what has begun the turn.
-    pub(super) fn run_method(&mut self, mut turn: Turn, clock: u64) -> Ended {
+    /// Runs a method in a transactional turn. `turn` holds the grain, its state, and the call or key that started the
+    /// turn.
+    pub(super) fn run_method(&mut self, mut turn: Turn, clock: u64) -> MethodResult {
         let (mut transaction, number, grain) =
             (Box::<Transaction<Statement>>::default(), self.oracle.turns.len(), turn.grain);
         turn.deletes = grain != RELAY && self.happens(self.faults.deletion);
@@ -74,10 +75,10 @@ impl World {
             call.was_rejected |= violates || matches!(outcome, Outcome::Rejected(_));
         }
         self.oracle.turns.push(turn);
-        Ended { outcome, transaction, turn: number }
+        MethodResult { outcome, transaction, turn: number }
     }
 
-    /// A call that is not sent yet, with its number.
+    /// Creates an unsent call and returns it with its number.
     pub(super) fn new_call(&mut self, sender: usize, target: usize, clock: u64) -> (usize, StoredCall) {
         let number = self.oracle.calls.len();
         let is_poison = self.happens(self.faults.poison);
@@ -115,7 +116,7 @@ impl World {
         if kind >= 5 {
             return (Action::Send(number), Outgoing::Send(call));
         }
-        // Few different times, some of them in the past.
+        // Few distinct due times, some of them in the past.
         call.due = (self.now / 2_000 + self.random.random_range(0..4)) * 2_000;
         self.oracle.calls[number].due = Some(call.due);
         (Action::Schedule(name, number), Outgoing::Schedule(id, call))

@@ -1,4 +1,4 @@
-//! The event loop: processes, clients, sweepers, the storage, and their faults.
+//! The event loop: processes, clients, sweepers, the storage backend, and their faults.
 
 mod io;
 mod legacy;
@@ -21,29 +21,29 @@ use super::storage::{Statement, Storage};
 use super::{Defect, Report};
 use crate::simulation::Violation;
 
-/// The true time at which a history begins, in milliseconds since 1970.
+/// The true time at which a history begins, in milliseconds since the Unix epoch.
 const START: u64 = 1_800_000_000_000;
 
 /// How long clients send requests and faults happen.
-const FAULTY: u64 = 15_000;
+const FAULT_PHASE: u64 = 15_000;
 
-/// How long it may take to drain. A poison message and a skewed clock take a few minutes each.
-const DRAIN: u64 = 20 * 60 * 1_000;
+/// The time limit for draining. A poison message and a skewed clock take a few minutes each.
+const DRAIN_TIMEOUT: u64 = 20 * 60 * 1_000;
 
 pub(super) struct World {
     pub(super) random: StdRng,
     pub(super) now: u64,
     pub(super) faults: Faults,
     pub(super) defect: Option<Defect>,
-    /// The number of names for scheduled calls. With few they are often replaced, and with many a schedule gets long.
+    /// The number of names for scheduled calls. Few names cause frequent replacements; many cause long schedules.
     pub(super) names: u64,
-    /// How often clients send something. Under a low load, no commit hides what a late one has done.
+    /// The probability that clients send requests. Under low load, no later commit hides the effect of a late one.
     load: f64,
-    pub(super) processes: [Process; 3],
+    pub(super) processes: [ProcessSlot; 3],
     pub(super) cells: Vec<Cell>,
     /// The activation of each grain that messages reach.
     pub(super) current: [Option<usize>; 4],
-    /// The grains of keyed calls that their clients still repeat, by key.
+    /// For each idempotency key that a client still retries, the target grain.
     pub(super) unanswered: BTreeMap<usize, usize>,
     pub(super) last_read: [Option<u64>; 4],
     pub(super) oracle: Oracle,
@@ -53,13 +53,13 @@ pub(super) struct World {
     events: BTreeMap<(u64, u64), Event>,
     scheduled: u64,
     is_faulty: bool,
-    /// Until when the disk is full.
+    /// The disk is full until this time.
     full_until: u64,
     report: Report,
     logs: bool,
 }
 
-/// The probabilities of a history. Each is zero in some, so that one fault does not hide another.
+/// The fault probabilities of a history. Each is zero in some histories, so that one fault does not mask another.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     /// Before each effect.
@@ -67,7 +67,7 @@ pub(super) struct Faults {
     /// For each turn.
     pub(super) method: f64,
     pub(super) deletion: f64,
-    /// It sends more calls than a page has.
+    /// The turn sends more calls than fit in a page.
     pub(super) burst: f64,
     /// For each call.
     pub(super) poison: f64,
@@ -83,19 +83,19 @@ pub(super) struct Faults {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Process {
+pub(super) struct ProcessSlot {
     pub(super) id: MemberId,
     skew: i64,
-    /// It restarts as soon as its activations have ended.
+    /// The process restarts as soon as its activations have stopped.
     pub(super) is_leaving: bool,
 }
 
-/// A sweeper or an upkeep, on a process.
+/// A sweeper or an upkeep job, running on a process.
 struct Sweep {
     slot: u8,
     job: Option<Job>,
     process: usize,
-    /// None until its next tick, after its process has ended.
+    /// `None` from the time its process stops until its next tick.
     machine: Option<SweepMachine>,
     is_waiting: bool,
 }
@@ -106,7 +106,7 @@ enum SweepMachine {
 }
 
 pub(super) enum Event {
-    /// Ten times a second, until the faults end.
+    /// Generates load and faults ten times a second, until the faults stop.
     Disturb,
     Tick,
     Deliver(usize, Mail),
@@ -114,9 +114,9 @@ pub(super) enum Event {
     EndTurn(usize, Caller, Option<usize>),
     EndSave(usize),
     Drain(usize),
-    /// An operation reaches the storage.
+    /// An operation reaches the storage backend.
     Query(Owner, Query),
-    /// Its answer comes back.
+    /// The response to an operation arrives.
     Answer(Owner, io::Answer),
     LateCommit(Write<Statement>),
     Operator(Write<Statement>),
@@ -141,7 +141,7 @@ impl World {
             full_disk: draw(0.3, 0.03),
         };
         let skew = [0, 0, 300, 300, 3_000, 120_000][random.random_range(0..6)];
-        let process = |_| Process {
+        let process = |_| ProcessSlot {
             id: MemberId::new(random.random()),
             skew: random.random_range(-skew..=skew),
             is_leaving: false,
@@ -189,7 +189,7 @@ impl World {
     pub(super) fn run(mut self) -> Report {
         self.schedule(0, Event::Disturb);
         self.schedule(0, Event::Tick);
-        self.run_until(START + FAULTY, |_| false);
+        self.run_until(START + FAULT_PHASE, |_| false);
         self.is_faulty = false;
         // Late commits are applied.
         self.run_until(self.now + io::MAX_LATENESS, |_| false);
@@ -223,7 +223,7 @@ impl World {
         self.events.insert((self.now + after, self.scheduled), event);
     }
 
-    /// Nothing happens any more once the faults have ended.
+    /// Draws whether a fault occurs. Always `false` once the faults have stopped.
     pub(super) fn happens(&mut self, probability: f64) -> bool {
         self.is_faulty && probability > 0.0 && self.random.random_bool(probability)
     }
@@ -242,12 +242,12 @@ impl World {
 
     pub(super) fn check(&mut self, checked: Checked) {
         if let (Err((rule, what)), None) = (checked, &self.violation) {
-            self.note(|| format!("{rule}: {what}"));
+            self.log(|| format!("{rule}: {what}"));
             self.violation = Some(Violation { at: Timestamp::from_millis(self.now - START), rule, what });
         }
     }
 
-    pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
+    pub(super) fn log(&mut self, line: impl FnOnce() -> String) {
         if self.logs {
             self.report.log.push(format!("{:>8} {}", self.now - START, line()));
         }
@@ -263,10 +263,10 @@ impl World {
 
     /// Kills a process, and starts another one in its place.
     pub(super) fn crash(&mut self, process: usize) {
-        self.note(|| format!("process {process} is killed"));
+        self.log(|| format!("process {process} is killed"));
         self.report.crashes += 1;
         for cell in self.cells.iter_mut().filter(|cell| cell.process == process && cell.machine.is_some()) {
-            cell.marked.iter().for_each(|call| self.oracle.calls[*call].excuses += 1);
+            cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
             cell.machine = None;
         }
         self.restart(process);
@@ -274,17 +274,17 @@ impl World {
 
     fn restart(&mut self, process: usize) {
         self.processes[process] =
-            Process { id: MemberId::new(self.random.random()), is_leaving: false, ..self.processes[process] };
+            ProcessSlot { id: MemberId::new(self.random.random()), is_leaving: false, ..self.processes[process] };
         self.sweeps.iter_mut().filter(|sweep| sweep.process == process).for_each(|sweep| sweep.machine = None);
     }
 
-    /// Runs until nothing is left.
+    /// Runs until `left` reports no remaining work.
     fn drain(&mut self, left: impl Fn(&Self) -> Option<String>) {
-        self.run_until(self.now + DRAIN, |world| left(world).is_none());
+        self.run_until(self.now + DRAIN_TIMEOUT, |world| left(world).is_none());
         self.check(left(self).map_or(Ok(()), |left| Err(("T7", format!("{left} is stuck")))));
     }
 
-    /// `is_done` is asked after each tick.
+    /// Runs until `end`, or until `is_done`, which is checked after each tick.
     fn run_until(&mut self, end: u64, is_done: impl Fn(&Self) -> bool) {
         let mut has_ticked = true;
         while self.violation.is_none()
@@ -306,7 +306,7 @@ impl World {
             Event::Disturb => {}
             Event::Tick => self.tick(),
             Event::Deliver(grain, mail) => {
-                // Some nodes still call an activation that others take for ended.
+                // Some nodes still call an activation that others consider stopped.
                 let former = self.cells.iter().position(|cell| cell.grain == grain && cell.machine.is_some());
                 let cell = former.filter(|_| self.random.random_bool(0.5)).or_else(|| self.activate(grain))?;
                 let (cell, is_draining) = (cell, self.cells[cell].is_draining);
@@ -385,7 +385,7 @@ impl World {
         }
     }
 
-    /// An operator lets a failing call run now, on the strength of a listing that may be out of date.
+    /// An operator retries a failing call immediately, based on a listing that may be stale.
     fn retry_failing_call(&mut self) {
         let rows = [Table::Inbox, Table::Schedule].map(|table| self.storage.scan(&table.all(), usize::MAX)).concat();
         let is_failing = |entry: &Entry| entry.status(self.now) == DurableCallStatus::Failing;

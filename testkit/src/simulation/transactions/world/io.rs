@@ -1,4 +1,4 @@
-//! Operations on their way to the storage and back.
+//! Storage operations in flight, and their responses.
 
 use std::ops::Range;
 
@@ -12,13 +12,13 @@ use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Input, IsUnknown, Phase};
 use crate::simulation::transactions::oracle::MAX_LATENCY;
-use crate::simulation::transactions::storage::{Refusal, Statement};
+use crate::simulation::transactions::storage::{CommitRefusal, Statement};
 use crate::simulation::transactions::turn::rejection;
 
-/// How long after it was given up a commit may still be applied.
+/// How long after it was abandoned a commit may still be applied.
 pub(super) const MAX_LATENESS: u64 = 6_000;
 
-/// Who waits for an operation.
+/// The component that waits for an operation.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::simulation::transactions) enum Owner {
     Cell(usize),
@@ -27,14 +27,14 @@ pub(in crate::simulation::transactions) enum Owner {
 
 pub(in crate::simulation::transactions) enum Query {
     Commit(Write<Statement>),
-    /// The ranges that are left, and the rows so far: each range is read at a time of its own.
+    /// The remaining ranges and the rows so far. Each range is read at a different time.
     Scan(Option<Scan>, Vec<Range<Bytes>>, usize, Rows),
     Load(Load),
     Record(ClusterIdentity),
 }
 
 pub(in crate::simulation::transactions) enum Answer {
-    /// With whether it had a state.
+    /// The result, and whether the commit included state.
     Committed(Result<(), CommitError<IsUnknown>>, bool),
     Scanned(Option<Scan>, Result<Rows, IsUnknown>),
     Loaded(Option<Load>, Result<Option<Record>, IsUnknown>),
@@ -46,7 +46,7 @@ impl World {
         self.schedule(latency, Event::Query(owner, query));
     }
 
-    /// An operation reaches the storage, whether or not its process still lives.
+    /// Executes an operation on the storage backend, even if its process has stopped.
     pub(super) fn execute(&mut self, owner: Owner, query: Query) {
         let fails = self.happens(self.faults.storage / if matches!(query, Query::Commit(_)) { 1.0 } else { 5.0 });
         let answer = match (query, owner) {
@@ -121,9 +121,9 @@ impl World {
     }
 
     /// Applies a commit if its conditions hold.
-    pub(super) fn commit(&mut self, write: &Write<Statement>) -> Result<(), Refusal> {
+    pub(super) fn commit(&mut self, write: &Write<Statement>) -> Result<(), CommitRefusal> {
         let checked = self.storage.check(write);
-        self.note(|| format!("storage: {checked:?} for {write:?}"));
+        self.log(|| format!("storage: {checked:?} for {write:?}"));
         checked?;
         let hasher = StableHasher::new().u64(self.report.trace).u64(self.now);
         self.report.trace = write.rows.iter().fold(hasher, |hasher, (key, _)| hasher.field(key)).finish();
@@ -136,16 +136,16 @@ impl World {
     }
 
     fn try_commit(&mut self, mut write: Write<Statement>, fails: bool) -> Result<(), CommitError<IsUnknown>> {
-        self.damage(&mut write);
-        // Only rewriting a row needs no space.
+        self.inject_defect(&mut write);
+        // On a full disk, only commits without new state succeed.
         let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
         if self.is_faulty && self.now < self.full_until && has_data {
             return Err(CommitError::NotStored(false));
         }
         match fails.then(|| self.random.random_range(0..5)) {
             None => self.commit(&write).map_err(|refusal| match refusal {
-                Refusal::Conflict => CommitError::Conflict(false),
-                Refusal::Constraint => CommitError::Statement(false, rejection()),
+                CommitRefusal::Conflict => CommitError::Conflict(false),
+                CommitRefusal::Constraint => CommitError::Statement(false, rejection()),
             }),
             Some(0) => Err(CommitError::NotStored(false)),
             Some(1) => Err(CommitError::Unknown(true)),
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    fn damage(&self, Write { state, rows, .. }: &mut Write<Statement>) {
+    fn inject_defect(&self, Write { state, rows, .. }: &mut Write<Statement>) {
         match self.defect {
             Some(Defect::AnyVersion) => {
                 state.iter_mut().for_each(|state| state.old = self.storage.version(&state.grain))

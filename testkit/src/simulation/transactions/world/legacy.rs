@@ -54,17 +54,17 @@ impl World {
                     self.oracle.calls[number].due = Some(time);
                     self.oracle.plant(number, Some(name));
                     self.storage.rows.insert(scheduled.clone(), call.encode_to_vec().into());
-                    // Its clean-up may have deleted the `D` row.
+                    // That version's cleanup may have deleted the `D` row.
                     self.storage.rows.extend((draw == 4).then(|| (keys::due(&scheduled, time), Bytes::new())));
                     (scheduled, number)
                 }
             };
             if has_marker {
                 self.storage.rows.insert(keys::marker(&key), Bytes::new());
-                self.oracle.calls[call].excuses += 1;
+                self.oracle.calls[call].chargeable_crashes += 1;
             }
         }
-        // It takes an orphaned marker for a call without a grain, which fails and is retried.
+        // Version 0.1.1 mistakes an orphaned marker for a call without a grain, which fails and is retried.
         let (nobody, call) =
             (ClusterIdentity::new("", ""), StoredCall { failures: 1, next: self.now, ..StoredCall::default() });
         let scheduled = Table::Schedule.key(&nobody, &[]);

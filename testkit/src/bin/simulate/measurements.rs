@@ -1,4 +1,4 @@
-//! What the membership must reach, measured beside its targets.
+//! Measures the membership protocol and compares the results with its targets.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +9,15 @@ use gristmill_testkit::simulation::{Bug, Fault, Host, Kind, Schedule, Simulation
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The figures of one run.
-pub(crate) struct Figures {
+/// The measurements of one run.
+pub(crate) struct Measurements {
     quick: bool,
     is_met: bool,
 }
 
-type Group = (&'static str, fn(&mut Figures));
+type Group = (&'static str, fn(&mut Measurements));
 
-/// In the order of their cost.
+/// Cheapest first.
 pub(crate) const GROUPS: [Group; 8] = [
     ("killed", killed),
     ("crashed", crashed),
@@ -29,25 +29,25 @@ pub(crate) const GROUPS: [Group; 8] = [
     ("lossy", lossy),
 ];
 
-/// Prints the figures of one group, or of all, as rows of a table; whether all targets are met.
+/// Prints the measurements of one group, or of all, as a table. Returns whether all targets are met.
 pub(crate) fn measure(name: &str, quick: bool) -> Result<bool, String> {
     let groups: Vec<_> = GROUPS.into_iter().filter(|(group, _)| name == "figures" || name == *group).collect();
     if groups.is_empty() {
-        return Err(format!("there is no scenario {name:?}"));
+        return Err(format!("unknown scenario {name:?}"));
     }
-    let mut figures = Figures { quick, is_met: true };
-    println!("| figure | found | target | met |\n| --- | --- | --- | --- |");
-    groups.into_iter().for_each(|(_, measure)| measure(&mut figures));
-    Ok(figures.is_met)
+    let mut table = Measurements { quick, is_met: true };
+    println!("| measurement | result | target | met |\n| --- | --- | --- | --- |");
+    groups.into_iter().for_each(|(_, measure)| measure(&mut table));
+    Ok(table.is_met)
 }
 
-impl Figures {
+impl Measurements {
     fn row(&mut self, name: &str, found: &str, target: &str, is_met: bool) {
         println!("| {name} | {found} | {target} | {} |", if is_met { "yes" } else { "NO" });
         self.is_met &= is_met;
     }
 
-    /// How soon all members know that one has ended, left or joined.
+    /// Measures how soon all members learn of a death, leave or join.
     fn spread(&mut self, config: &SimulationConfig, trials: u64, kind: Kind, target: Duration) {
         let found = spread(config, if self.quick { trials.div_ceil(10) } else { trials }, kind);
         let is_met = (found.incomplete, found.false_deaths, &found.violation) == (0, 0, &None);
@@ -62,35 +62,35 @@ impl Figures {
     fn disturbed(&mut self, name: &str, config: &SimulationConfig, schedule: &Schedule) -> Disturbance {
         let found = disturbed(config, schedule);
         let healed = found.healed_after.map_or("never".into(), |healed| format!("{healed:.2?}"));
-        let killed = format!("{} (faulty {}); all agree after {healed}", found.healthy_killed, found.faulty_killed);
+        let killed = format!("{} (faulty {}); converged after {healed}", found.healthy_killed, found.faulty_killed);
         let is_met = found.healthy_killed == 0 && found.healed_after.is_some() && found.violation.is_none();
-        self.row(&format!("{name}: healthy nodes killed"), &killed, "0, and all agree", is_met);
+        self.row(&format!("{name}: healthy nodes declared dead"), &killed, "0, and converges", is_met);
         found
     }
 }
 
-fn killed(figures: &mut Figures) {
+fn killed(table: &mut Measurements) {
     for nodes in [3, 10, 100] {
-        figures.spread(&SimulationConfig::new(nodes, 1), 100, Kind::Kill, Duration::from_secs(1));
+        table.spread(&SimulationConfig::new(nodes, 1), 100, Kind::Kill, Duration::from_secs(1));
     }
 }
 
-fn crashed(figures: &mut Figures) {
+fn crashed(table: &mut Measurements) {
     for (nodes, trials, lan, fast) in [(10, 300, 9_000, 3_000), (100, 200, 14_000, 4_500), (1000, 30, 16_000, 5_500)] {
         let mut config = SimulationConfig::new(nodes, 1);
-        figures.spread(&config, trials, Kind::Crash, Duration::from_millis(lan));
+        table.spread(&config, trials, Kind::Crash, Duration::from_millis(lan));
         config.membership = Config { downing: Downing::Off, ..Config::fast_lan() };
-        figures.spread(&config, trials, Kind::Crash, Duration::from_millis(fast));
+        table.spread(&config, trials, Kind::Crash, Duration::from_millis(fast));
     }
 }
 
-fn changed(figures: &mut Figures) {
-    figures.spread(&SimulationConfig::new(100, 1), 200, Kind::Leave, Duration::from_secs(1));
+fn changed(table: &mut Measurements) {
+    table.spread(&SimulationConfig::new(100, 1), 200, Kind::Leave, Duration::from_secs(1));
     for (nodes, trials) in [(10, 200), (100, 100), (1000, 20)] {
         let config = SimulationConfig::new(nodes, 1);
-        // 0.7 log2(n) rounds of gossip, and two.
+        // 0.7 log2(n) + 2 gossip rounds.
         let rounds = (0.7 * (nodes as f64).log2()).ceil() as u32 + 2;
-        figures.spread(&config, trials, Kind::Restart, config.membership.gossip_interval * rounds);
+        table.spread(&config, trials, Kind::Restart, config.membership.gossip_interval * rounds);
     }
     let fault = |milliseconds: usize, kind, host| {
         (Timestamp::from_millis(milliseconds as u64), Fault::new(kind, [Host(host)], Duration::ZERO))
@@ -99,75 +99,75 @@ fn changed(figures: &mut Figures) {
     let schedule = Schedule((0..100).flat_map(replace).collect());
     let outcome = Trial { hosts: 100, schedule, ..Trial::deploys(1, 1) }.run();
     let (messages, bytes) = (outcome.grains.questions * 2, outcome.grains.handover_bytes);
-    // Twice what the protocol needs if no question is repeated.
-    figures.row(
-        "100 members replaced one by one: messages of the handover",
+    // The target is twice what the protocol needs if no request is repeated.
+    table.row(
+        "100 members replaced one by one: handover messages",
         &format!("{messages}, {} KB", bytes / 1000),
         "at most 60,000",
         outcome.violation.is_none() && messages <= 60_000,
     );
 }
 
-fn planted(figures: &mut Figures) {
+fn planted(table: &mut Measurements) {
     for (bug, rule, _) in Bug::PLANTED {
         let seed = (0..1000).find(|seed| bug.is_found(rule, *seed));
         let found = seed.map_or("not found".into(), |seed| format!("seed {seed}"));
-        figures.row(&format!("{bug:?} breaks {rule}"), &found, "below 1000", seed.is_some());
+        table.row(&format!("{bug:?} violates {rule}"), &found, "below 1000", seed.is_some());
     }
 }
 
-fn stalled(figures: &mut Figures) {
+fn stalled(table: &mut Measurements) {
     let config = SimulationConfig::new(128, 1);
     let once = some(&config, 8, Kind::Stall, Duration::from_secs(16));
-    figures.disturbed("8 of 128 stalled for 16 s", &config, &once);
+    table.disturbed("8 of 128 stalled for 16 s", &config, &once);
     let again =
         |time| move |(at, fault): &(Timestamp, Fault)| (*at + Duration::from_millis(16_001) * time, fault.clone());
     let schedule = Schedule((0..19).flat_map(|time| once.0.iter().map(again(time))).collect());
-    figures.disturbed("8 of 128 stalled again and again for 5 min", &config, &schedule);
+    table.disturbed("8 of 128 stalled repeatedly for 5 min", &config, &schedule);
 }
 
-fn cut(figures: &mut Figures) {
+fn cut(table: &mut Measurements) {
     for (nodes, part) in [(10, 5), (10, 3), (100, 50), (100, 30), (1000, 300)] {
-        if figures.quick && nodes > 100 {
+        if table.quick && nodes > 100 {
             continue;
         }
         let mut config = SimulationConfig::new(nodes, 1);
         config.membership.downing = Downing::KeepMajority;
         let found = disturbed(&config, &some(&config, part, Kind::Partition, MINUTE));
         let (fenced, taken) = (found.fenced_after, found.taken_over_after);
-        let name = format!("{part} of {nodes} cut off for 1 min");
-        let goes_on = found.serving.iter().filter(|serving| **serving > 0).count();
-        let is_met = goes_on == 1 && fenced.is_some() && fenced < taken && found.violation.is_none();
+        let name = format!("{part} of {nodes} partitioned for 1 min");
+        let serving_sides = found.serving.iter().filter(|serving| **serving > 0).count();
+        let is_met = serving_sides == 1 && fenced.is_some() && fenced < taken && found.violation.is_none();
         let times = format!("{:.2?}, {:.2?}", fenced.unwrap_or_default(), taken.unwrap_or_default());
-        figures.row(&format!("{name}: last fenced, first keys taken over"), &times, "in this order, 1 side", is_met);
+        table.row(&format!("{name}: last fenced, first keys taken over"), &times, "in this order, 1 side", is_met);
         let healed = found.healed_after.unwrap_or(Duration::MAX);
         let is_met = healed <= Duration::from_secs(30);
-        figures.row(&format!("{name}: all agree after the heal"), &format!("{healed:.2?}"), "30 s", is_met);
+        table.row(&format!("{name}: convergence after healing"), &format!("{healed:.2?}"), "30 s", is_met);
     }
     let config = SimulationConfig::new(100, 1);
-    figures.disturbed("1 of 100 deaf for 1 min", &config, &some(&config, 1, Kind::Deaf, MINUTE));
+    table.disturbed("1 of 100 receives nothing for 1 min", &config, &some(&config, 1, Kind::Deaf, MINUTE));
     let config = SimulationConfig::new(200, 1);
     let mut schedule = some(&config, 2, Kind::Bad, MINUTE * 5);
     schedule.0.iter_mut().for_each(|(_, fault)| fault.amount = 80);
-    figures.disturbed("2 of 200 lose 80 % of what they send for 5 min", &config, &schedule);
+    table.disturbed("2 of 200 lose 80 % of outgoing messages for 5 min", &config, &schedule);
 }
 
-fn scaled(figures: &mut Figures) {
+fn scaled(table: &mut Measurements) {
     let (config, begin) = (SimulationConfig::new(5000, 1), Instant::now());
-    figures.disturbed("50 of 5000 crash", &config, &some(&config, 50, Kind::Crash, Duration::ZERO));
-    println!("| 5000 nodes: needed | {:.0?} | | |", begin.elapsed());
+    table.disturbed("50 of 5000 crash", &config, &some(&config, 50, Kind::Crash, Duration::ZERO));
+    println!("| 5000 nodes: wall time | {:.0?} | | |", begin.elapsed());
 }
 
-fn lossy(figures: &mut Figures) {
-    // Nodes, hours of each, and percent of the messages that are lost.
+fn lossy(table: &mut Measurements) {
+    // Nodes, simulated hours, and message loss in percent.
     let runs = [(1000, 0.1, 0), (200, 0.2, 20), (1000, 0.02, 25), (1000, 0.5, 10), (200, 25.0, 5), (1000, 5.0, 5)];
     for (nodes, hours, percent) in runs {
-        let lasts = Duration::from_secs_f64(3600.0 * hours / if figures.quick { 10.0 } else { 1.0 });
+        let lasts = Duration::from_secs_f64(3600.0 * hours / if table.quick { 10.0 } else { 1.0 });
         let fault = Fault { amount: percent, ..Fault::new(Kind::Loss, [], lasts) };
         let config = SimulationConfig::new(nodes, 1);
         let name =
             format!("{percent} % loss, {:.0} node-hours of {nodes} nodes", nodes as f64 * lasts.as_secs_f64() / 3600.0);
-        let found = figures.disturbed(&name, &config, &Schedule(vec![(Timestamp::ZERO, fault)]));
+        let found = table.disturbed(&name, &config, &Schedule(vec![(Timestamp::ZERO, fault)]));
         let (refuted, halted, bytes) = (found.refutations, found.halted, found.bytes_per_second);
         println!("| suspicions refuted, halts, bytes per node and second | {refuted}, {halted}, {bytes:.0} | | |");
     }
