@@ -33,25 +33,19 @@
 // Hosts and processes are indexed by numbers that the simulator assigns, and are never removed.
 #![allow(clippy::indexing_slicing)]
 
+mod check;
 mod engine;
-mod fault;
-mod gossip;
-mod history;
-mod invariant;
-mod network;
-mod node;
-mod placement;
+mod model;
 pub mod scenario;
 #[doc(hidden)]
 pub mod transactions;
 mod trial;
-mod values;
 
-pub use engine::{Simulation, SimulationConfig};
-pub use fault::{Fault, Kind, Schedule};
-pub use history::{End, History, Life, ProcessId};
-pub use invariant::Violation;
-pub use network::Host;
-pub use node::Bug;
-pub use placement::GrainCounts;
+pub use check::violation::Violation;
+pub use engine::{GrainCounts, Simulation};
+pub use model::bug::Bug;
+pub use model::config::SimulationConfig;
+pub use model::fault::{Fault, Kind, Schedule};
+pub use model::history::{End, History, Life, ProcessId};
+pub use model::host::Host;
 pub use trial::{Outcome, Trial};

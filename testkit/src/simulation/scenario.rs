@@ -8,11 +8,12 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::engine::{Simulation, SimulationConfig};
-use super::fault::{Fault, Kind, Schedule};
-use super::history::{End, Life, ProcessId};
-use super::invariant::Violation;
-use super::network::Host;
+use super::check::violation::Violation;
+use super::engine::Simulation;
+use super::model::config::SimulationConfig;
+use super::model::fault::{Fault, Kind, Schedule};
+use super::model::history::{End, Life, ProcessId};
+use super::model::host::Host;
 
 /// How long each cluster runs before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);

@@ -28,7 +28,6 @@ mod cell;
 mod defect;
 mod oracle;
 mod storage;
-mod turn;
 mod world;
 
 pub use self::defect::Defect;

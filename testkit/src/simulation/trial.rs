@@ -6,13 +6,13 @@ use std::time::Duration;
 use gristmill_core::Timestamp;
 use gristmill_core::membership::{Config, Downing};
 
-use super::engine::{Simulation, SimulationConfig};
-use super::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random};
-use super::history::{End, Life};
-use super::invariant::Violation;
-use super::network::Host;
-use super::node::Bug;
-use super::placement::GrainCounts;
+use super::check::violation::Violation;
+use super::engine::{GrainCounts, Simulation};
+use super::model::bug::Bug;
+use super::model::config::SimulationConfig;
+use super::model::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random};
+use super::model::history::{End, Life};
+use super::model::host::Host;
 
 /// One deterministic run: the same trial always has the same outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -194,7 +194,7 @@ impl Trial {
                 simulation
                     .values_agreed()
                     .map_err(|what| broken(simulation, "G3", format!("diverged again: {what}")))?;
-                return simulation.checker.check_quiescent(simulation);
+                return simulation.checker.check_quiescent(&simulation.view());
             }
         }
         Err(broken(simulation, "M5", "members are fenced repeatedly".into()))
@@ -231,5 +231,20 @@ impl Trial {
             }
         }
         smaller
+    }
+}
+
+impl Bug {
+    /// Whether this seed violates the rule with the defect, and no rule without it.
+    #[must_use]
+    pub fn is_found(self, rule: &str, seed: u64) -> bool {
+        // Without partitions, gossip reaches every member and anti-entropy has nothing to repair.
+        let trial = match self {
+            Self::NeverCompares => Trial::splits(seed, 12),
+            _ if rule.starts_with('A') => Trial::deploys(seed, 5),
+            _ => Trial::random(seed, 8),
+        };
+        let broken = Trial { bug: Some(self), ..trial.clone() }.run().violation;
+        broken.is_some_and(|violation| violation.rule == rule) && trial.run().violation.is_none()
     }
 }

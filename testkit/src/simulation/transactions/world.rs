@@ -1,7 +1,9 @@
 //! The event loop: processes, clients, sweepers, the storage backend, and their faults.
 
+mod activation;
 mod io;
 mod legacy;
+mod turn;
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,7 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-pub(super) use self::io::{Owner, Query};
+use self::io::{Owner, Query};
 use super::cell::{Caller, Cell, Input, Mail, Request};
 use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY, number_of};
 use super::storage::{Statement, Storage};
@@ -31,23 +33,23 @@ const FAULT_PHASE: u64 = 15_000;
 const DRAIN_TIMEOUT: u64 = 20 * 60 * 1_000;
 
 pub(super) struct World {
-    pub(super) random: StdRng,
-    pub(super) now: u64,
-    pub(super) faults: Faults,
-    pub(super) defect: Option<Defect>,
+    random: StdRng,
+    now: u64,
+    faults: Faults,
+    defect: Option<Defect>,
     /// The number of names for scheduled calls. Few names cause frequent replacements; many cause long schedules.
-    pub(super) names: u64,
+    names: u64,
     /// The probability that clients send requests. Under low load, no later commit hides the effect of a late one.
     load: f64,
-    pub(super) processes: [ProcessSlot; 3],
-    pub(super) cells: Vec<Cell>,
+    processes: [ProcessSlot; 3],
+    cells: Vec<Cell>,
     /// The activation of each grain that messages reach.
-    pub(super) current: [Option<usize>; 4],
+    current: [Option<usize>; 4],
     /// For each idempotency key that a client still retries, the target grain.
-    pub(super) unanswered: BTreeMap<usize, usize>,
-    pub(super) last_read: [Option<u64>; 4],
-    pub(super) oracle: Oracle,
-    pub(super) violation: Option<Violation>,
+    unanswered: BTreeMap<usize, usize>,
+    last_read: [Option<u64>; 4],
+    oracle: Oracle,
+    violation: Option<Violation>,
     storage: Storage,
     sweeps: Vec<Sweep>,
     events: BTreeMap<(u64, u64), Event>,
@@ -61,16 +63,16 @@ pub(super) struct World {
 
 /// The fault probabilities of a history. Each is zero in some histories, so that one fault does not mask another.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+struct Faults {
     /// Before each effect.
-    pub(super) crash: f64,
+    crash: f64,
     /// For each turn.
-    pub(super) method: f64,
-    pub(super) deletion: f64,
+    method: f64,
+    deletion: f64,
     /// The turn sends more calls than fit in a page.
-    pub(super) burst: f64,
+    burst: f64,
     /// For each call.
-    pub(super) poison: f64,
+    poison: f64,
     /// For each operation.
     storage: f64,
     lost_wake: f64,
@@ -83,11 +85,11 @@ pub(super) struct Faults {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ProcessSlot {
-    pub(super) id: MemberId,
+struct ProcessSlot {
+    id: MemberId,
     skew: i64,
     /// The process restarts as soon as its activations have stopped.
-    pub(super) is_leaving: bool,
+    is_leaving: bool,
 }
 
 /// A sweeper or an upkeep job, running on a process.
@@ -105,7 +107,7 @@ enum SweepMachine {
     Upkeep(Box<Upkeep>),
 }
 
-pub(super) enum Event {
+enum Event {
     /// Generates load and faults ten times a second, until the faults stop.
     Disturb,
     Tick,
@@ -218,42 +220,42 @@ impl World {
         Report { violation: self.violation, turns, calls: self.oracle.sent, ..self.report }
     }
 
-    pub(super) fn schedule(&mut self, after: u64, event: Event) {
+    fn schedule(&mut self, after: u64, event: Event) {
         self.scheduled += 1;
         self.events.insert((self.now + after, self.scheduled), event);
     }
 
     /// Draws whether a fault occurs. Always `false` once the faults have stopped.
-    pub(super) fn happens(&mut self, probability: f64) -> bool {
+    fn happens(&mut self, probability: f64) -> bool {
         self.is_faulty && probability > 0.0 && self.random.random_bool(probability)
     }
 
-    pub(super) fn has(&self, defect: Defect) -> bool {
+    fn has(&self, defect: Defect) -> bool {
         self.defect == Some(defect)
     }
 
-    pub(super) const fn clock(&self, process: usize) -> u64 {
+    const fn clock(&self, process: usize) -> u64 {
         self.now.saturating_add_signed(self.processes[process].skew)
     }
 
-    pub(super) fn machine_clock(&self, process: usize) -> u64 {
+    fn machine_clock(&self, process: usize) -> u64 {
         self.clock(process) + if self.has(Defect::EarlyClock) { 1_000 } else { 0 }
     }
 
-    pub(super) fn check(&mut self, checked: Checked) {
+    fn check(&mut self, checked: Checked) {
         if let (Err((rule, what)), None) = (checked, &self.violation) {
             self.log(|| format!("{rule}: {what}"));
             self.violation = Some(Violation { at: Timestamp::from_millis(self.now - START), rule, what });
         }
     }
 
-    pub(super) fn log(&mut self, line: impl FnOnce() -> String) {
+    fn log(&mut self, line: impl FnOnce() -> String) {
         if self.logs {
             self.report.log.push(format!("{:>8} {}", self.now - START, line()));
         }
     }
 
-    pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Due) {
+    fn wake(&mut self, grain: &ClusterIdentity, due: Due) {
         let (grain, latency) =
             (self.oracle.grains.iter().position(|other| other == grain), self.random.random_range(0..5));
         if let Some(grain) = grain.filter(|_| !self.happens(self.faults.lost_wake)) {
@@ -262,7 +264,7 @@ impl World {
     }
 
     /// Kills a process, and starts another one in its place.
-    pub(super) fn crash(&mut self, process: usize) {
+    fn crash(&mut self, process: usize) {
         self.log(|| format!("process {process} is killed"));
         self.report.crashes += 1;
         for cell in self.cells.iter_mut().filter(|cell| cell.process == process && cell.machine.is_some()) {

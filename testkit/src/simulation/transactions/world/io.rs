@@ -8,24 +8,24 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::bytes::Bytes;
 use rand::RngExt as _;
 
+use super::turn::rejection;
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Input, IsUnknown, Phase};
 use crate::simulation::transactions::oracle::MAX_LATENCY;
 use crate::simulation::transactions::storage::{CommitRefusal, Statement};
-use crate::simulation::transactions::turn::rejection;
 
 /// How long after it was abandoned a commit may still be applied.
 pub(super) const MAX_LATENESS: u64 = 6_000;
 
 /// The component that waits for an operation.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::simulation::transactions) enum Owner {
+pub(super) enum Owner {
     Cell(usize),
     Sweep(usize),
 }
 
-pub(in crate::simulation::transactions) enum Query {
+pub(super) enum Query {
     Commit(Write<Statement>),
     /// The remaining ranges and the rows so far. Each range is read at a different time.
     Scan(Option<Scan>, Vec<Range<Bytes>>, usize, Rows),
@@ -33,7 +33,7 @@ pub(in crate::simulation::transactions) enum Query {
     Record(ClusterIdentity),
 }
 
-pub(in crate::simulation::transactions) enum Answer {
+pub(super) enum Answer {
     /// The result, and whether the commit included state.
     Committed(Result<(), CommitError<IsUnknown>>, bool),
     Scanned(Option<Scan>, Result<Rows, IsUnknown>),
@@ -41,7 +41,7 @@ pub(in crate::simulation::transactions) enum Answer {
 }
 
 impl World {
-    pub(in crate::simulation::transactions) fn ask(&mut self, owner: Owner, query: Query) {
+    pub(super) fn ask(&mut self, owner: Owner, query: Query) {
         let latency = self.latency();
         self.schedule(latency, Event::Query(owner, query));
     }

@@ -7,22 +7,13 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::fault::{Fault, Kind};
-
-/// A simulated machine, by number. It has one address, and at most one process at a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Host(pub usize);
-
-impl std::fmt::Display for Host {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "n{}", self.0)
-    }
-}
+use super::host::Host;
 
 /// The links between all hosts.
 #[derive(Debug, Default)]
-pub(super) struct Network {
+pub(crate) struct Network {
     /// The active network faults, by number.
-    pub(super) faults: BTreeMap<usize, Fault>,
+    pub(crate) faults: BTreeMap<usize, Fault>,
 }
 
 impl Network {
@@ -30,7 +21,7 @@ impl Network {
     const LATENCY: std::ops::RangeInclusive<Duration> = Duration::from_micros(200)..=Duration::from_millis(2);
 
     /// Whether the link is cut in this direction, for connection attempts too.
-    pub(super) fn is_cut(&self, from: Host, to: Host) -> bool {
+    pub(crate) fn is_cut(&self, from: Host, to: Host) -> bool {
         self.faults.values().any(|Fault { kind, hosts, .. }| match kind {
             Kind::Deaf => hosts.contains(&to),
             Kind::Mute => hosts.contains(&from),
@@ -41,7 +32,7 @@ impl Network {
     }
 
     /// Transmits one message and returns the latency of each copy that arrives.
-    pub(super) fn transmit(&self, rng: &mut Xoshiro256PlusPlus, from: Host, to: Host) -> [Option<Duration>; 2] {
+    pub(crate) fn transmit(&self, rng: &mut Xoshiro256PlusPlus, from: Host, to: Host) -> [Option<Duration>; 2] {
         if self.is_cut(from, to) {
             return [None, None];
         }
@@ -58,7 +49,7 @@ impl Network {
     }
 
     /// The latency of one message.
-    pub(super) fn latency(&self, rng: &mut Xoshiro256PlusPlus) -> Duration {
+    pub(crate) fn latency(&self, rng: &mut Xoshiro256PlusPlus) -> Duration {
         let latency = rng.random_range(Self::LATENCY);
         let delay = Duration::from_millis(self.greatest(Kind::Delay) as u64);
         if delay.is_zero() { latency } else { latency + rng.random_range(Duration::ZERO..=delay) }

@@ -5,9 +5,9 @@ use gristmill_messages::Payload;
 use prost::bytes::Bytes;
 use rand::RngExt as _;
 
-use super::oracle::{Action, BROKEN, Call, JOURNAL, RELAY, Turn};
-use super::storage::Statement;
-use super::world::World;
+use super::World;
+use crate::simulation::transactions::oracle::{Action, BROKEN, Call, JOURNAL, RELAY, Turn};
+use crate::simulation::transactions::storage::Statement;
 
 /// The result of a method.
 pub(super) struct MethodResult {

@@ -6,8 +6,8 @@ use gristmill_core::gossip::{Event, GossipValue, Sequence, TOPOLOGY};
 use gristmill_core::topology::{Topology, TopologyUpdated};
 use gristmill_messages::MemberId;
 
-use super::gossip::{GossipState, KEYS, topology_value};
-use super::history::ProcessId;
+use crate::simulation::model::history::ProcessId;
+use crate::simulation::model::process::gossip::{GossipState, KEYS, topology_value};
 
 /// One write by a member. `None` is a removal.
 type Version = (Sequence, Option<GossipValue>);
@@ -15,7 +15,7 @@ type RuleFailure = (&'static str, String);
 
 /// The writes of all members, and the values that each process has reported.
 #[derive(Debug, Default)]
-pub(super) struct Values {
+pub(crate) struct Values {
     /// The writes to each key, oldest first.
     written: [BTreeMap<MemberId, Vec<Version>>; KEYS.len()],
     seen: BTreeMap<ProcessId, Seen>,
@@ -30,7 +30,7 @@ struct Seen {
 
 impl Values {
     /// Checks one step of a process. `writes`: the step wrote one of its own values. `stops`: the step was its last.
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         observer: ProcessId,
         gossip_state: &GossipState,
@@ -97,7 +97,7 @@ impl Values {
     }
 
     /// G4. `has_announced`: every member reported as having left has announced its leave.
-    pub(super) fn topology_updated(
+    pub(crate) fn topology_updated(
         &mut self,
         observer: ProcessId,
         updated: &TopologyUpdated,
@@ -122,7 +122,7 @@ impl Values {
     }
 
     /// G3, G4 and G5 for one process at quiescence.
-    pub(super) fn check_quiescent(
+    pub(crate) fn check_quiescent(
         &self,
         observer: ProcessId,
         gossip_state: &GossipState,

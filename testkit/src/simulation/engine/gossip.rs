@@ -7,111 +7,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::alarm::TimerEpoch;
-use gristmill_core::gossip::{
-    self, Delta, DeltaAck, DeltaId, Effect, Event, Gossip, GossipValue, HEARTBEAT, Input, TOPOLOGY,
-};
+use gristmill_core::gossip::{self, DeltaId, Effect, Gossip, GossipValue, HEARTBEAT, Input, TOPOLOGY};
 use gristmill_core::membership::Stage;
-use gristmill_core::topology::Topology;
 use gristmill_core::{Outbox, RequestId, Timestamp};
-use gristmill_messages::{MemberId, TopologyHash, cluster};
+use gristmill_messages::{MemberId, cluster};
 use rand::RngExt;
 
-use super::engine::{Simulation, SimulationEvent};
-use super::history::ProcessId;
-use super::node::Bug;
-
-/// The keys that members write: the two built-in ones, a unique value, one of two values, and one that is set and
-/// removed.
-pub(super) const KEYS: [&str; 5] = [HEARTBEAT, TOPOLOGY, "unique", "build", "fleeting"];
-
-/// A gossip event of one process.
-#[derive(Debug)]
-pub(super) enum GossipStep {
-    Timer(TimerEpoch),
-    /// Writes a value.
-    Write,
-    /// A delta whose sender waits for a response until `deadline`.
-    Delta {
-        from: ProcessId,
-        delta: Delta,
-        deadline: Timestamp,
-    },
-    Answer {
-        from: ProcessId,
-        id: DeltaId,
-        answer: Option<DeltaAck>,
-        deadline: Timestamp,
-    },
-}
-
-/// The gossip state machine and topology of one process, with an optional injected defect.
-#[derive(Debug)]
-pub(super) struct GossipState {
-    pub(super) me: MemberId,
-    pub(super) gossip: Gossip,
-    pub(super) topology: Arc<Topology>,
-    /// The reported consensus on the topology and on the build.
-    pub(super) agreed: [(&'static str, Option<GossipValue>); 2],
-    bug: Option<Bug>,
-    /// All members ever seen; recorded only for the defect that needs them.
-    known: BTreeSet<MemberId>,
-    written: u64,
-}
-
-impl GossipState {
-    /// Handles one input and returns the resulting events.
-    fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> Vec<Event> {
-        let has_changed = matches!(input, Input::MembersChanged { .. } | Input::Stop);
-        match (self.bug, &mut input) {
-            (Some(Bug::TakesSentForReceived), Input::Requested { delta, .. }) => {
-                delta.full_state_wanted = false;
-                delta.digest = self.gossip.digest();
-            }
-            (Some(Bug::KeepsValuesOfTheGone), Input::MembersChanged { members }) => {
-                self.known.extend(members.iter().copied());
-                *members = self.known.iter().copied().collect();
-            }
-            (Some(Bug::ForgetsTheLiving), Input::MembersChanged { members }) if members.len() % 3 == 2 => {
-                let members = members[1..].to_vec();
-                self.gossip.handle(now, Input::MembersChanged { members }, out);
-            }
-            _ => {}
-        }
-        self.gossip.handle(now, input, out);
-        if matches!(self.bug, Some(Bug::TakesSentForReceived | Bug::WritesValuesOfOthers)) {
-            for mut effect in out.drain_effects().collect::<Vec<_>>() {
-                match &mut effect {
-                    Effect::Send { to, delta } if self.bug == Some(Bug::TakesSentForReceived) => {
-                        let ack = DeltaAck { id: delta.id, digest: self.gossip.digest(), full_state_wanted: false };
-                        self.gossip.handle(now, Input::Answered { from: *to, ack }, out);
-                    }
-                    Effect::Answer { answer: Ok(ack), .. } => ack.full_state_wanted = false,
-                    Effect::Send { to, delta } => {
-                        let others =
-                            delta.entries.iter_mut().filter(|entry| ![delta.from, *to].contains(&entry.member));
-                        others.for_each(|entry| entry.sequence = entry.sequence.next());
-                    }
-                    _ => {}
-                }
-                out.effect(effect);
-            }
-        }
-        let events: Vec<_> = out.drain_events().collect();
-        if has_changed || !events.is_empty() {
-            for (key, agreed) in &mut self.agreed {
-                if self.bug != Some(Bug::MissesDisagreement) || agreed.is_none() {
-                    *agreed = self.gossip.consensus(key).cloned();
-                }
-            }
-        }
-        events
-    }
-}
+use super::Simulation;
+use super::event::{GossipStep, SimulationEvent};
+use crate::simulation::model::bug::Bug;
+use crate::simulation::model::history::ProcessId;
+use crate::simulation::model::process::gossip::{GossipState, KEYS, topology_value};
 
 impl Simulation {
     /// Gossips at the probe interval: the order of events matters, not their rate.
-    pub(super) fn gossip_config(interval: Duration) -> gossip::Config {
+    pub(crate) fn gossip_config(interval: Duration) -> gossip::Config {
         gossip::Config {
             interval,
             request_timeout: interval / 2,
@@ -282,7 +192,7 @@ impl Simulation {
 
     /// Checks that every topology lists exactly the running processes, and that all hold the same values. Always
     /// succeeds without gossip.
-    pub(super) fn values_agreed(&self) -> Result<(), String> {
+    pub(crate) fn values_agreed(&self) -> Result<(), String> {
         let members: BTreeSet<_> = self.running_processes().map(|(_, process)| process.id).collect();
         let mut first = None;
         for (id, process) in self.running_processes() {
@@ -299,9 +209,4 @@ impl Simulation {
         }
         Ok(())
     }
-}
-
-/// A topology hash as a gossip value.
-pub(super) fn topology_value(hash: TopologyHash) -> GossipValue {
-    GossipValue::of(&cluster::ClusterTopology { topology_hash: hash.get(), ..Default::default() })
 }

@@ -24,39 +24,21 @@
 //! An island is a separate cluster, formed by a seed node that starts while it cannot reach any member.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use gristmill_core::membership::{Config, Downing, Event, Phase, QuarantineReason};
 use gristmill_core::{MemberStatus, Timestamp};
 
-use super::engine::Simulation;
-use super::history::ProcessId;
-use super::node::{Bug, MemberView};
 use super::values::Values;
-
-/// A violation of an invariant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// The simulated time of the violation.
-    pub at: Timestamp,
-    /// The name of the rule.
-    pub rule: &'static str,
-    /// A description of the violation.
-    pub what: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} violated at {:?}: {}", self.rule, self.at, self.what)
-    }
-}
-
-impl std::error::Error for Violation {}
+use super::violation::Violation;
+use crate::simulation::model::bug::Bug;
+use crate::simulation::model::history::ProcessId;
+use crate::simulation::model::process::membership::MemberView;
+use crate::simulation::model::view::ClusterView;
 
 /// Checks each step of a simulation.
 #[derive(Debug, Default)]
-pub(super) struct Checker {
+pub(crate) struct Checker {
     violation: Option<Violation>,
     /// For each observer and member: until when the observer must remember that the member has departed.
     gone: BTreeMap<(ProcessId, ProcessId), Timestamp>,
@@ -69,53 +51,53 @@ pub(super) struct Checker {
     /// Two clusters have formed, whether or not a fault permits it.
     has_split_brain: bool,
     /// Deaths for which P2 was checked.
-    pub(super) armed: u64,
-    pub(super) values: Values,
+    pub(crate) armed: u64,
+    pub(crate) values: Values,
 }
 
 impl Checker {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config) -> Self {
         // Nine tenths of the time that the machine guarantees, because clocks may drift by a tenth.
         Self { memory: config.quarantine_ttl.mul_f64(1.35), ..Self::default() }
     }
 
-    pub(super) fn result(&self) -> Result<(), Violation> {
+    pub(crate) fn result(&self) -> Result<(), Violation> {
         self.violation.clone().map_or(Ok(()), Err)
     }
 
-    pub(super) fn report(&mut self, at: Timestamp, rule: &'static str, what: String) {
+    pub(crate) fn report(&mut self, at: Timestamp, rule: &'static str, what: String) {
         self.violation.get_or_insert(Violation { at, rule, what });
     }
 
     /// M4, M6 and P2.
-    pub(super) fn observe(&mut self, simulation: &Simulation, observer: ProcessId, event: &Event) {
+    pub(crate) fn observe(&mut self, cluster: &ClusterView<'_>, observer: ProcessId, event: &Event) {
         match event {
             Event::StatusChanged { member, from, to, .. } => {
-                if let Some(subject) = simulation.process_of(member.id) {
-                    self.status_changed(simulation, (observer, subject), *from, *to);
+                if let Some(subject) = cluster.process_of(member.id) {
+                    self.status_changed(cluster, (observer, subject), *from, *to);
                 }
             }
             // A death that another member declared was checked on that member.
             Event::Quarantined(quarantine) if !matches!(quarantine.reason, QuarantineReason::Declared { .. }) => {
-                if let Some(subject) = simulation.process_of(quarantine.member.id) {
-                    self.declared_dead(simulation, observer, subject);
+                if let Some(subject) = cluster.process_of(quarantine.member.id) {
+                    self.declared_dead(cluster, observer, subject);
                 }
             }
-            Event::Joined => self.joined(simulation, observer),
+            Event::Joined => self.joined(cluster, observer),
             _ => {}
         }
     }
 
-    fn joined(&mut self, simulation: &Simulation, id: ProcessId) {
-        let process = &simulation.processes[id.0];
-        let others = simulation.running_processes().map(|(other, _)| other).filter(|other| *other != id);
-        let serving: Vec<_> = others.filter(|other| is_serving(simulation, *other)).collect();
-        let status = |other: ProcessId| simulation.processes[other.0].node.machine().status(process.id);
+    fn joined(&mut self, cluster: &ClusterView<'_>, id: ProcessId) {
+        let process = &cluster.processes[id.0];
+        let others = cluster.running_processes().map(|(other, _)| other).filter(|other| *other != id);
+        let serving: Vec<_> = others.filter(|other| is_serving(cluster, *other)).collect();
+        let status = |other: ProcessId| cluster.processes[other.0].node.machine().status(process.id);
         // A seed node that is cut off from the members forms its own cluster. A former member does not.
         let reaches = |other: ProcessId| {
-            let (here, there) = (process.host, simulation.processes[other.0].host);
-            let is_cut = simulation.network.is_cut(here, there) || simulation.network.is_cut(there, here);
-            !is_cut || simulation.cut_off(here).is_some()
+            let (here, there) = (process.host, cluster.processes[other.0].host);
+            let is_cut = cluster.network.is_cut(here, there) || cluster.network.is_cut(there, here);
+            !is_cut || cluster.cut_off(here).is_some()
         };
         let is_member_of = |other| status(other).is_some_and(|status| status < MemberStatus::Dead) && reaches(other);
         let knows_others = process.node.machine().active().len() > 1;
@@ -123,21 +105,20 @@ impl Checker {
             return;
         }
         // A leaving member may still run grains.
-        self.has_split_brain |= simulation.running_processes().any(|(other, process)| {
+        self.has_split_brain |= cluster.running_processes().any(|(other, process)| {
             other != id && matches!(process.node.machine().phase(), Phase::Up | Phase::Leaving)
         });
-        if self.is_split_brain_permitted(simulation) {
+        if self.is_split_brain_permitted(cluster) {
             return;
         }
-        match simulation.cut_off(process.host) {
+        match cluster.cut_off(process.host) {
             // A seed node that cannot reach any member at start forms an island, which has no guarantees.
             None => self.has_island |= !serving.is_empty(),
             Some(members) => {
-                if let Some(other) =
-                    serving.into_iter().find(|other| members.contains(&simulation.processes[other.0].id))
+                if let Some(other) = serving.into_iter().find(|other| members.contains(&cluster.processes[other.0].id))
                 {
-                    let (name, other) = (simulation.name(id), simulation.name(other));
-                    self.report(simulation.now, "P2", format!("{name} forms a cluster while {other} is still serving"));
+                    let (name, other) = (cluster.name(id), cluster.name(other));
+                    self.report(cluster.now, "P2", format!("{name} forms a cluster while {other} is still serving"));
                 }
             }
         }
@@ -145,75 +126,75 @@ impl Checker {
 
     /// Whether two processes may run the same grain: one was declared dead and does not know it yet, or they belong to
     /// separate clusters.
-    pub(super) fn may_overlap(&self, simulation: &Simulation, one: ProcessId, other: ProcessId) -> bool {
-        let is_dead = |id: ProcessId| simulation.history.lives[id.0].dead.is_some();
+    pub(crate) fn may_overlap(&self, cluster: &ClusterView<'_>, one: ProcessId, other: ProcessId) -> bool {
+        let is_dead = |id: ProcessId| cluster.history.lives[id.0].dead.is_some();
         one != other && (is_dead(one) || is_dead(other) || self.has_split_brain)
     }
 
     /// Whether an activation may have a smaller epoch than an earlier one.
-    pub(super) fn may_regress_epoch(&self, simulation: &Simulation) -> bool {
-        self.has_split_brain || simulation.have_clocks_drifted()
+    pub(crate) fn may_regress_epoch(&self, cluster: &ClusterView<'_>) -> bool {
+        self.has_split_brain || cluster.have_clocks_drifted()
     }
 
-    fn is_split_brain_permitted(&self, simulation: &Simulation) -> bool {
-        self.has_island || simulation.is_split_brain_permitted()
+    fn is_split_brain_permitted(&self, cluster: &ClusterView<'_>) -> bool {
+        self.has_island || cluster.is_split_brain_permitted()
     }
 
     fn status_changed(
         &mut self,
-        simulation: &Simulation,
+        cluster: &ClusterView<'_>,
         key: (ProcessId, ProcessId),
         from: Option<MemberStatus>,
         to: MemberStatus,
     ) {
-        let now = simulation.now;
+        let now = cluster.now;
         if to >= MemberStatus::Dead {
             self.gone.entry(key).or_insert(now + self.memory);
         } else if from.is_some_and(|from| from >= MemberStatus::Dead)
             || self.gone.remove(&key).is_some_and(|until| now < until)
         {
-            let (observer, subject) = (simulation.name(key.0), simulation.name(key.1));
+            let (observer, subject) = (cluster.name(key.0), cluster.name(key.1));
             self.report(now, "M6", format!("{observer} sees {subject} as {to} after its departure"));
         }
     }
 
-    fn declared_dead(&mut self, simulation: &Simulation, by: ProcessId, subject: ProcessId) {
-        let [observer, process] = [by, subject].map(|id| &simulation.processes[id.0]);
-        let [by_life, life] = [by, subject].map(|id| &simulation.history.lives[id.0]);
-        let names = || (simulation.name(by), simulation.name(subject));
-        let healthy_since = simulation.healthy_since(observer.host).max(simulation.healthy_since(process.host));
+    fn declared_dead(&mut self, cluster: &ClusterView<'_>, by: ProcessId, subject: ProcessId) {
+        let [observer, process] = [by, subject].map(|id| &cluster.processes[id.0]);
+        let [by_life, life] = [by, subject].map(|id| &cluster.history.lives[id.0]);
+        let names = || (cluster.name(by), cluster.name(subject));
+        let healthy_since = cluster.healthy_since(observer.host).max(cluster.healthy_since(process.host));
         // An observer that was itself declared dead is about to learn that.
-        let is_false = process.runs && by_life.dead.is_none() && is_long_ago(simulation, healthy_since);
-        if is_false && simulation.config.strict {
+        let is_false = process.runs && by_life.dead.is_none() && is_long_ago(cluster, healthy_since);
+        if is_false && cluster.config.strict {
             let (by, subject) = names();
-            self.report(simulation.now, "M4", format!("{by} declares {subject} dead, which is running and healthy"));
+            self.report(cluster.now, "M4", format!("{by} declares {subject} dead, which is running and healthy"));
         }
-        let holds = |end| simulation.config.bug == Some(Bug::IgnoresLease) || process.clock.at(simulation.now) < end;
+        let holds = |end| cluster.config.bug == Some(Bug::IgnoresLease) || process.clock.at(cluster.now) < end;
         let begins = process.node.machine().lease().is_some_and(holds);
-        if process.runs && begins && !self.has_island && !self.has_split_brain && !simulation.may_miss_suspicion() {
+        if process.runs && begins && !self.has_island && !self.has_split_brain && !cluster.may_miss_suspicion() {
             let (by, subject) = names();
-            self.report(simulation.now, "P3", format!("{by} declares {subject} dead, which can still start turns"));
+            self.report(cluster.now, "P3", format!("{by} declares {subject} dead, which can still start turns"));
         }
         // A member that was never up in this view has owned no keys here.
-        let was_up = subject.0 < simulation.config.hosts || life.up_at.iter().any(|(id, _)| *id == by);
-        let is_judged = simulation.config.membership.downing == Downing::KeepMajority;
-        if !is_judged || !was_up || !is_serving(simulation, by) || self.is_split_brain_permitted(simulation) {
+        let was_up = subject.0 < cluster.config.hosts || life.up_at.iter().any(|(id, _)| *id == by);
+        let is_judged = cluster.config.membership.downing == Downing::KeepMajority;
+        if !is_judged || !was_up || !is_serving(cluster, by) || self.is_split_brain_permitted(cluster) {
             return;
         }
         self.armed += 1;
         // Islands that have just met have never shared keys.
         let met_at = by_life.up_at.iter().find(|(id, _)| *id == subject).map(|(_, at)| *at);
         let have_met =
-            process.node.machine().status(observer.id).is_some() && met_at.is_none_or(|at| is_long_ago(simulation, at));
-        if have_met && is_serving(simulation, subject) {
+            process.node.machine().status(observer.id).is_some() && met_at.is_none_or(|at| is_long_ago(cluster, at));
+        if have_met && is_serving(cluster, subject) {
             let (by, subject) = names();
-            self.report(simulation.now, "P2", format!("{by} declares {subject} dead, which is still serving"));
+            self.report(cluster.now, "P2", format!("{by} declares {subject} dead, which is still serving"));
         }
     }
 
     /// M1, M2 and the machine's own invariants.
-    pub(super) fn check_view(&mut self, simulation: &Simulation, observer: ProcessId) {
-        let node = &simulation.processes[observer.0].node;
+    pub(crate) fn check_view(&mut self, cluster: &ClusterView<'_>, observer: ProcessId) {
+        let node = &cluster.processes[observer.0].node;
         self.checks += 1;
         if !cfg!(debug_assertions) && self.checks.is_multiple_of(8) {
             node.machine().check_invariants();
@@ -230,46 +211,46 @@ impl Checker {
             if known == Some(view) {
                 continue;
             }
-            let name = simulation.name(observer);
+            let name = cluster.name(observer);
             if let Some(known) = known.filter(|known| is_older(view, known)) {
-                self.report(simulation.now, "M1", format!("{name}: {known:?} became {view:?}"));
+                self.report(cluster.now, "M1", format!("{name}: {known:?} became {view:?}"));
             }
-            let written = simulation.process_of(view.member);
-            let written = written.map(|id| simulation.processes[id.0].node.machine().me().incarnation());
+            let written = cluster.process_of(view.member);
+            let written = written.map(|id| cluster.processes[id.0].node.machine().me().incarnation());
             if written.is_none_or(|written| view.incarnation > written) {
-                self.report(simulation.now, "M2", format!("{name} has {view:?}, but the member wrote {written:?}"));
+                self.report(cluster.now, "M2", format!("{name} has {view:?}, but the member wrote {written:?}"));
             }
         }
         self.known[observer.0] = views;
     }
 
     /// M8. Call it once no process has started or stopped for longer than any record is retained.
-    pub(super) fn check_quiescent(&self, simulation: &Simulation) -> Result<(), Violation> {
-        let is_running = |member| simulation.process_of(member).is_some_and(|id| simulation.processes[id.0].runs);
-        for (observer, process) in simulation.running_processes() {
+    pub(crate) fn check_quiescent(&self, cluster: &ClusterView<'_>) -> Result<(), Violation> {
+        let is_running = |member| cluster.process_of(member).is_some_and(|id| cluster.processes[id.0].runs);
+        for (observer, process) in cluster.running_processes() {
             let forgets = !process.node.machine().is_isolated();
             let old = process.node.views().into_iter().find(|view| forgets && !is_running(view.member));
             if let Some(old) = old {
-                let what = format!("{} still remembers {old:?}", simulation.name(observer));
-                return Err(Violation { at: simulation.now, rule: "M8", what });
+                let what = format!("{} still remembers {old:?}", cluster.name(observer));
+                return Err(Violation { at: cluster.now, rule: "M8", what });
             }
         }
         Ok(())
     }
 }
 
-fn is_serving(simulation: &Simulation, id: ProcessId) -> bool {
-    let process = &simulation.processes[id.0];
-    let ignores_fence = simulation.config.bug == Some(Bug::NeverFences);
+fn is_serving(cluster: &ClusterView<'_>, id: ProcessId) -> bool {
+    let process = &cluster.processes[id.0];
+    let ignores_fence = cluster.config.bug == Some(Bug::NeverFences);
     process.runs && (ignores_fence || process.node.machine().phase() == Phase::Up)
 }
 
 /// Whether `at` is longer ago than the minimum suspicion timeout plus two probe intervals.
-fn is_long_ago(simulation: &Simulation, at: Timestamp) -> bool {
-    let timing = &simulation.config.membership;
-    let spread = (simulation.config.hosts + simulation.config.spare).max(10) as f64;
+fn is_long_ago(cluster: &ClusterView<'_>, at: Timestamp) -> bool {
+    let timing = &cluster.config.membership;
+    let spread = (cluster.config.hosts + cluster.config.spare).max(10) as f64;
     let max = timing.probe_interval.mul_f64(f64::from(timing.suspicion_multiplier) * spread.log10() + 2.0);
-    simulation.now.since(at) > max
+    cluster.now.since(at) > max
 }
 
 fn is_older(view: &MemberView, known: &MemberView) -> bool {

@@ -10,7 +10,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::network::Host;
+use super::host::Host;
 
 /// The kind of a fault. A fault on a host without a process has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,18 +89,18 @@ impl Fault {
 
     /// Whether this fault voids the protection against split brain, which assumes that processes do not stall, clocks
     /// run at the same rate, and messages arrive within each side of a partition.
-    pub(super) const fn permits_split_brain(&self) -> bool {
+    pub(crate) const fn permits_split_brain(&self) -> bool {
         matches!(self.kind, Kind::Stall | Kind::Drift | Kind::Loss | Kind::Delay | Kind::Bad)
     }
 
     /// Whether this fault can keep a member from learning for a long time that it is suspected.
-    pub(super) const fn hides_suspicion(&self) -> bool {
+    pub(crate) const fn hides_suspicion(&self) -> bool {
         self.permits_split_brain() && !matches!(self.kind, Kind::Stall)
             || matches!(self.kind, Kind::Deaf | Kind::Mute | Kind::Cut)
     }
 
     /// Whether a healthy process on this host may be declared dead during this fault.
-    pub(super) fn disturbs(&self, host: Host) -> bool {
+    pub(crate) fn disturbs(&self, host: Host) -> bool {
         match self.kind {
             Kind::Partition | Kind::Loss | Kind::Delay => true,
             Kind::Stall | Kind::Deaf | Kind::Mute | Kind::Cut | Kind::Bad => self.hosts.contains(&host),
@@ -175,14 +175,14 @@ fn parse(line: &str) -> Option<(Timestamp, Fault)> {
 }
 
 /// The number of spare hosts on which a random schedule may start processes.
-pub(super) const SPARE_HOSTS: usize = 2;
+pub(crate) const SPARE_HOSTS: usize = 2;
 
 /// Generates a cluster size and a fault schedule from a seed.
 ///
 /// Swarm testing (Groce et al., ISSTA 2012): each schedule draws from a random subset of the fault kinds, because some
 /// failures occur only when other faults are absent. Two thirds of the stopped processes restart on the same host. With
 /// `splits`, the schedule has partitions and no fault that permits split brain.
-pub(super) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool) -> (usize, Schedule) {
+pub(crate) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool) -> (usize, Schedule) {
     // `None`: a process starts on a spare host.
     const KINDS: [Option<Kind>; 14] = [
         Some(Kind::Crash),
@@ -253,7 +253,7 @@ pub(super) fn random(seed: u64, max_hosts: usize, config: &Config, splits: bool)
 }
 
 /// Generates a schedule in which members join and leave, several at a time, with little message loss and delay.
-pub(super) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, Schedule) {
+pub(crate) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, Schedule) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x6465_706c_6f79_7300);
     let hosts = rng.random_range(1..=max_hosts.max(1));
     let mut schedule = Schedule::default();

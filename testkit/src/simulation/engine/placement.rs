@@ -4,25 +4,26 @@
 //! and to drain. Messages that a node sends over connections are datagrams here; the next call or confirmation request
 //! makes up for a lost one.
 
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::membership::{Membership, Phase};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
-use gristmill_core::placement::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
-use gristmill_core::{Member, Outbox, RequestId, Timestamp};
+use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved};
+use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
 use prost::Message;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-use super::engine::{Process, Simulation, SimulationEvent};
-use super::history::{End, ProcessId};
-use super::node::{Bug, Clock};
+use super::Simulation;
+use super::event::{PlacementStep, SimulationEvent};
+use crate::simulation::model::history::{End, ProcessId};
+use crate::simulation::model::host::Clock;
+use crate::simulation::model::process::Process;
+use crate::simulation::model::process::placement::{PlacementState, confirmation};
 
 /// Few enough that each identity moves often.
 const IDENTITIES: u64 = 12;
@@ -31,14 +32,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The range of wall clock readings at process start, in seconds since the Unix epoch.
 const WALL_CLOCKS: Range<u64> = 2000..3000;
-
-/// A placement event of one process.
-#[derive(Debug)]
-pub(super) enum PlacementStep {
-    Input(Input),
-    /// A caller on this process calls the next identity.
-    Call,
-}
 
 /// Grain statistics of the simulated cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,13 +54,13 @@ pub struct GrainCounts {
 
 /// The grains of the cluster and the calls to them.
 #[derive(Debug)]
-pub(super) struct Workload {
+pub(crate) struct Workload {
     rng: Xoshiro256PlusPlus,
     identities: Vec<Identity>,
     /// Call `n` goes to identity `n % IDENTITIES`.
     calls: u64,
     grains: Vec<Grain>,
-    pub(super) counts: GrainCounts,
+    pub(crate) counts: GrainCounts,
 }
 
 #[derive(Debug)]
@@ -113,94 +106,6 @@ impl Workload {
     fn mostly_within(&mut self, short: u64, long: u64) -> Duration {
         let max = if self.rng.random_ratio(1, 8) { long } else { short };
         self.within(max)
-    }
-}
-
-/// The activations of one process, with an optional injected defect.
-#[derive(Debug)]
-pub(super) struct PlacementState {
-    me: MemberId,
-    activations: Activations,
-    rendezvous: Arc<Rendezvous>,
-    /// The identities that have run here and that this member has owned ever since.
-    settled: Vec<Arc<ClusterIdentity>>,
-    bug: Option<Bug>,
-    /// All activations that have ever run here; recorded only if a defect is injected.
-    started: Vec<(u64, ActivationId)>,
-}
-
-impl PlacementState {
-    /// Handles one input. Returns whether one more identity now waits for other members.
-    fn handle(&mut self, now: Timestamp, mut input: Input, out: &mut Outbox<Effect, Event>) -> bool {
-        if let Input::TopologyChanged(rendezvous) = &input {
-            self.rendezvous = Arc::clone(rendezvous);
-            self.settled.retain(|identity| rendezvous.owner(identity).is_some_and(|owner| owner.id == self.me));
-        }
-        let held = self.activations.held();
-        if let Some(bug) = self.bug {
-            self.inject(bug, now, &mut input, out);
-        }
-        self.activations.handle(now, input, out);
-        if let Some(bug) = self.bug {
-            self.inject_into_effects(bug, out);
-        }
-        self.activations.held() > held
-    }
-
-    /// Injects the defect by changing an input, or by inserting other inputs before it.
-    fn inject(&mut self, bug: Bug, now: Timestamp, input: &mut Input, out: &mut Outbox<Effect, Event>) {
-        let topology = Arc::clone(self.rendezvous.topology());
-        let (hash, clock) = (topology.handover_hash(), self.activations.clock());
-        let confirmed = |member: &Member| Input::Confirmed(member.id, confirmation(hash, clock));
-        let others = || topology.members().iter().chain(topology.leaving()).filter(|member| member.id != self.me);
-        let any = ActivationId::new(NonZeroU64::MIN);
-        let mut before = Vec::new();
-        match (bug, &mut *input) {
-            (Bug::ServesAtOnce, Input::TimerFired(_)) if !self.activations.serves() => {
-                before.extend(others().map(confirmed));
-            }
-            (Bug::TakesOneConfirmationForAll, Input::Confirmed(_, one)) if one.topology == hash => {
-                before.extend(others().map(confirmed));
-            }
-            (Bug::PassesOverTheLeaving, Input::TimerFired(_)) => {
-                before.extend(topology.leaving().iter().map(confirmed))
-            }
-            (Bug::ForgetsTheLeaving, Input::TopologyChanged(rendezvous)) => {
-                let topology = (*topology).clone().with_leaving(Vec::new());
-                *rendezvous = Arc::new(Rendezvous::new(Arc::new(topology)));
-            }
-            (Bug::TakesOldConfirmations, Input::Confirmed(_, confirmation)) => confirmation.topology = hash,
-            (Bug::TakesLateEnds, Input::Confirmed(_, confirmation)) => {
-                confirmation.running.iter_mut().for_each(|(_, activation)| *activation = any);
-            }
-            (Bug::TakesLateEnds, Input::EndedElsewhere(_, _, activation, _)) => *activation = any,
-            (
-                Bug::KeepsItsClock,
-                Input::Confirmed(_, Confirmation { clock, .. })
-                | Input::ConfirmationRequested(.., clock)
-                | Input::EndedElsewhere(.., clock),
-            ) => {
-                *clock = ActivationEpoch::default();
-            }
-            (Bug::IgnoresHalt, Input::Halt) => *input = Input::TimerFired(TimerEpoch::default()),
-            _ => {}
-        }
-        before.into_iter().for_each(|input| self.activations.handle(now, input, out));
-    }
-
-    fn inject_into_effects(&mut self, bug: Bug, out: &mut Outbox<Effect, Event>) {
-        for mut effect in out.drain_effects().collect::<Vec<_>>() {
-            match &mut effect {
-                Effect::AskConfirmation(_) if bug == Bug::NeverAsks => continue,
-                Effect::Confirm(_, confirmation) if bug == Bug::ListsNoGrains => confirmation.running.clear(),
-                Effect::Confirm(_, confirmation) if bug == Bug::ListsTheEnded => {
-                    confirmation.running.extend_from_slice(&self.started);
-                }
-                Effect::Spawn(location, identity) => self.started.push((identity.stable_hash(), location.activation)),
-                _ => {}
-            }
-            out.effect(effect);
-        }
     }
 }
 
@@ -407,7 +312,7 @@ impl Simulation {
     fn spawn(&mut self, process: ProcessId, location: Location, name: Arc<ClusterIdentity>) {
         let Location { activation, epoch, .. } = location;
         let mut others = self.placement.grains.iter().filter(|grain| grain.identity == name);
-        if let Some(other) = others.find(|other| !self.checker.may_overlap(self, process, other.process)) {
+        if let Some(other) = others.find(|other| !self.checker.may_overlap(&self.view(), process, other.process)) {
             let what = format!("{name} starts on {} while it runs on {}", self.name(process), self.name(other.process));
             self.checker.report(self.now, "A1", what);
         }
@@ -421,7 +326,7 @@ impl Simulation {
             counts.moves += u64::from(identity.place.replace(process).is_some_and(|before| before != process));
         }
         grains.push(Grain { process, activation, identity: Arc::clone(&name), since: self.now });
-        if is_late && !self.checker.may_regress_epoch(self) {
+        if is_late && !self.checker.may_regress_epoch(&self.view()) {
             let what = format!("{name} starts on {} with an epoch that has not increased", self.name(process));
             self.checker.report(self.now, "A4", what);
         }
@@ -469,16 +374,11 @@ impl Simulation {
     }
 
     /// Checks that each identity has replied to a call since the given time.
-    pub(super) fn all_answered(&self, since: Timestamp) -> Result<(), String> {
+    pub(crate) fn all_answered(&self, since: Timestamp) -> Result<(), String> {
         // An isolated member takes over no identities.
         let is_up = |machine: &Membership| machine.phase() == Phase::Up && !machine.is_isolated();
         let is_any_up = self.running().any(|(_, machine)| is_up(machine));
         let silent = self.placement.identities.iter().find(|identity| is_any_up && identity.answered_at < since);
         silent.map_or(Ok(()), |identity| Err(format!("no member serves {}", identity.name)))
     }
-}
-
-/// The confirmation of a member that runs no grains.
-fn confirmation(topology: TopologyHash, clock: ActivationEpoch) -> Confirmation {
-    Confirmation { topology, running: Vec::new(), clock }
 }

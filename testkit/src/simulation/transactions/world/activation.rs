@@ -1,0 +1,305 @@
+//! Drives a [`Machine`] as the cell and the driver of `gristmill` do.
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::sync::Arc;
+
+use gristmill_core::transaction::{
+    self, CommitError, Due, Environment, IdempotencyKey, Load, Machine, Outcome, RowChange, StoredCall, Verdict,
+};
+use gristmill_messages::{ActivationEpoch, MemberId};
+use prost::Message as _;
+use rand::RngExt as _;
+
+use super::io::{Owner, Query};
+use super::turn::{MethodResult, journal, state};
+use super::{Event, World};
+use crate::simulation::transactions::Defect;
+use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Phase, Request};
+use crate::simulation::transactions::oracle::{BROKEN, RELAY, Turn, number_of};
+use crate::simulation::transactions::storage::Statement;
+
+type Effect = transaction::Effect<Caller, Statement, IsUnknown>;
+
+impl World {
+    /// The activation that a message for the grain reaches.
+    pub(super) fn activate(&mut self, grain: usize) -> Option<usize> {
+        if let Some(cell) = self.current[grain].filter(|cell| self.cells[*cell].machine.is_some()) {
+            return Some(cell);
+        }
+        let process = self.random.random_range(0..self.processes.len());
+        if grain == BROKEN || self.processes[process].is_leaving {
+            return None;
+        }
+        let (number, mut has_overlapped) = (self.cells.len(), false);
+        for other in self.cells.iter_mut().filter(|other| other.grain == grain && other.machine.is_some()) {
+            (other.has_overlapped, has_overlapped) = (true, true);
+        }
+        let epoch = if self.has(Defect::FallingEpochs) { u64::MAX - number as u64 } else { number as u64 + 1 };
+        let (identity, member) = (Arc::new(self.oracle.grains[grain].clone()), self.processes[process].id);
+        let machine = Some(Machine::new(identity, member, ActivationEpoch::new(epoch), self.random.random()));
+        self.cells.push(Cell {
+            grain,
+            process,
+            machine,
+            mailbox: VecDeque::new(),
+            phase: Phase::Idle,
+            is_draining: false,
+            has_overlapped,
+            count: 0,
+            last_turn: None,
+            version: None,
+            must_reload: false,
+            marked: Vec::new(),
+        });
+        self.current[grain] = Some(number);
+        self.load_state(number);
+        Some(number)
+    }
+
+    /// Runs the cell until it has to wait.
+    pub(super) fn step(&mut self, number: usize) {
+        while let cell = &mut self.cells[number]
+            && let Some(machine) = &cell.machine
+            && cell.phase != Phase::Busy
+        {
+            let is_over = !machine.is_open();
+            if (is_over || cell.phase == Phase::Paused) && !machine.is_settled() {
+                return;
+            }
+            cell.phase = Phase::Idle;
+            if is_over {
+                cell.machine = None;
+            } else if take(&mut cell.must_reload) {
+                self.load_state(number);
+            } else if let Some(mail) = cell.mailbox.pop_front() {
+                self.receive(number, mail);
+            } else if cell.is_draining {
+                self.close(number);
+            } else {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn close(&mut self, cell: usize) {
+        self.handle(cell, if self.has(Defect::NoRelease) { Input::Abort } else { Input::Close });
+    }
+
+    /// Feeds an input to the machine and performs its effects. The process may be killed before each effect.
+    pub(super) fn handle(&mut self, cell: usize, input: Input) {
+        self.log(|| format!("cell {cell} <- {input:?}"));
+        let (now, is_immortal) = (self.machine_clock(self.cells[cell].process), self.has(Defect::ImmortalProcesses));
+        let is_alive = |id: MemberId| is_immortal || self.processes.iter().any(|process| process.id == id);
+        let (Some(machine), mut out) = (&mut self.cells[cell].machine, transaction::Out::new()) else { return };
+        machine.handle(Environment { now, is_alive: &is_alive }, input, &mut out);
+        for effect in out.drain_effects() {
+            if self.happens(self.faults.crash) {
+                self.crash(self.cells[cell].process);
+            }
+            if self.cells[cell].machine.is_some() {
+                self.log(|| format!("cell {cell} -> {effect:?}"));
+                self.perform(cell, effect);
+            }
+        }
+    }
+
+    /// Handles the result of a load.
+    pub(super) fn loaded(&mut self, number: usize, load: Load, record: Result<Option<(u64, u64)>, IsUnknown>) {
+        let mut version = record.map(|record| record.map(|(version, _)| version));
+        let cell = &mut self.cells[number];
+        match (load, record) {
+            (Load::Grain(_), Ok(record)) => {
+                (cell.version, cell.count) = record.map_or((None, 0), |(version, count)| (Some(version), count));
+                (cell.phase, cell.last_turn) = (Phase::Idle, None);
+            }
+            (Load::Grain(_), Err(_)) => {
+                cell.phase = Phase::Idle;
+                return self.close(number);
+            }
+            (Load::Check(0), Ok(_)) if self.defect == Some(Defect::BlindCheck) => version = Ok(cell.version),
+            (Load::Check(_) | Load::Resolve, _) => {}
+        }
+        self.handle(number, Input::Loaded(load, version));
+    }
+
+    /// Handles the completion of a turn's method.
+    pub(super) fn end_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
+        let (Cell { grain, count, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
+        let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
+        let turn = Turn { grain: *grain, count: *count, call, key, ..Turn::default() };
+        let known = self.oracle.calls.len();
+        let MethodResult { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
+        self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
+        let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
+        (caller.turn, caller.is_final) =
+            (has_succeeded.then_some(turn), !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted));
+        (cell.count, cell.last_turn) = (cell.count + 1, caller.turn.or(cell.last_turn));
+        cell.phase = if transaction.is_exclusive() { Phase::Paused } else { Phase::Idle };
+        if self.has(Defect::EarlyReply) {
+            self.reply(number, caller, Verdict::Confirmed);
+        }
+        self.handle(number, Input::TurnEnded(caller, outcome, Some(transaction)));
+    }
+
+    fn load_state(&mut self, number: usize) {
+        let cell = &mut self.cells[number];
+        if let Some(machine) = cell.machine.as_ref().filter(|_| cell.grain != RELAY) {
+            cell.phase = Phase::Busy;
+            let load = machine.begin_load();
+            self.ask(Owner::Cell(number), Query::Load(load));
+        }
+    }
+
+    fn receive(&mut self, number: usize, mail: Mail) {
+        let Cell { grain, count, last_turn, .. } = self.cells[number];
+        let request = match mail {
+            Mail::Wake(due) => return self.handle(number, Input::Wake(due)),
+            Mail::Ticket => return self.handle(number, Input::Ticket),
+            Mail::Request(request) => request,
+        };
+        let caller = Caller { request: Some(request), read: (count, last_turn), ..Caller::default() };
+        let key = |key: usize| IdempotencyKey::new(&self.oracle.grains[grain], "run", &key.to_string(), b"");
+        match request {
+            Request::Read(_) => self.end_plain_turn(number, caller),
+            Request::Save => {
+                let turn = self.oracle.turns.len();
+                self.oracle.turns.push(Turn { grain, count, ..Turn::default() });
+                self.cells[number].phase = Phase::Busy;
+                self.handle(
+                    number,
+                    Input::Save(Caller { turn: Some(turn), ..caller }, state(count + 1), vec![journal(turn)]),
+                );
+            }
+            Request::Turn => self.begin_turn(number, caller, None),
+            Request::Keyed(first) => {
+                let (cell, Some(first)) = (&self.cells[number], key(first)) else { return };
+                if !cell.machine.as_ref().is_some_and(|machine| machine.needs_lookup(&first)) {
+                    return self.handle(number, Input::KeyedCall(first, caller));
+                }
+                let behind = cell.mailbox.iter().filter_map(|mail| match mail {
+                    Mail::Request(Request::Keyed(other)) => key(*other),
+                    _ => None,
+                });
+                let keys = [first].into_iter().chain(behind).collect();
+                self.cells[number].mailbox.push_front(Mail::Request(request));
+                self.cells[number].phase = Phase::Busy;
+                self.handle(number, Input::LookUp(keys));
+            }
+        }
+    }
+
+    fn end_plain_turn(&mut self, number: usize, caller: Caller) {
+        let now = self.machine_clock(self.cells[number].process);
+        if self.cells[number].machine.as_mut().is_some_and(|machine| machine.end_plain_turn(|| now)) {
+            return self.reply(number, caller, Verdict::Confirmed);
+        }
+        self.handle(
+            number,
+            Input::TurnEnded(caller, Outcome::Returned { name: String::new(), data: Default::default() }, None),
+        );
+    }
+
+    fn begin_turn(&mut self, cell: usize, caller: Caller, call: Option<usize>) {
+        self.cells[cell].phase = Phase::Busy;
+        let takes = if self.random.random_bool(0.2) { self.random.random_range(0..60) } else { 0 };
+        self.schedule(takes, Event::EndTurn(cell, caller, call));
+    }
+
+    fn perform(&mut self, number: usize, effect: Effect) {
+        let cell = &mut self.cells[number];
+        match effect {
+            Effect::Flush => {
+                let delay = self.random.random_range(0..2);
+                self.schedule(delay, Event::Input(number, Input::Flush));
+            }
+            Effect::Commit(write) => {
+                let written = write.rows.iter().filter_map(|(_, change)| match change {
+                    RowChange::Set(value) => StoredCall::decode(value.clone()).ok(),
+                    _ => None,
+                });
+                cell.marked
+                    .extend(written.filter(|call| !call.running_on.is_empty()).filter_map(|call| number_of(&call)));
+                self.ask(Owner::Cell(number), Query::Commit(write));
+            }
+            Effect::Scan(scan, ranges, limit) => {
+                self.ask(Owner::Cell(number), Query::Scan(Some(scan), ranges, limit, Vec::new()))
+            }
+            Effect::Load(load) => self.ask(Owner::Cell(number), Query::Load(load)),
+            Effect::Enqueue => cell.mailbox.extend((!cell.is_draining).then_some(Mail::Ticket)),
+            Effect::Pause => {
+                cell.mailbox.push_front(Mail::Ticket);
+                cell.phase = Phase::Paused;
+            }
+            Effect::RunTurn(call) => {
+                cell.mailbox.push_front(Mail::Ticket);
+                let (Some(call), process) = (number_of(&call), cell.process) else { return };
+                let checked = self.oracle.begins(call, self.clock(process));
+                self.check(checked);
+                if self.oracle.calls[call].is_poison {
+                    return self.crash(process);
+                }
+                self.begin_turn(number, Caller::default(), Some(call));
+            }
+            Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
+            Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
+            Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
+            Effect::WakeGrain(grain) => self.wake(&grain, Due::default()),
+            Effect::Reload if self.defect == Some(Defect::NoReload) => {}
+            Effect::Reload => (cell.must_reload, cell.phase) = (true, Phase::Paused),
+            Effect::Deactivate => cell.is_draining = true,
+        }
+    }
+
+    fn reply(&mut self, number: usize, caller: Caller, verdict: Verdict<IsUnknown>) {
+        let Cell { grain, has_overlapped, .. } = self.cells[number];
+        let Caller { request: Some(request), turn, read: (count, last_turn), is_final } = caller else { return };
+        let is_answered = matches!(verdict, Verdict::Duplicate(_)) || verdict == Verdict::Confirmed && is_final;
+        let checked = match (&verdict, request) {
+            (Verdict::Confirmed, Request::Read(answered)) => {
+                self.last_read[grain] = Some(count);
+                let is_stored = last_turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn));
+                is_stored.and(self.oracle.read(grain, count, if has_overlapped { 0 } else { answered }))
+            }
+            (Verdict::Confirmed, _) => turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn)),
+            (Verdict::Duplicate(answer), _) if answer.error.is_empty() => {
+                self.oracle.confirmed(u64::decode(answer.data.clone()).unwrap_or_default() as usize)
+            }
+            (Verdict::Duplicate(_) | Verdict::Failed(true), _) => Ok(()),
+            (Verdict::Failed(false) | Verdict::Aborted, _) => turn.map_or(Ok(()), |turn| self.oracle.denied(turn)),
+            (Verdict::KeyReused, _) => Err(("T4", "a duplicate was mistaken for a different call".into())),
+        };
+        self.check(checked);
+        match request {
+            Request::Keyed(key) if is_answered => {
+                self.unanswered.remove(&key);
+                let read = Request::Read(self.oracle.answered[grain]);
+                self.schedule(1, Event::Deliver(grain, Mail::Request(read)));
+            }
+            Request::Save => {
+                let cell = &mut self.cells[number];
+                if verdict == Verdict::Confirmed {
+                    (cell.count, cell.last_turn) = (count + 1, turn);
+                }
+                self.schedule(0, Event::EndSave(number));
+            }
+            Request::Keyed(_) | Request::Read(_) | Request::Turn => {}
+        }
+    }
+
+    /// Completes the method that called `save`.
+    pub(super) fn end_save(&mut self, cell: usize) {
+        self.cells[cell].phase = Phase::Idle;
+        self.end_plain_turn(cell, Caller::default());
+    }
+
+    /// Handles the outcome of a commit. A stopping activation's commit has no state and only removes markers.
+    pub(super) fn committed(&mut self, number: usize, result: Result<(), CommitError<IsUnknown>>, has_state: bool) {
+        let cell = &self.cells[number];
+        if result.is_err() && !has_state {
+            // The marker remains, and counts as a crash if the process stops before the next attempt.
+            cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
+        }
+        self.handle(number, Input::Committed(result));
+    }
+}
