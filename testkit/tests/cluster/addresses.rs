@@ -1,4 +1,4 @@
-//! Members whose configured addresses are not what they seem.
+//! Aliases, shared names and wrong addresses in the configuration of members.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use gristmill_transport::network::BoxFuture;
 use gristmill_transport::{Listener, Stream};
 use tokio::time::Instant;
 
-/// The network of a host that also knows others by longer names.
+/// A host's network that also accepts fully qualified host names.
 #[derive(Debug)]
 struct Domain(MemoryHost);
 
@@ -26,7 +26,7 @@ impl Network for Domain {
 }
 
 #[tokio::test(start_paused = true)]
-async fn seeds_are_found_by_other_names() {
+async fn seeds_are_found_through_aliases() {
     let network = MemoryNetwork::new();
     let hosts = ["shop-0", "shop-1", "shop-2"];
     let start = |host: &'static str| {
@@ -43,12 +43,12 @@ async fn seeds_are_found_by_other_names() {
     }
 }
 
-/// The network of a host in a cluster where `shop` is a name for all members.
+/// A host's network in which the name `shop` resolves to all members.
 #[derive(Debug)]
 struct Service {
     host: MemoryHost,
     published: Arc<Mutex<Vec<&'static str>>>,
-    /// The name has a single address, which leads to another member each time.
+    /// The name resolves to one virtual address, which connects to a random member.
     is_virtual: bool,
 }
 
@@ -75,7 +75,7 @@ impl Network for Service {
     }
 }
 
-/// Starts three members at once whose only seed is `shop`, and returns how many members each has seen first.
+/// Starts three members concurrently with `shop` as their only seed. Returns the size of each one's first topology.
 async fn start_behind_one_name(is_virtual: bool) -> [usize; 3] {
     let (network, published) = (MemoryNetwork::new(), Arc::<Mutex<Vec<_>>>::default());
     let addresses = ["a:7", "b:7", "c:7"];
@@ -106,7 +106,7 @@ async fn start_behind_one_name(is_virtual: bool) -> [usize; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_name_stands_for_all_members() {
+async fn one_seed_name_may_resolve_to_all_members() {
     let seen = start_behind_one_name(false).await;
     assert!(
         seen.into_iter().filter(|members| *members == 1).count() <= 1,
@@ -119,9 +119,9 @@ async fn members_behind_one_address_find_each_other() {
     start_behind_one_name(true).await;
 }
 
-/// Its members would be called there.
+/// Other members would send their calls to the wrong address.
 #[tokio::test(start_paused = true)]
-async fn nobody_joins_a_member_with_a_wrong_address() {
+async fn joining_a_member_with_a_wrong_address_fails() {
     let network = MemoryNetwork::new();
     let config = |host: &str| {
         let host = Arc::new(network.host(host));
@@ -135,7 +135,7 @@ async fn nobody_joins_a_member_with_a_wrong_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_address_costs_no_healthy_member() {
+async fn wrong_address_evicts_no_healthy_member() {
     let cluster = TestCluster::builder().members(3).start().await;
     let healthy = cluster.member(1).context().address().clone();
     for advertised in [healthy.as_str(), "nowhere:1"] {

@@ -80,7 +80,7 @@ async fn a_minority_rejoins_under_new_ids() {
     cluster.settled().await;
     cluster.partition([0, 1], [2]);
     cluster.eventually("the minority is fenced", |cluster| fenced(cluster.member(2))).await;
-    // Waits for the next life.
+    // This call waits for the next node instance.
     let call = tokio::spawn(async move { grain.request::<_, Said>(Say::new("")).await });
     let alone = |cluster: &TestCluster| [0, 1].into_iter().all(|node| members(cluster.member(node)).len() == 2);
     cluster.eventually("their keys are taken over", alone).await;
@@ -101,7 +101,7 @@ async fn a_minority_rejoins_under_new_ids() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_without_a_majority_forms_anew() {
+async fn cluster_without_a_majority_forms_again() {
     let cluster = TestCluster::builder()
         .members(3)
         .kind(Probe::new().kind("test"))
@@ -113,23 +113,24 @@ async fn a_cluster_without_a_majority_forms_anew() {
     cluster.partition([0], [1, 2]);
     cluster.partition([1], [2]);
     let all_fenced = |cluster: &TestCluster| cluster.running().all(fenced);
-    cluster.eventually("no side goes on", all_fenced).await;
+    cluster.eventually("all sides are fenced", all_fenced).await;
     cluster.heal();
-    let anew = |cluster: &TestCluster| cluster.all_agree() && cluster.running().all(|node| !old.contains(&node.id()));
-    cluster.eventually("all agree under new ids", anew).await;
+    let formed_again =
+        |cluster: &TestCluster| cluster.all_agree() && cluster.running().all(|node| !old.contains(&node.id()));
+    cluster.eventually("all agree under new ids", formed_again).await;
     assert!(cluster.running().all(|node| members(node).len() == 3));
 }
 
 // proves MG-3.3, FT-6, FT-8, MG-3.2 as far as it joins under a new id: fault 9
 #[tokio::test(start_paused = true)]
-async fn a_member_told_of_its_death_rejoins() {
+async fn member_rejoins_after_learning_of_its_death() {
     let probe = Probe::new();
     let mut cluster = TestCluster::builder().members(2).kind(probe.kind("test")).start().await;
-    // It serves until it is told, since it neither fences itself nor declares others dead.
-    let mut patient = Timing::test();
-    patient.membership.suspicion_multiplier = 1_000;
+    // This member serves until it learns of its death, since it neither fences itself nor declares others dead.
+    let mut slow_detector = Timing::test();
+    slow_detector.membership.suspicion_multiplier = 1_000;
     let rejoins = move |builder: ClusterConfigBuilder| {
-        builder.on_eviction(OnEviction::Rejoin).downing(Downing::Off).timing(patient)
+        builder.on_eviction(OnEviction::Rejoin).downing(Downing::Off).timing(slow_detector)
     };
     let node = cluster.add_member_with(rejoins).await;
     cluster.eventually("all members agree", TestCluster::all_agree).await;
@@ -137,7 +138,7 @@ async fn a_member_told_of_its_death_rejoins() {
     let old = cluster.member(node).id();
     cluster.partition([0, 1], [node]);
     let released = |cluster: &TestCluster| [0, 1].into_iter().all(|other| members(cluster.member(other)).len() == 2);
-    cluster.eventually("it is dead to the others", released).await;
+    cluster.eventually("the others declare it dead", released).await;
     assert!(grains.iter().all(|grain| probe.alive(grain.clone()) == 1) && !fenced(cluster.member(node)));
     cluster.heal();
     cluster.eventually("all members agree", |cluster| cluster.member(node).id() != old && cluster.all_agree()).await;
@@ -154,7 +155,7 @@ async fn a_member_told_of_its_death_rejoins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_survivor_of_two_crashes_goes_on() {
+async fn survivor_of_two_crashes_keeps_running() {
     let mut cluster = TestCluster::builder().members(3).kind(Probe::new().kind("test")).start().await;
     cluster.settled().await;
     cluster.crash(1).await;
@@ -205,7 +206,7 @@ async fn a_blocked_member_loses_keys_and_subscriptions() {
             }
         }
         let receipt = context.publish(&topic, Say::new("after")).await.unwrap();
-        assert_eq!((receipt.accepted, receipt.delivered, receipt.failed), (1, 1, vec![]), "its lease is over");
+        assert_eq!((receipt.accepted, receipt.delivered, receipt.failed), (1, 1, vec![]), "its lease has expired");
         let said: Said = kept.request(Say::new("")).await.unwrap();
         assert_ne!(said.member, id.to_string());
     });
@@ -214,7 +215,7 @@ async fn a_blocked_member_loses_keys_and_subscriptions() {
 
 // proves VA-1.4, VA-4.4, CX-1.2, MG-3.1, MG-3.3
 #[tokio::test(start_paused = true)]
-async fn every_topology_lists_the_blocked() {
+async fn every_topology_lists_blocked_members() {
     let mut cluster = TestCluster::builder().members(3).kind(Probe::new().kind("test")).start().await;
     let client = cluster.add_client().await;
     let grains = activate(&cluster, 2, 5).await;
@@ -250,7 +251,7 @@ async fn every_topology_lists_the_blocked() {
     assert!(cleared < position(cluster.member(0), |event| matches!(event, ClusterEvent::BlockListApplied { .. })));
     // A newcomer gets the block list, too.
     let newcomer = cluster.add_member().await;
-    cluster.eventually("the block ends", |c| c.running().all(|n| n.context().topology().blocked().is_empty())).await;
+    cluster.eventually("the block expires", |c| c.running().all(|n| n.context().topology().blocked().is_empty())).await;
     for node in [client, newcomer] {
         let applied = |event: ClusterEvent| match event {
             ClusterEvent::BlockListApplied { entries, blocked } => Some((entries, blocked)),

@@ -7,7 +7,7 @@ use gristmill::{
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode, Total};
 use tokio::time::{Instant, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The values under a key, by member, as a node reads them.
 async fn texts(node: &TestNode, key: &str) -> BTreeMap<MemberId, String> {
@@ -18,7 +18,7 @@ async fn texts(node: &TestNode, key: &str) -> BTreeMap<MemberId, String> {
 /// Waits until every node reads exactly these values.
 async fn all_read(cluster: &TestCluster, key: &str, expected: &[(MemberId, &str)]) {
     let expected: BTreeMap<_, _> = expected.iter().map(|(member, text)| (*member, (*text).to_owned())).collect();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.running() {
         loop {
             let read = texts(node, key).await;
@@ -32,7 +32,7 @@ async fn all_read(cluster: &TestCluster, key: &str, expected: &[(MemberId, &str)
 }
 
 async fn next(updates: &mut GossipUpdates<Say>) -> GossipUpdate<Say> {
-    timeout(PATIENCE, updates.next()).await.expect("no update").expect("the subscription has ended")
+    timeout(WAIT_TIMEOUT, updates.next()).await.expect("no update").expect("the subscription has ended")
 }
 
 fn set(member: MemberId, text: &str) -> GossipUpdate<Say> {
@@ -84,11 +84,11 @@ async fn a_subscriber_gets_every_change() {
     assert_eq!(next(&mut updates).await, GossipUpdate::Removed { member: c });
     all_read(&cluster, "build", &[]).await;
     cluster.shutdown(1).await.unwrap();
-    assert_eq!(timeout(PATIENCE, updates.next()).await.unwrap(), None);
+    assert_eq!(timeout(WAIT_TIMEOUT, updates.next()).await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_subscriber_is_told_of_losses() {
+async fn slow_subscriber_is_notified_of_missed_updates() {
     let cluster = TestCluster::builder().start().await;
     let gossip = cluster.member(0).context().gossip();
     let mut slow = gossip.subscribe::<Say>("n").await.unwrap();
@@ -101,14 +101,14 @@ async fn a_slow_subscriber_is_told_of_losses() {
 
 // proves MG-2.4 as far as a node can see it
 #[tokio::test(start_paused = true)]
-async fn every_member_is_told_when_all_have_the_same_topology() {
+async fn every_member_reports_topology_consensus() {
     let mut cluster = TestCluster::builder().members(2).start().await;
     cluster.add_member().await;
     cluster.eventually("all members agree", TestCluster::all_agree).await;
     for node in cluster.running() {
         let context = node.context().clone();
         let reached = move |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyConsensusReached { hash, .. } if *hash == context.topology().hash());
-        cluster.eventually("it is an event", |_| node.saw(&reached)).await;
+        cluster.eventually("the consensus is reported", |_| node.saw(&reached)).await;
         let took =
             |event| if let ClusterEvent::TopologyConsensusReached { after, .. } = event { Some(after) } else { None };
         let last = node.events().into_iter().rev().find_map(took);
@@ -119,7 +119,7 @@ async fn every_member_is_told_when_all_have_the_same_topology() {
         |cluster: &TestCluster| cluster.member(0).count(|event| matches!(event, ClusterEvent::TopologyConsensusLost));
     let before = lost(&cluster);
     cluster.partition([0, 1], [2]);
-    cluster.eventually("the two notice", |cluster| lost(cluster) > before).await;
+    cluster.eventually("the consensus is lost", |cluster| lost(cluster) > before).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,18 +133,18 @@ async fn consensus_needs_equal_values_of_all_members() {
     let short = Duration::from_millis(50);
     assert_eq!(handle.wait(short).await, Err(ConsensusError::DeadlineExceeded { after: short }));
     gossip(2).set("build", &Say::new("1.4")).await.unwrap();
-    assert_eq!(handle.wait(PATIENCE).await, Ok(Say::new("1.4")));
-    assert_eq!(timeout(PATIENCE, handle.changed()).await.unwrap(), Ok(Some(Say::new("1.4"))));
+    assert_eq!(handle.wait(WAIT_TIMEOUT).await, Ok(Say::new("1.4")));
+    assert_eq!(timeout(WAIT_TIMEOUT, handle.changed()).await.unwrap(), Ok(Some(Say::new("1.4"))));
 
     gossip(1).set("build", &Say::new("1.5")).await.unwrap();
-    assert_eq!(timeout(PATIENCE, handle.changed()).await.unwrap(), Ok(None));
+    assert_eq!(timeout(WAIT_TIMEOUT, handle.changed()).await.unwrap(), Ok(None));
     assert_eq!(handle.current(), None);
 
     let other = gossip(0).consensus::<Total>("build").await.unwrap();
     gossip(1).set("build", &Say::new("1.4")).await.unwrap();
-    assert_eq!(other.wait(PATIENCE).await, Err(ConsensusError::Unreadable));
+    assert_eq!(other.wait(WAIT_TIMEOUT).await, Err(ConsensusError::Unreadable));
     cluster.shutdown(0).await.unwrap();
-    assert_eq!((handle.wait(PATIENCE).await, handle.current()), (Err(ConsensusError::NotRunning), None));
+    assert_eq!((handle.wait(WAIT_TIMEOUT).await, handle.current()), (Err(ConsensusError::NotRunning), None));
 }
 
 // proves MG-5.4, CX-2.2
@@ -155,7 +155,7 @@ async fn every_member_knows_how_many_grains_the_others_run() {
     for identity in cluster.owned_by(1, "test").take(4) {
         let _: Said = context.request(identity, Say::new("")).await.unwrap();
     }
-    let (deadline, member) = (Instant::now() + PATIENCE, cluster.member(1).id());
+    let (deadline, member) = (Instant::now() + WAIT_TIMEOUT, cluster.member(1).id());
     let count_is = async |expected: Option<u64>| {
         loop {
             let counts = context.grain_counts().await.unwrap();
@@ -201,9 +201,9 @@ async fn invalid_writes_and_clients_are_refused() {
 
 // proves TG-1 as far as gossip goes
 #[tokio::test(start_paused = true)]
-async fn failed_gossip_is_counted_and_repeated() {
+async fn failed_gossip_is_counted_and_retried() {
     let mut timing = Timing::test();
-    // No member dies meanwhile.
+    // No member is declared dead during the test.
     timing.membership.suspicion_multiplier = 1_000;
     let cluster = TestCluster::builder().members(2).timing(timing).start().await;
     let [a, b] = [0, 1].map(|node| cluster.member(node));

@@ -1,4 +1,4 @@
-//! Typed grains that call each other, work on their own, or are tested alone.
+//! Typed grains: calls between grains, background work, and unit tests without an activation.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use gristmill_testkit::TestCluster;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
-/// The grains that a call visits one after the other.
+/// The grains that a call visits, in order.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Route {
     #[prost(string, repeated, tag = "1")]
@@ -26,7 +26,7 @@ fn route(stops: &[&str]) -> Route {
 trait Visitor {
     /// Returns how many stops were left.
     async fn visit(&mut self, route: Route, context: &GrainContext) -> Result<u64, GrainError>;
-    /// Sends the rest of the route on without waiting.
+    /// A one-way message that does nothing.
     #[call(one_way)]
     async fn send(&mut self, route: Route, context: &GrainContext);
 }
@@ -40,7 +40,7 @@ impl Visitor for Tourist {
         }
         let next = VisitorClient::new(context.cluster(), route.stops.remove(0));
         if route.stops.is_empty() {
-            // Nobody waits for these.
+            // One-way messages are not awaited, so they form no cycle.
             next.send(route.clone()).await?;
         }
         Ok(next.visit(route).await? + 1)
@@ -50,7 +50,7 @@ impl Visitor for Tourist {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cycle_of_calls_fails_at_once() {
+async fn call_cycle_fails_instead_of_deadlocking() {
     let cluster = TestCluster::builder().members(2).kind(Tourist::kind(|| Tourist)).start().await;
     let name = |owner| cluster.owned_by(owner, "visitor").next().unwrap().identity;
     let (near, far) = (name(0), name(1));
@@ -74,8 +74,8 @@ async fn a_cycle_of_calls_fails_at_once() {
     }
 }
 
-/// What a [`Worker`] did, in order.
-type Diary = Arc<Mutex<Vec<&'static str>>>;
+/// The actions of a [`Worker`], in order.
+type ActionLog = Arc<Mutex<Vec<&'static str>>>;
 
 #[gristmill::grain]
 trait Work {
@@ -83,12 +83,12 @@ trait Work {
     async fn fail(&mut self) -> Result<(), GrainError>;
 }
 
-struct Worker(Diary);
+struct Worker(ActionLog);
 
-/// Writes into the diary when it is dropped.
-struct Ends(Diary);
+/// Appends to the log when it is dropped.
+struct DropGuard(ActionLog);
 
-impl Drop for Ends {
+impl Drop for DropGuard {
     fn drop(&mut self) {
         self.0.lock().unwrap().push("the work has ended");
     }
@@ -96,9 +96,9 @@ impl Drop for Ends {
 
 impl Work for Worker {
     async fn begin(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let (diary, ends) = (Arc::clone(&self.0), Ends(Arc::clone(&self.0)));
+        let (log, ends) = (Arc::clone(&self.0), DropGuard(Arc::clone(&self.0)));
         context.spawn(async move {
-            diary.lock().unwrap().push("it works");
+            log.lock().unwrap().push("it works");
             let _ends = ends;
             std::future::pending().await
         });
@@ -115,17 +115,17 @@ impl Work for Worker {
 }
 
 #[tokio::test(start_paused = true)]
-async fn background_work_ends_with_the_activation() {
-    let diary = Diary::default();
+async fn deactivation_cancels_background_work() {
+    let log = ActionLog::default();
     let kind = Worker::kind({
-        let diary = Arc::clone(&diary);
-        move || Worker(Arc::clone(&diary))
+        let log = Arc::clone(&log);
+        move || Worker(Arc::clone(&log))
     });
     let cluster = TestCluster::builder().kind(kind).start().await;
     let grain = WorkClient::new(cluster.member(0).context(), "a");
     for panics in [false, true] {
         grain.begin().await.unwrap();
-        cluster.eventually("it works", |_| diary.lock().unwrap().len() == 1).await;
+        cluster.eventually("it works", |_| log.lock().unwrap().len() == 1).await;
         if panics {
             grain.fail().await.unwrap_err();
         } else {
@@ -136,8 +136,8 @@ async fn background_work_ends_with_the_activation() {
         } else {
             &["it works", "the work has ended", "deactivated"]
         };
-        cluster.eventually("it ends", |_| *diary.lock().unwrap() == ended).await;
-        diary.lock().unwrap().clear();
+        cluster.eventually("the work is cancelled", |_| *log.lock().unwrap() == ended).await;
+        log.lock().unwrap().clear();
     }
 }
 
@@ -174,7 +174,7 @@ async fn calls_to_a_stalled_member_wait() {
     assert_eq!(visit.await.unwrap(), Ok(0));
 }
 
-/// Asks its namesake in another cluster, if there is one.
+/// Calls the grain of the same name in another cluster, if one is configured.
 struct Mirror(Option<ClusterContext>);
 
 impl Visitor for Mirror {
@@ -196,16 +196,16 @@ async fn the_same_name_in_another_cluster_is_another_grain() {
 
 #[gristmill::grain]
 trait Patience {
-    /// Gives up waiting for the other grain.
+    /// Calls the other grain, and cancels the call after a timeout.
     async fn ask(&mut self, other: String, context: &GrainContext) -> Result<(), GrainError>;
-    /// The same, by a deadline.
+    /// Calls the other grain with a short deadline.
     async fn ask_briefly(&mut self, other: String, context: &GrainContext) -> Result<(), GrainError>;
     /// Calls back later.
     async fn answer(&mut self, caller: String, context: &GrainContext) -> Result<(), GrainError>;
     async fn heard(&mut self) -> Result<(), GrainError>;
 }
 
-struct Hasty(Diary);
+struct Hasty(ActionLog);
 
 impl Patience for Hasty {
     async fn ask(&mut self, other: String, context: &GrainContext) -> Result<(), GrainError> {
@@ -235,24 +235,24 @@ impl Patience for Hasty {
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_gave_up_can_be_called_back() {
-    let diary = Diary::default();
+    let log = ActionLog::default();
     let kind = Hasty::kind({
-        let diary = Arc::clone(&diary);
-        move || Hasty(Arc::clone(&diary))
+        let log = Arc::clone(&log);
+        move || Hasty(Arc::clone(&log))
     });
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
-    let name = |owner, place| cluster.owned_by(owner, "patience").nth(place).unwrap().identity;
+    let name = |owner, slot| cluster.owned_by(owner, "patience").nth(slot).unwrap().identity;
     let one = PatienceClient::new(cluster.member(0).context(), name(0, 0));
     for other in [name(0, 1), name(1, 0)] {
         assert_eq!(one.ask(other.clone()).await, Ok(()));
-        cluster.eventually("it is called back", |_| diary.lock().unwrap().pop().is_some()).await;
+        cluster.eventually("it is called back", |_| log.lock().unwrap().pop().is_some()).await;
         assert_eq!(one.ask_briefly(other).await, Ok(()));
-        cluster.eventually("it is called back again", |_| diary.lock().unwrap().pop().is_some()).await;
+        cluster.eventually("it is called back again", |_| log.lock().unwrap().pop().is_some()).await;
     }
 }
 
-/// A ractor actor whose start fails after it has spawned work, or that gives its context away.
-struct Hosted(Diary, Option<Arc<Mutex<Option<Arc<GrainContext>>>>>);
+/// A ractor actor that either fails to start after spawning work, or exposes its context to the test.
+struct Hosted(ActionLog, Option<Arc<Mutex<Option<Arc<GrainContext>>>>>);
 
 struct Called(HostedCall);
 
@@ -268,11 +268,11 @@ impl Actor for Hosted {
     type Arguments = Arc<GrainContext>;
 
     async fn pre_start(&self, _: ActorRef<Called>, context: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
-        if let Some(place) = &self.1 {
-            *place.lock().unwrap() = Some(context);
+        if let Some(slot) = &self.1 {
+            *slot.lock().unwrap() = Some(context);
             return Ok(());
         }
-        let work = (Ends(Arc::clone(&self.0)), Arc::clone(&context));
+        let work = (DropGuard(Arc::clone(&self.0)), Arc::clone(&context));
         context.spawn(async move {
             let _work = work;
             std::future::pending().await
@@ -287,26 +287,26 @@ impl Actor for Hosted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_of_a_hosted_actor_ends_with_it() {
-    let (diary, place) = (Diary::default(), Arc::default());
-    let kind = |name, place: Option<&Arc<_>>| {
-        let (diary, place) = (Arc::clone(&diary), place.cloned());
-        Kind::actor(name, move || Hosted(Arc::clone(&diary), place.clone()))
+async fn hosted_actor_cancels_its_work_when_it_stops() {
+    let (log, slot) = (ActionLog::default(), Arc::default());
+    let kind = |name, slot: Option<&Arc<_>>| {
+        let (log, slot) = (Arc::clone(&log), slot.cloned());
+        Kind::actor(name, move || Hosted(Arc::clone(&log), slot.clone()))
     };
-    let cluster = TestCluster::builder().kind(kind("fails", None)).kind(kind("starts", Some(&place))).start().await;
+    let cluster = TestCluster::builder().kind(kind("fails", None)).kind(kind("starts", Some(&slot))).start().await;
     let context = cluster.member(0).context();
     assert!(context.request::<_, ()>(("fails", "a"), ()).await.is_err());
-    cluster.eventually("its work ends", |_| diary.lock().unwrap().pop().is_some()).await;
+    cluster.eventually("its work ends", |_| log.lock().unwrap().pop().is_some()).await;
 
     let _: () = context.request(("starts", "a"), ()).await.unwrap();
     context.grain(("starts", "a")).deactivate().await.unwrap();
     let stopped = |event: &ClusterEvent| matches!(event, ClusterEvent::ActivationTerminated { .. });
-    cluster.eventually("it ends", |cluster| cluster.member(0).saw(stopped)).await;
-    let late = Ends(Arc::clone(&diary));
-    let kept = place.lock().unwrap().take().unwrap();
+    cluster.eventually("the actor stops", |cluster| cluster.member(0).saw(stopped)).await;
+    let late = DropGuard(Arc::clone(&log));
+    let kept = slot.lock().unwrap().take().unwrap();
     kept.spawn(async move {
         let _late = late;
         std::future::pending().await
     });
-    assert_eq!(diary.lock().unwrap().len(), 1, "nothing begins after the end");
+    assert_eq!(log.lock().unwrap().len(), 1, "no work starts after deactivation");
 }

@@ -1,4 +1,4 @@
-//! Members come and go under load: a grain starts when its former activation has ended.
+//! Members join and leave under load: a grain activates only after its previous activation has stopped.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,12 +12,12 @@ use gristmill_testkit::{Probe, Said, Say, TestCluster};
 
 const IDENTITIES: u64 = 60;
 
-/// A store without versions: of two activations at a time, one would overwrite the other.
+/// A store without optimistic concurrency: concurrent activations would overwrite each other.
 #[derive(Default)]
 struct Store {
     accounts: Mutex<BTreeMap<String, Row>>,
     overlaps: AtomicU64,
-    /// Activations whose epoch is not greater than that of the one before.
+    /// Activations whose epoch is not greater than that of their predecessor.
     outdated: AtomicU64,
 }
 
@@ -104,7 +104,7 @@ async fn a_rolling_restart_loses_no_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newcomer_owns_nothing_until_all_answer() {
+async fn new_member_owns_nothing_until_all_confirm() {
     let mut cluster = TestCluster::builder().members(3).kind(Probe::new().kind("test")).start().await;
     let (network, context) = (cluster.network().clone(), cluster.member(0).context().clone());
     network.partition("host3", "host4");
@@ -118,6 +118,6 @@ async fn a_newcomer_owns_nothing_until_all_answer() {
         Ok::<_, gristmill::RequestError>(context.topology().members().len())
     });
     cluster.add_member().await;
-    assert_eq!(calls.await.unwrap(), Ok(3), "the fourth has waited");
+    assert_eq!(calls.await.unwrap(), Ok(3), "the fourth member has not joined yet");
     cluster.eventually("all members agree", TestCluster::all_agree).await;
 }

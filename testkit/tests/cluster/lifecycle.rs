@@ -9,7 +9,7 @@ use gristmill::{
 use gristmill_testkit::{Probe, Said, Say, TestCluster, Wait};
 use tokio::time::Instant;
 
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 fn config(network: &MemoryNetwork, host: &str) -> ClusterConfigBuilder {
     gristmill::ClusterConfig::builder("test")
@@ -29,7 +29,7 @@ fn tasks() -> usize {
 async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -39,7 +39,7 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
 async fn a_stopped_node_leaves_nothing_behind() {
     let network = MemoryNetwork::new();
     let idle = tasks();
-    for how in [Shutdown::graceful(GRACE), Shutdown::immediate(), Shutdown::graceful(GRACE)] {
+    for how in [Shutdown::graceful(GRACE_PERIOD), Shutdown::immediate(), Shutdown::graceful(GRACE_PERIOD)] {
         let probe = Probe::new();
         let (first, context) = start(config(&network, "a").kind(probe.kind("test"))).await;
         let seeds = [context.address().clone()];
@@ -78,17 +78,17 @@ async fn a_shutdown_may_take_forever() {
     assert_eq!(cluster.shutdown(Shutdown::graceful(Duration::MAX)).await, Ok(()));
     assert_eq!(probe.deactivations(("test", "a")).len(), 1);
     let ended = async { while events.next().await.expect("an event") != ClusterEvent::Shutdown {} };
-    tokio::time::timeout(GRACE, ended).await.expect("it did not end in order");
+    tokio::time::timeout(GRACE_PERIOD, ended).await.expect("no Shutdown event");
 }
 
 #[tokio::test]
 async fn an_immediate_shutdown_activates_no_grain() {
-    const MANY: u64 = 10_000;
+    const GRAINS: u64 = 10_000;
     let probe = Probe::new();
     let (cluster, context) = start(config(&MemoryNetwork::new(), "a").kind(probe.kind("test"))).await;
     let activated = {
         let probe = probe.clone();
-        move || (0..MANY).take_while(|number| probe.activations(("test", number.to_string())) > 0).count()
+        move || (0..GRAINS).take_while(|number| probe.activations(("test", number.to_string())) > 0).count()
     };
     let hangs = tokio::spawn({
         let (grain, activated) = (context.grain(("test", "hangs")), activated.clone());
@@ -96,12 +96,12 @@ async fn an_immediate_shutdown_activates_no_grain() {
     });
     eventually("it hangs", || probe.waiting(("test", "hangs")) == 1).await;
     let calls = tokio::spawn(async move {
-        for number in 0..MANY {
+        for number in 0..GRAINS {
             if let Err(error) = context.request::<_, Said>(("test", number.to_string()), Say::new("")).await {
                 return error;
             }
         }
-        panic!("it is still there");
+        panic!("the node is still running");
     });
     eventually("grains are activated", || activated() > 10).await;
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
@@ -114,7 +114,7 @@ async fn an_immediate_shutdown_activates_no_grain() {
 // proves MG-1.2
 #[tokio::test(start_paused = true)]
 async fn a_stopped_node_refuses_everything() {
-    for how in [Shutdown::graceful(GRACE), Shutdown::immediate()] {
+    for how in [Shutdown::graceful(GRACE_PERIOD), Shutdown::immediate()] {
         let (cluster, context) = start(config(&MemoryNetwork::new(), "a").kind(Probe::new().kind("test"))).await;
         let grain = context.grain(("test", "a"));
         let _: Said = grain.request(Say::new("")).await.unwrap();
@@ -140,7 +140,7 @@ async fn a_graceful_shutdown_waits_for_running_calls() {
     };
     let runs = call("a");
     eventually("it runs", || probe.waiting(("test", "a")) == 1).await;
-    let shutdown = tokio::spawn(async move { cluster.shutdown(Shutdown::graceful(GRACE)).await });
+    let shutdown = tokio::spawn(async move { cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)).await });
     probe.release(1);
     runs.await.unwrap().unwrap();
     assert_eq!(shutdown.await.unwrap(), Ok(()));
@@ -157,7 +157,7 @@ async fn a_graceful_shutdown_waits_for_running_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_immediate_shutdown_ends_a_graceful_one() {
+async fn immediate_shutdown_interrupts_a_graceful_one() {
     let probe = Probe::new();
     let (cluster, context) = start(config(&MemoryNetwork::new(), "a").kind(probe.kind("test"))).await;
     let grain = context.grain(("test", "a")).deadline(Duration::MAX);
@@ -165,18 +165,18 @@ async fn an_immediate_shutdown_ends_a_graceful_one() {
     eventually("it runs", || probe.waiting(("test", "a")) == 1).await;
     let _: Said = context.request(("test", "b"), Say::new("")).await.unwrap();
     let begun = Instant::now();
-    let (graceful, immediate) = tokio::join!(cluster.shutdown(Shutdown::graceful(GRACE)), async {
+    let (graceful, immediate) = tokio::join!(cluster.shutdown(Shutdown::graceful(GRACE_PERIOD)), async {
         eventually("it drains", || probe.deactivations(("test", "b")).len() == 1).await;
         cluster.shutdown(Shutdown::immediate()).await
     });
-    assert!(begun.elapsed() < GRACE / 2, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() < GRACE_PERIOD / 2, "{:?}", begun.elapsed());
     let cut_off = Err(ShutdownError::CutOff { grains: 1 });
     assert_eq!([graceful, immediate], [cut_off.clone(), cut_off]);
     assert!(stuck.await.unwrap().is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_moving_grain_has_all_of_the_grace() {
+async fn moving_grain_gets_the_full_grace_period() {
     let (probe, network) = (Probe::new(), MemoryNetwork::new());
     let (first, context) = start(config(&network, "a").kind(probe.kind("test"))).await;
     let (second, leaver) = start(config(&network, "b").seeds(["a:7"]).kind(probe.kind("test"))).await;
@@ -201,7 +201,7 @@ async fn the_only_seed_joins_again_after_a_restart() {
     let member = |host| start(config(&network, host).seeds(["a:7"]));
     let (mut seed, _) = member("a").await;
     let others = [member("b").await, member("c").await];
-    for how in [Shutdown::graceful(GRACE), Shutdown::immediate()] {
+    for how in [Shutdown::graceful(GRACE_PERIOD), Shutdown::immediate()] {
         seed.shutdown(how).await.unwrap();
         let (restarted, context) = member("a").await;
         assert_eq!(context.topology().members().len(), 3, "it has formed a cluster of its own");
@@ -212,11 +212,11 @@ async fn the_only_seed_joins_again_after_a_restart() {
     }
 }
 
-/// Starts, and never reports or fails, as told.
+/// A provider that fails to start with the given error, or starts and never reports any address.
 #[derive(Debug)]
-struct Broken(Option<ProviderError>);
+struct BrokenProvider(Option<ProviderError>);
 
-impl ClusterProvider for Broken {
+impl ClusterProvider for BrokenProvider {
     fn start_member<'a>(&'a self, _: &'a Member, discovery: Discovery) -> ProviderFuture<'a> {
         self.start_client(discovery)
     }
@@ -250,12 +250,12 @@ async fn a_failed_start_leaves_nothing_behind() {
         }),
         (
             "a",
-            config(&network, "a").provider(Broken(Some(backend))),
+            config(&network, "a").provider(BrokenProvider(Some(backend))),
             |error| matches!(error, StartError::Provider(ProviderError::Backend(why)) if why == "down"),
         ),
         (
             "a",
-            config(&network, "a").provider(Broken(None)),
+            config(&network, "a").provider(BrokenProvider(None)),
             |error| matches!(error, StartError::Provider(ProviderError::Backend(why)) if why.contains("stopped")),
         ),
     ];
@@ -279,7 +279,7 @@ async fn a_failed_start_leaves_nothing_behind() {
     let client = config(&network, "a").seeds(["nowhere:1"]).build().unwrap();
     let error = ClusterActor::start_client(client).await.unwrap_err();
     assert!(error.to_string().starts_with("no member answered: "), "{error}");
-    running.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
+    running.shutdown(Shutdown::graceful(GRACE_PERIOD)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -314,7 +314,7 @@ async fn an_abandoned_start_leaves_nothing_behind() {
 
 // proves CX-5.1, CX-4.1
 #[tokio::test(start_paused = true)]
-async fn start_and_end_are_one_event_each() {
+async fn start_and_shutdown_emit_one_event_each() {
     let mut cluster = TestCluster::builder().members(2).start().await;
     for node in cluster.running() {
         assert_eq!(node.count(|event| *event == ClusterEvent::Started { member: node.id() }), 1);
@@ -330,9 +330,9 @@ async fn start_and_end_are_one_event_each() {
                     && metrics.topology_version == topology.version().get()
             })
     };
-    cluster.eventually("the metrics follow", newest).await;
+    cluster.eventually("the metrics match the topology", newest).await;
     cluster.shutdown(third).await.unwrap();
-    cluster.eventually("the metrics follow", newest).await;
+    cluster.eventually("the metrics match the topology", newest).await;
     for node in [2, 1, 0] {
         cluster.shutdown(node).await.unwrap();
         cluster.shutdown(node).await.unwrap();

@@ -1,4 +1,4 @@
-//! Links that break, and links that are slow.
+//! Connection resets and bandwidth limits.
 
 use std::io;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ fn no_member_died(cluster: &TestCluster) -> bool {
 
 // proves FT-3: fault 12, resets
 #[tokio::test]
-async fn resets_cost_calls_but_no_member() {
+async fn connection_resets_evict_no_member() {
     let cluster = TestCluster::builder().members(3).timing(Timing::lan()).kind(Probe::new().kind("test")).start().await;
     let grain = cluster.member(0).context().grain(cluster.owned_by(1, "test").next().unwrap());
     let calls = tokio::spawn(async move {
@@ -44,22 +44,22 @@ async fn resets_cost_calls_but_no_member() {
 }
 
 /// Bytes that a slow host receives per second, over all of its connections.
-const RATE: u32 = 1 << 20;
+const BYTES_PER_SECOND: u32 = 1 << 20;
 
 #[derive(Debug)]
-struct Slow {
+struct SlowNetwork {
     host: MemoryHost,
     /// When the next bytes may be read.
     free: Arc<Mutex<Instant>>,
 }
 
-impl Slow {
+impl SlowNetwork {
     fn new(host: MemoryHost) -> Arc<Self> {
         Arc::new(Self { host, free: Arc::new(Mutex::new(Instant::now())) })
     }
 }
 
-impl Network for Slow {
+impl Network for SlowNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let listener = self.host.listen(address).await?;
@@ -104,14 +104,15 @@ impl AsyncRead for SlowReader {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.turn.as_mut().poll(context));
-        // Small, so that all connections of the host have equal parts of the rate.
+        // A small chunk, so that the host's connections share the bandwidth equally.
         let mut chunk = [0; 4096];
         let mut read = ReadBuf::new(&mut chunk);
         ready!(Pin::new(&mut self.reader).poll_read(context, &mut read))?;
         buffer.put_slice(read.filled());
         let next = {
             let mut free = self.free.lock().unwrap();
-            *free = (*free).max(Instant::now()) + Duration::from_secs(1) * read.filled().len() as u32 / RATE;
+            *free =
+                (*free).max(Instant::now()) + Duration::from_secs(1) * read.filled().len() as u32 / BYTES_PER_SECOND;
             *free
         };
         self.turn.as_mut().reset(next);
@@ -119,14 +120,14 @@ impl AsyncRead for SlowReader {
     }
 }
 
-// proves FT-3: fault 13, more bytes than a host can take
+// proves FT-3: fault 13, more traffic than a host can receive
 #[tokio::test(start_paused = true)]
-async fn bulk_delays_neither_probes_nor_joins() {
+async fn bulk_traffic_delays_neither_probes_nor_joins() {
     let kind = Probe::new().kind("test");
     let mut cluster = TestCluster::builder().members(0).timing(Timing::lan()).kind(kind).start().await;
     let network = MemoryNetwork::new();
     let add = async |cluster: &mut TestCluster, host: &str| {
-        let slow = Slow::new(network.host(host));
+        let slow = SlowNetwork::new(network.host(host));
         cluster.add_member_with(|builder| builder.network(slow).listen(format!("{host}:0"))).await;
         cluster.eventually("all members agree", TestCluster::all_agree).await;
     };

@@ -1,21 +1,21 @@
-//! Whole clusters in one process: what the members of one promise to each other and to their callers.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
+//! In-process clusters: the guarantees that members give each other and their callers.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod addresses;
+mod clients;
 mod downing;
-mod following;
 mod gossip;
 mod grains;
 mod handover;
 mod lifecycle;
 mod links;
 mod membership;
-mod operating;
+mod operations;
 mod order;
-mod passing;
 mod placement;
+mod redelivery;
 mod requests;
 mod superseding;
 mod topics;
-mod unknown;
-mod updates;
+mod unknown_methods;
+mod upgrades;

@@ -8,7 +8,7 @@ use gristmill::{
 };
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode};
 
-/// The statuses of a member that a node was told of, in order.
+/// The statuses that a node has reported for a member, in order.
 fn statuses(node: &TestNode, of: MemberId) -> Vec<MemberStatus> {
     let status = |event| match event {
         ClusterEvent::MemberStatusChanged { member, to, .. } if member.id == of => Some(to),
@@ -17,7 +17,7 @@ fn statuses(node: &TestNode, of: MemberId) -> Vec<MemberStatus> {
     node.events().into_iter().filter_map(status).collect()
 }
 
-/// What holds for the topologies of every node.
+/// Checks the invariants of a node's topology updates.
 fn check_topologies(node: &TestNode) {
     let failed = |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyApplyFailed { .. });
     assert_eq!(node.count(failed), 0, "{:?}", node.events());
@@ -29,7 +29,7 @@ fn check_topologies(node: &TestNode) {
         let gone = &left | &dead;
         assert!(left.is_disjoint(&dead) && joined.is_disjoint(&gone));
         then = &(&then | &joined) - &gone;
-        assert_eq!(then, ids(updated.topology.members()), "they tell the difference");
+        assert_eq!(then, ids(updated.topology.members()), "the updates add up to the topology");
     }
     for pair in topologies.windows(2) {
         assert!(pair[0].topology.version() < pair[1].topology.version());
@@ -47,7 +47,7 @@ async fn a_joining_member_comes_up_with_its_kinds() {
     let id = cluster.member(joined).id();
     for node in [0, 1] {
         let seen = [MemberStatus::Joining, MemberStatus::Up];
-        cluster.eventually("it was seen to join", |cluster| statuses(cluster.member(node), id) == seen).await;
+        cluster.eventually("the join is reported", |cluster| statuses(cluster.member(node), id) == seen).await;
     }
     for node in cluster.running() {
         let members = node.context().members().await.unwrap();
@@ -64,14 +64,14 @@ async fn a_joining_member_comes_up_with_its_kinds() {
     }
 }
 
-/// Keeps what the nodes of this thread log: each test has a thread of its own.
-struct Log;
+/// Captures the log output of the nodes on this thread. Each test has its own thread.
+struct LogCapture;
 
 thread_local! {
     static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-impl io::Write for Log {
+impl io::Write for LogCapture {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         LOGGED.with_borrow_mut(|logged| logged.write(text))
     }
@@ -81,14 +81,14 @@ impl io::Write for Log {
     }
 }
 
-fn keep_log() {
+fn capture_log() {
     static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
+    ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| LogCapture).init());
 }
 
 #[test]
 fn a_short_secret_gets_a_warning() {
-    keep_log();
+    capture_log();
     let is_warned = |bytes| {
         gristmill::ClusterConfig::builder("shop").secret("x".repeat(bytes)).build().unwrap();
         String::from_utf8(LOGGED.take()).unwrap().contains("openssl rand -hex 16")
@@ -97,8 +97,8 @@ fn a_short_secret_gets_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_log_who_comes_and_goes() {
-    keep_log();
+async fn members_log_joins_leaves_and_deaths() {
+    capture_log();
     let lines = |text: &str| {
         let logged = LOGGED.with_borrow(|logged| String::from_utf8(logged.clone()).unwrap());
         logged.lines().filter(|line| line.contains(text)).count()
@@ -157,7 +157,7 @@ async fn a_crashed_member_is_explained_and_blocked() {
     assert!(metrics.iter().all(|metrics| (metrics.up_members, metrics.dead_members) == (2, 1)));
     assert!(metrics.iter().any(|metrics| metrics.accusations > 0));
     assert!(metrics.iter().any(|metrics| metrics.failed_sends > 0));
-    cluster.eventually("the block ends", |c| c.running().all(|n| n.context().topology().blocked().is_empty())).await;
+    cluster.eventually("the block expires", |c| c.running().all(|n| n.context().topology().blocked().is_empty())).await;
     cluster.running().for_each(check_topologies);
 }
 
@@ -174,7 +174,7 @@ async fn a_client_keeps_its_connections() {
     }
 }
 
-// proves FT-3: fault 4, connections that stand and carry nothing
+// proves FT-3: fault 4, connections that stay open but carry no data
 #[tokio::test(start_paused = true)]
 async fn a_cut_link_kills_no_member() {
     let cluster = TestCluster::builder().members(3).start().await;
@@ -191,7 +191,7 @@ fn without_downing(builder: ClusterConfigBuilder) -> ClusterConfigBuilder {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_downing_both_sides_go_on_and_merge() {
+async fn without_downing_both_sides_continue_and_merge() {
     let cluster = TestCluster::builder().members(4).configure(without_downing).start().await;
     cluster.partition([0, 1], [2, 3]);
     let sizes = |c: &TestCluster| [0, 1, 2, 3].map(|node| c.member(node).context().topology().members().len());
@@ -212,13 +212,13 @@ async fn an_isolated_member_declares_no_death() {
     cluster.eventually("it is isolated", |c| c.member(2).saw(|event| *event == ClusterEvent::Isolated)).await;
     assert_eq!(sizes(&cluster), [2, 2, 3]);
     cluster.heal();
-    let is_told =
+    let learns_of_death =
         |event: &ClusterEvent| matches!(event, ClusterEvent::Fenced { reason: FenceReason::DeclaredDead { .. }, .. });
-    cluster.eventually("it is told", |cluster| cluster.member(2).saw(is_told)).await;
+    cluster.eventually("it learns of its death", |cluster| cluster.member(2).saw(learns_of_death)).await;
     cluster.eventually("it is gone", |c| sizes(c)[..2] == [2, 2]).await;
 }
 
-// Real time: the runtime is blocked, and the round trip is measured.
+// Uses real time, because it blocks the runtime and measures a round trip.
 // proves MG-5.1
 #[tokio::test]
 async fn health_probes_and_refutations_are_counted() {
@@ -234,5 +234,5 @@ async fn health_probes_and_refutations_are_counted() {
     cluster.eventually("it has refuted", |cluster| read(cluster).suspects == 0).await;
     assert!(read(&cluster).refuted_suspicions > before && read(&cluster).dead_members == 0);
     std::thread::sleep(Duration::from_millis(500));
-    cluster.eventually("the nodes have noticed the stall", |cluster| read(cluster).local_health > 0).await;
+    cluster.eventually("the stall is detected", |cluster| read(cluster).local_health > 0).await;
 }

@@ -1,4 +1,4 @@
-//! A grain handles the messages of one task in the order in which the task began them.
+//! A grain handles the messages of one task in the order in which the task started them.
 
 use std::future::poll_fn;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -29,7 +29,7 @@ trait Log {
     async fn tell(&mut self, number: u64);
     /// Blocks the grain until [`Shared::resume`] is notified, then panics.
     async fn block(&mut self) -> Result<(), GrainError>;
-    /// Begins a commit.
+    /// Starts a commit.
     async fn write(&mut self, turn: &Turn) -> Result<(), GrainError>;
     /// Sends a burst to another grain.
     async fn relay(&mut self, to: String) -> Result<(), GrainError>;
@@ -235,7 +235,7 @@ async fn burst_keeps_order_at_a_full_mailbox() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_to_an_ended_activation_keep_order() {
+async fn calls_to_a_stopped_activation_keep_order() {
     let (cluster, shared) = start(TransportConfig::test()).await;
     let log = log(&cluster, 2, 0, 0);
     log.call(0).await.unwrap();
@@ -342,7 +342,7 @@ async fn move_grain(cluster: &mut TestCluster, log: &LogClient) -> usize {
     new
 }
 
-/// A grain that has moved from member 0 to the returned member, and a client that still knows it on member 0.
+/// A grain that has moved from member 0 to the returned member, and a client whose cache still points to member 0.
 async fn moved_grain() -> (TestCluster, Arc<Shared>, LogClient, usize) {
     let (mut cluster, shared) = start(TransportConfig::test()).await;
     let log = log(&cluster, 2, 0, 0);
@@ -353,7 +353,7 @@ async fn moved_grain() -> (TestCluster, Arc<Shared>, LogClient, usize) {
     (cluster, shared, log, new)
 }
 
-/// Holds back what member 0 sends to member `to` for a while.
+/// Delays the traffic from member 0 to member `to`.
 async fn delay_forwarding(cluster: &TestCluster, to: usize, by: Duration) {
     cluster.network().cut(cluster.member(0).host(), cluster.member(to).host());
     sleep(by).await;

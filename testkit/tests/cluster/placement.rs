@@ -39,7 +39,7 @@ async fn all_members_compute_the_same_owners() {
 
 // proves VA-1.5
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topology_event_comes_after_its_owners() {
+async fn owners_are_updated_before_the_topology_event() {
     let mut cluster = TestCluster::builder().kind(Probe::new().kind("test")).start().await;
     let context = cluster.member(0).context().clone();
     let mut events = context.events();
@@ -47,7 +47,7 @@ async fn a_topology_event_comes_after_its_owners() {
         loop {
             let ClusterEvent::TopologyUpdated(updated) = events.next().await.unwrap() else { continue };
             assert!(context.topology().version() >= updated.topology.version());
-            // No lock is held meanwhile.
+            // No lock is held while the event is handled.
             assert!(context.members().await.unwrap().len() >= updated.topology.members().len());
             if updated.topology.members().len() < 3 {
                 continue;
@@ -86,7 +86,7 @@ async fn a_request_activates_a_grain_on_its_owner() {
                 && *member == cluster.member(owner).id()
                 && activation.to_string() == said.activation)
         };
-        cluster.eventually("the start is an event", |cluster| cluster.member(owner).count(started) == 1).await;
+        cluster.eventually("the activation is reported", |cluster| cluster.member(owner).count(started) == 1).await;
         assert_eq!(cluster.member(owner).context().metrics().unwrap().activations, 1);
     }
 }
@@ -102,23 +102,23 @@ async fn an_unknown_kind_is_refused_without_a_retry() {
     assert_eq!(context.owner(("unknown", "a")), None);
 }
 
-/// Waits until every running node has seen one end of the identity's activation, for this reason.
+/// Waits until every running node has seen exactly one deactivation of the identity with this reason.
 async fn ended(cluster: &TestCluster, probe: &Probe, identity: &ClusterIdentity, because: DeactivationReason) {
     let end = |event: &ClusterEvent| {
         matches!(event, ClusterEvent::ActivationTerminated { identity: ended, reason, .. }
             if **ended == *identity && *reason == because)
     };
-    let what = format!("the end of {identity}, {because}, is seen by all");
+    let what = format!("all nodes see the deactivation of {identity}: {because}");
     cluster.eventually(&what, |cluster| cluster.running().all(|node| node.count(end) == 1)).await;
     assert_eq!(probe.alive(identity), 0);
 }
 
 // proves VA-2.3, VA-4.1
 #[tokio::test(start_paused = true)]
-async fn every_member_sees_the_end_of_a_grain() {
+async fn every_member_sees_a_deactivation() {
     let probe = Probe::new();
     let brief = probe.kind("brief").idle_after(Duration::from_millis(100));
-    // An end is told once, and the first connection may take a moment.
+    // A deactivation is announced only once, and the first connection may be slow.
     let mut timing = Timing::test();
     timing.gossip.request_timeout = Duration::from_secs(10);
     let mut cluster = TestCluster::builder()

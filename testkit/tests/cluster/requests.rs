@@ -12,7 +12,7 @@ use gristmill::{
 use gristmill_testkit::{Add, Fail, Forward, Panic, Probe, Said, Say, Stop, TestCluster, Total, Wait};
 use tokio::time::Instant;
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG_DEADLINE: Duration = Duration::from_secs(30);
 
 // proves VA-3.1
 #[tokio::test(start_paused = true)]
@@ -23,7 +23,7 @@ async fn concurrent_requests_share_one_activation() {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
         let callers: Vec<_> = (0..100)
             .map(|number| {
-                let grain = cluster.member(number % 2).context().grain(&identity).deadline(LONG);
+                let grain = cluster.member(number % 2).context().grain(&identity).deadline(LONG_DEADLINE);
                 tokio::spawn(async move { grain.request::<_, Total>(Add { amount: 1 }).await })
             })
             .collect();
@@ -48,7 +48,7 @@ async fn requests_to_a_full_mailbox_are_retried() {
     let context = cluster.member(0).context();
     for owner in [0, 1] {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
-        let grain = context.grain(&identity).deadline(LONG);
+        let grain = context.grain(&identity).deadline(LONG_DEADLINE);
         let call = || {
             let grain = grain.clone();
             tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await })
@@ -57,7 +57,7 @@ async fn requests_to_a_full_mailbox_are_retried() {
         cluster.eventually("it runs", |_| probe.waiting(&identity) == 1).await;
         let before = context.metrics().unwrap().retries;
         let others = [call(), call(), call()];
-        cluster.eventually("it is tried again", |_| context.metrics().unwrap().retries > before + 4).await;
+        cluster.eventually("calls are retried", |_| context.metrics().unwrap().retries > before + 4).await;
         probe.release(4);
         for call in [running].into_iter().chain(others) {
             call.await.unwrap().unwrap();
@@ -74,7 +74,7 @@ async fn a_full_mailbox_runs_no_further_call() {
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
     for owner in [0, 1] {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
-        let grain = cluster.member(0).context().grain(&identity).deadline(LONG);
+        let grain = cluster.member(0).context().grain(&identity).deadline(LONG_DEADLINE);
         let running = tokio::spawn({
             let grain = grain.clone();
             async move { grain.request::<_, Said>(Wait {}).await }
@@ -82,8 +82,8 @@ async fn a_full_mailbox_runs_no_further_call() {
         cluster.eventually("it runs", |_| probe.waiting(&identity) == 1).await;
         grain.notify(Say::new("fills the mailbox")).await.unwrap();
         let short = grain.clone().deadline(Duration::from_millis(200));
-        // The error depends on whether the deadline passes in an attempt or between two. While the answer of the other
-        // node is under way the caller cannot know, and tries again.
+        // The error depends on whether the deadline expires during an attempt or between two. While the remote node's
+        // response is in flight the caller cannot know the outcome, so try again.
         let mut did_not_run = false;
         for _ in 0..10 {
             match short.request::<_, Said>(Say::new("")).await.unwrap_err() {
@@ -127,7 +127,7 @@ async fn an_activation_may_take_as_long_as_its_caller_waits() {
     for owner in [0, 1] {
         let call = |kind: &str| {
             let identity = cluster.owned_by(owner, kind).next().unwrap();
-            let grain = cluster.member(0).context().grain(identity).deadline(LONG);
+            let grain = cluster.member(0).context().grain(identity).deadline(LONG_DEADLINE);
             tokio::spawn(async move { grain.request::<_, Said>(Say::new("")).await })
         };
         let slow = call("test");
@@ -135,7 +135,7 @@ async fn an_activation_may_take_as_long_as_its_caller_waits() {
         let failed = call("limited").await.unwrap().unwrap_err();
         assert!(failed.to_string().contains("took longer than 10s"), "{failed}");
         assert_eq!(began.elapsed().as_secs(), 10);
-        tokio::time::sleep(LONG - began.elapsed() - Duration::from_secs(2)).await;
+        tokio::time::sleep(LONG_DEADLINE - began.elapsed() - Duration::from_secs(2)).await;
         probe.release(1);
         slow.await.unwrap().unwrap();
     }
@@ -148,7 +148,7 @@ async fn an_abandoned_call_never_runs() {
     let cluster = TestCluster::builder().members(2).kind(probe.kind("test")).start().await;
     for owner in [0, 1] {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
-        let grain = cluster.member(0).context().grain(&identity).deadline(LONG);
+        let grain = cluster.member(0).context().grain(&identity).deadline(LONG_DEADLINE);
         let call = || {
             let grain = grain.clone();
             tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await })
@@ -157,14 +157,14 @@ async fn an_abandoned_call_never_runs() {
         cluster.eventually("it runs", |_| probe.waiting(&identity) == 1).await;
         let short = Duration::from_millis(50);
         let error = grain.clone().deadline(short).request::<_, Said>(Say::new("late")).await.unwrap_err();
-        // The caller on the other node cannot know that it has not run.
+        // A remote caller cannot know that the call did not run.
         let expected = [RequestError::Overloaded, RequestError::DeadlineExceeded { after: short }];
         assert_eq!(error, expected[owner]);
         let gone = call();
         tokio::task::yield_now().await;
         gone.abort();
         assert!(gone.await.unwrap_err().is_cancelled());
-        // Answered after all calls before it.
+        // This call is handled after all earlier ones.
         let after = tokio::spawn({
             let grain = grain.clone();
             async move { grain.request::<_, Said>(Say::new("after")).await }
@@ -181,7 +181,7 @@ async fn abandoned_calls_leave_every_grain_reachable() {
     let cluster = TestCluster::builder().members(2).kind(Probe::new().kind("test")).start().await;
     let identities: Vec<_> = cluster.owned_by(0, "test").take(300).collect();
     {
-        // In one poll, so that the task uses up what tokio lets it do before others run.
+        // All in one poll, so that the task exhausts its Tokio cooperative scheduling budget.
         let owner = cluster.member(0).context();
         let call = |identity| Box::pin(owner.request::<_, Said>(identity, Say::new("")));
         let mut calls: Vec<_> = identities.iter().map(call).collect();
@@ -193,10 +193,10 @@ async fn abandoned_calls_leave_every_grain_reachable() {
     }
 }
 
-/// A grain that needs something which comes back after a while.
-struct Patient(Arc<AtomicU32>);
+/// A grain whose dependency is unavailable for two of every three activations.
+struct FlakyActivation(Arc<AtomicU32>);
 
-impl Grain for Patient {
+impl Grain for FlakyActivation {
     async fn on_activate(&mut self, _: &GrainContext) -> Result<(), GrainError> {
         match self.0.fetch_add(1, Ordering::Relaxed) % 3 {
             2 => Ok(()),
@@ -210,11 +210,11 @@ impl Grain for Patient {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_activation_that_may_succeed_later_is_tried_again() {
+async fn transient_activation_failure_is_retried() {
     let activations = Arc::new(AtomicU32::new(0));
     let kind = Kind::new("patient", {
         let activations = Arc::clone(&activations);
-        move || Patient(Arc::clone(&activations))
+        move || FlakyActivation(Arc::clone(&activations))
     });
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
     for owner in [0, 1] {
@@ -271,14 +271,14 @@ async fn a_request_finds_the_next_activation() {
         } else {
             cluster.crash(2).await;
         }
-        let grain = context.grain(&identity).deadline(LONG).idempotent();
+        let grain = context.grain(&identity).deadline(LONG_DEADLINE).idempotent();
         let again: Total = grain.request(Add { amount: 1 }).await.unwrap();
         assert_eq!(again.value, 1, "a new activation");
         assert_eq!(probe.activations(&identity), 2);
         let cleared =
             |event: &ClusterEvent| matches!(event, ClusterEvent::PidCacheCleared { member, .. } if *member == gone);
         let both = |cluster: &TestCluster| [0, 1].iter().all(|node| cluster.member(*node).count(cleared) == 1);
-        cluster.eventually("both forget its entries", both).await;
+        cluster.eventually("both members clear their cache entries", both).await;
     }
 }
 
@@ -335,7 +335,7 @@ async fn each_call_runs_once_while_grains_stop() {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
         let callers: Vec<_> = (0..20)
             .map(|caller| {
-                let grain = cluster.member(caller % 2).context().grain(&identity).deadline(LONG);
+                let grain = cluster.member(caller % 2).context().grain(&identity).deadline(LONG_DEADLINE);
                 tokio::spawn(async move {
                     for call in 0..50 {
                         if (caller + call) % 10 == 0 {
@@ -352,7 +352,7 @@ async fn each_call_runs_once_while_grains_stop() {
         }
         assert_eq!(probe.turns(&identity), 1_000, "each call ran exactly once");
         assert_eq!(probe.most_alive(&identity), 1);
-        assert!(probe.activations(&identity) > 5, "it hardly stopped");
+        assert!(probe.activations(&identity) > 5, "too few deactivations");
     }
 }
 
@@ -360,7 +360,7 @@ async fn each_call_runs_once_while_grains_stop() {
 async fn a_stop_loses_no_local_message() {
     let probe = Probe::new();
     let cluster = TestCluster::builder().kind(probe.kind("test")).start().await;
-    let grain = cluster.member(0).context().grain(("test", "a")).deadline(LONG);
+    let grain = cluster.member(0).context().grain(("test", "a")).deadline(LONG_DEADLINE);
     let mut sent = 0;
     for round in 1..=10 {
         for number in 0..50 {

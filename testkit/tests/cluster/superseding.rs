@@ -1,4 +1,4 @@
-//! Other processes at the address of a member: its successor, and strangers.
+//! Another process answers at a member's address: its successor, or an unrelated process.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use gristmill_transport::{Acceptor, Handler, IncomingRequest, Listener, Local, L
 
 const SUCCESSOR: MemberId = MemberId::new(7 << 100);
 
-/// A cluster in which silence kills no member before the end of a test.
+/// A cluster whose failure detector is too slow to evict a silent member during a test.
 fn builder() -> gristmill_testkit::TestClusterBuilder {
     let secret = |builder: ClusterConfigBuilder| builder.secret("mellon");
     TestCluster::builder().timing(Timing::lan()).configure(secret)
@@ -41,17 +41,17 @@ impl Handler for Silent {
     }
 }
 
-/// A process that listens `at` an address, and says that it listens at the address `told`.
+/// Starts a process that listens on the address `at`, and advertises the address `advertised`.
 async fn listen(
     network: &MemoryNetwork,
     host: &str,
     at: &str,
-    told: Address,
+    advertised: Address,
     secret: &[u8],
 ) -> (Acceptor, Arc<Silent>) {
     let listener = network.host(host).listen(at).await.unwrap();
     let (cluster, secret) = ("test".into(), Secret::new(secret));
-    let peer = LocalPeer { cluster, member: SUCCESSOR, address: Some(told), secret };
+    let peer = LocalPeer { cluster, member: SUCCESSOR, address: Some(advertised), secret };
     let local = Local::new(peer, TransportConfig::lan()).unwrap();
     let handler = Arc::new(Silent::default());
     (Acceptor::start(listener, local, Arc::clone(&handler) as Arc<_>), handler)
@@ -59,18 +59,18 @@ async fn listen(
 
 // proves FT-5
 #[tokio::test(start_paused = true)]
-async fn a_successor_is_noticed_before_it_joins() {
+async fn successor_is_detected_before_it_joins() {
     let mut cluster = builder().members(3).start().await;
     let (old, host) = (cluster.member(2).id(), cluster.member(2).host().to_owned());
     let address = cluster.member(2).context().address().clone();
-    // Before the successor listens, a dial would be refused.
+    // Until the successor listens, a connection attempt would be refused.
     cluster.partition([0, 1], [2]);
     cluster.crash(2).await;
     let (_successor, _) = listen(cluster.network(), &host, address.as_str(), address.clone(), b"mellon").await;
     cluster.heal();
     let superseded = QuarantineReason::Superseded { by: SUCCESSOR };
     for node in [0, 1] {
-        cluster.eventually("it is known to be gone", |c| quarantined(c.member(node), old).is_some()).await;
+        cluster.eventually("the old member is quarantined", |c| quarantined(c.member(node), old).is_some()).await;
     }
     let reasons = [0, 1].map(|node| quarantined(cluster.member(node), old).unwrap());
     assert!(reasons.contains(&superseded), "{reasons:?}");
@@ -81,23 +81,23 @@ async fn a_successor_is_noticed_before_it_joins() {
     }
 }
 
-/// The network of a host on which connects to one address lead elsewhere, once it says so.
+/// A host's network that redirects connections from one address to another while `is_active` is set.
 #[derive(Debug)]
-struct Detour {
+struct RedirectingNetwork {
     host: MemoryHost,
     from: &'static str,
     to: &'static str,
-    misleads: AtomicBool,
+    is_active: AtomicBool,
 }
 
-impl Network for Detour {
+impl Network for RedirectingNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.host.listen(address)
     }
 
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        let misleads = address == self.from && self.misleads.load(Ordering::SeqCst);
-        self.host.connect(if misleads { self.to } else { address })
+        let is_active = address == self.from && self.is_active.load(Ordering::SeqCst);
+        self.host.connect(if is_active { self.to } else { address })
     }
 }
 
@@ -105,25 +105,25 @@ const VICTIM: &str = "victim:7";
 
 // proves FT-5
 #[tokio::test(start_paused = true)]
-async fn a_stranger_supersedes_no_member() {
-    // Another member of the cluster, met by mistake, and a process without the secret.
-    for (told, secret) in [("stranger:1", b"mellon"), (VICTIM, b"sesame")] {
+async fn unrelated_process_supersedes_no_member() {
+    // The cases: another member of the cluster reached by mistake, and a process without the secret.
+    for (advertised, secret) in [("stranger:1", b"mellon"), (VICTIM, b"sesame")] {
         let network = MemoryNetwork::new();
-        let (_stranger, handler) = listen(&network, "stranger", "stranger:1", told.into(), secret).await;
+        let (_stranger, handler) = listen(&network, "stranger", "stranger:1", advertised.into(), secret).await;
         let mut cluster = builder().members(0).start().await;
         for host in ["host:1", "host:2"] {
             let network = Arc::new(network.host("host"));
             cluster.add_member_with(|builder| builder.network(network).listen(host)).await;
         }
-        let (host, misleads) = (network.host("misled"), AtomicBool::new(false));
-        let misled = Arc::new(Detour { host, from: VICTIM, to: "stranger:1", misleads });
+        let (host, is_active) = (network.host("misled"), AtomicBool::new(false));
+        let misled = Arc::new(RedirectingNetwork { host, from: VICTIM, to: "stranger:1", is_active });
         cluster.add_member_with(|builder| builder.network(Arc::clone(&misled) as _).listen("misled:7")).await;
         let host = Arc::new(network.host("victim"));
         let victim = cluster.add_member_with(|builder| builder.network(host).listen(VICTIM)).await;
         let victim = cluster.member(victim).id();
-        misled.misleads.store(true, Ordering::SeqCst);
+        misled.is_active.store(true, Ordering::SeqCst);
         network.reset();
-        cluster.eventually("the stranger is met", |_| handler.refused.load(Ordering::SeqCst) >= 5).await;
+        cluster.eventually("the unrelated process is contacted", |_| handler.refused.load(Ordering::SeqCst) >= 5).await;
         cluster.eventually("all members agree", TestCluster::all_agree).await;
         assert!(cluster.running().all(|node| quarantined(node, victim).is_none()), "{}", cluster.describe());
     }

@@ -142,7 +142,7 @@ async fn a_moving_topic_loses_no_message() {
             let publisher = tokio::spawn(async move {
                 for count in 0.. {
                     let text = count.to_string();
-                    // Calls may fail when the member of the topic dies.
+                    // Calls may fail when the member that hosts the topic dies.
                     if let Ok(receipt) = context.publish(&topic, Say::new(&text)).await {
                         assert_eq!(receipt, delivered(1), "message {count} of {topic}");
                         while next(&mut room).await != text {}
@@ -173,7 +173,7 @@ async fn a_moving_topic_loses_no_message() {
 
 // proves PS-1
 #[tokio::test(start_paused = true)]
-async fn a_subscription_counts_at_once_after_a_join() {
+async fn subscription_takes_effect_immediately_after_a_join() {
     let mut cluster = TestCluster::builder().start().await;
     for _ in 0..4 {
         // The others may not know it yet.
@@ -191,7 +191,7 @@ async fn a_subscription_counts_at_once_after_a_join() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_stream_slows_the_publisher() {
+async fn full_stream_applies_backpressure_to_the_publisher() {
     const MESSAGES: usize = 10_000;
     let cluster = TestCluster::builder().members(2).start().await;
     let topic = cluster.owned_by(0, "topic").next().unwrap().identity;
@@ -224,7 +224,7 @@ async fn a_full_stream_slows_the_publisher() {
     assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
 }
 
-/// Publishes what it is asked to say to the topic "room", and counts what comes from there.
+/// Publishes to the topic "room" on request, and counts the messages that it receives from that topic.
 struct Member(Arc<AtomicUsize>);
 
 impl Grain for Member {
@@ -256,11 +256,11 @@ async fn a_grain_publishes_to_its_own_topic() {
         assert_eq!(said.text, "3 of 3");
     }
     assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());
-    cluster.eventually("all have heard all", |_| heard.load(Ordering::SeqCst) == 9).await;
+    cluster.eventually("every grain has received every message", |_| heard.load(Ordering::SeqCst) == 9).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grain_hears_again_after_an_overload() {
+async fn subscribed_grain_recovers_from_an_overload() {
     let probe = Probe::new();
     let cluster = TestCluster::builder().members(2).kind(probe.kind("test").mailbox(NonZeroUsize::MIN)).start().await;
     let context = cluster.member(0).context();
@@ -270,14 +270,14 @@ async fn a_grain_hears_again_after_an_overload() {
         let grain = context.grain(&identity).deadline(Duration::from_secs(60));
         let running = tokio::spawn(async move { grain.request::<_, Say>(Wait {}).await });
         cluster.eventually("it runs", |_| probe.waiting(&identity) == 1).await;
-        while publish(context, &room, "in vain").await.delivered > 0 {}
+        while publish(context, &room, "overload").await.delivered > 0 {}
         probe.release(1);
         drop(running.await.unwrap());
-        // Publications go on without a pause.
+        // The subscriber must recover although publishing never pauses.
         let mut missed = 0;
         while publish(context, &room, "heard").await.delivered == 0 {
             missed += 1;
-            assert!(missed < 50, "it hears nothing any more");
+            assert!(missed < 50, "the subscriber never recovers");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -338,12 +338,12 @@ async fn concurrent_publications_keep_order_and_own_receipts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ending_topic_answers_publications_under_way() {
+async fn deactivating_topic_answers_in_flight_publications() {
     let cluster = TestCluster::builder().start().await;
     let context = cluster.member(0).context();
     let mut stream = context.subscribe::<u32>("news").await.unwrap();
     context.publish_batch("news", 0..1_024_u32).await.unwrap();
-    // The time is paused, so this ends when all else waits.
+    // The clock is paused, so this returns once all other tasks are idle.
     let settled = || tokio::time::sleep(std::time::Duration::from_millis(1));
     let (receipt, _) = tokio::join!(context.publish("news", 7_u32), async {
         settled().await;

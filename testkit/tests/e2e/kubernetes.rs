@@ -1,5 +1,5 @@
-//! The manifests of the guide, run as Kubernetes runs them: each pod is a process on a host of its own, with the
-//! environment, the probes and the grace period of the manifest. Names of pods appear when the Service publishes them.
+//! Runs the guide's manifests as Kubernetes would: each pod is a process on its own host, with the environment, probes
+//! and grace period of the manifest. A pod's name resolves once the Service publishes it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,11 +11,11 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use crate::lab::{self, Lab};
 use crate::netns::skip;
-use crate::process::{Node, PATIENCE};
+use crate::process::{Node, WAIT_TIMEOUT};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shop");
 
-/// A Service and what runs the pods behind it.
+/// A Service and the workload behind it.
 struct Manifest {
     service: Yaml,
     workload: Yaml,
@@ -58,11 +58,11 @@ struct Pod {
     is_ready: bool,
 }
 
-/// What the control plane does, one step after the other.
+/// A sequential emulation of the control plane.
 struct Platform<'a> {
     lab: &'a Lab,
     manifest: &'a Manifest,
-    /// The names that all pods resolve.
+    /// The hosts file of all pods.
     names: PathBuf,
     hosts: std::ops::RangeFrom<usize>,
     pods: Vec<Pod>,
@@ -90,7 +90,7 @@ impl<'a> Platform<'a> {
         self.pods.push(Pod { name: name.into(), host, process: Node::launch(command, &[]), is_ready: false });
     }
 
-    /// Starts the pods of a new workload: all at once, or one after the other if the manifest says so.
+    /// Starts the pods of a new workload: in parallel, or in order if the manifest specifies that.
     fn create(&mut self, names: &[String]) {
         let is_ordered = self.manifest.workload["spec"]["podManagementPolicy"].as_str() == Some("OrderedReady");
         for name in names {
@@ -102,7 +102,7 @@ impl<'a> Platform<'a> {
         self.settle();
     }
 
-    /// Publishes the addresses of the pods, as the name of the Service and as one of each pod.
+    /// Publishes each pod's address under the name of the Service and under the pod's own name.
     fn publish(&mut self) {
         let service = self.manifest.service["metadata"]["name"].as_str().unwrap();
         let published = self.pods.iter().filter(|pod| pod.is_ready || self.manifest.publishes_all());
@@ -110,7 +110,7 @@ impl<'a> Platform<'a> {
         fs::write(&self.names, format!("127.0.0.1 localhost\n{}", lines.collect::<String>())).unwrap();
     }
 
-    /// Asks a probe of the manifest, as the host of the pod does.
+    /// Runs one of the manifest's probes, as the kubelet does.
     fn probe(&self, pod: &Pod, probe: &str) -> bool {
         let probe = &self.manifest.container()[probe]["httpGet"];
         let (path, port) = (probe["path"].as_str().unwrap(), probe["port"].as_i64().unwrap());
@@ -122,9 +122,9 @@ impl<'a> Platform<'a> {
         String::from_utf8_lossy(&output.stdout).contains(" 200 ")
     }
 
-    /// Probes and publishes until all pods are ready. None may end, or fail its liveness once it has passed it.
+    /// Probes and publishes until all pods are ready. No pod may exit, or fail its liveness probe after passing it.
     fn settle(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut alive = vec![false; self.pods.len()];
         while !self.pods.iter().all(|pod| pod.is_ready) {
             for (at, was_alive) in alive.iter_mut().enumerate() {
@@ -141,7 +141,7 @@ impl<'a> Platform<'a> {
         }
     }
 
-    /// Ends a pod as a rolling update does; it has to end in order, within the grace period.
+    /// Terminates a pod as a rolling update does. It must shut down gracefully within the grace period.
     fn stop(&mut self, at: usize) -> String {
         let pod = self.pods.remove(at);
         pod.process.signal("TERM");
@@ -170,7 +170,7 @@ fn on_platform(manifest: &str, test: impl FnOnce(Platform<'_>)) {
     test(Platform::new(&lab, &Manifest::read(manifest)));
 }
 
-/// Starts, grows, shrinks and rolls the pods of a manifest while a client calls them.
+/// Creates, scales up, scales down and rolls the pods of a manifest while a client calls them.
 fn deploy(mut platform: Platform<'_>) {
     let manifest = platform.manifest;
     let has_names = manifest.workload["kind"].as_str() == Some("StatefulSet");
@@ -180,13 +180,13 @@ fn deploy(mut platform: Platform<'_>) {
     platform.create(&names[..replicas]);
     let (_, client) = platform.run("client");
     let client = Node::launch(client, &["call"]);
-    client.says(&format!("members {replicas}"));
+    client.expect_line(&format!("members {replicas}"));
 
     platform.start(&names[replicas]);
     platform.settle();
-    client.says(&format!("members {}", replicas + 1));
+    client.expect_line(&format!("members {}", replicas + 1));
     platform.stop(replicas);
-    client.says_last(&format!("members {replicas}"));
+    client.expect_last_line(&format!("members {replicas}"));
 
     for number in 0..replicas {
         if has_names {
@@ -200,7 +200,7 @@ fn deploy(mut platform: Platform<'_>) {
             platform.stop(0);
         }
     }
-    client.says_last(&format!("members {replicas}"));
+    client.expect_last_line(&format!("members {replicas}"));
     let errors: Vec<_> = client.lines().into_iter().filter(|line| line.starts_with("error")).collect();
     assert_eq!(errors, Vec::<String>::new());
 }
@@ -221,7 +221,7 @@ fn the_stateful_set_of_the_guide_works() {
     on_platform(include_str!("../../../docs/operations/kubernetes/statefulset.yaml"), deploy);
 }
 
-/// Each pod has a name of its own, which is published when the pod is ready, and the next one starts then.
+/// Each pod's name is published only when the pod is ready, and only then does the next pod start.
 #[test]
 fn the_first_pod_starts_before_any_name_exists() {
     let manifest = include_str!("../../../docs/operations/kubernetes/statefulset.yaml")

@@ -3,18 +3,18 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The names of all namespaces begin so, followed by the id of the process that made them.
+/// The prefix of all namespace names. The id of the creating process follows it.
 const PREFIX: &str = "gristmill-";
 
-/// Hosts, numbered from 1, and the switch between them. Removed when dropped.
+/// Hosts, numbered from 1, and the switch between them. Dropping the lab removes them.
 pub(crate) struct Lab {
-    /// The beginning of the names of its namespaces.
+    /// The prefix of this lab's namespace names.
     name: String,
     hosts: usize,
 }
 
 impl Lab {
-    /// Sets up hosts, or returns why this machine cannot.
+    /// Sets up the hosts, or returns the reason why this machine cannot.
     pub(crate) fn set_up(hosts: usize) -> Result<Self, String> {
         static LABS: AtomicUsize = AtomicUsize::new(0);
         clean_up();
@@ -54,7 +54,7 @@ impl Lab {
         format!("{}:7000", address(host))
     }
 
-    /// Drops a fifth of all packets, or returns why this machine cannot.
+    /// Drops 20 % of all packets, or returns the reason why this machine cannot.
     pub(crate) fn lose_a_fifth(&self) -> Result<(), String> {
         let rules = "table bridge faults { chain losses {
             type filter hook forward priority 0
@@ -68,7 +68,7 @@ impl Lab {
         ip(&["-n", &self.switch(), "link", "set", &port(host), "down"]).unwrap();
     }
 
-    /// Plugs it in again.
+    /// Reconnects the cable of a host.
     pub(crate) fn plug(&self, host: usize) {
         ip(&["-n", &self.switch(), "link", "set", &port(host), "up"]).unwrap();
     }
@@ -99,7 +99,7 @@ fn port(host: usize) -> String {
     format!("port{host}")
 }
 
-/// Removes the namespaces of killed processes.
+/// Removes namespaces left behind by killed processes.
 fn clean_up() {
     let is_left = |name: &str| {
         let owner = name.strip_prefix(PREFIX).and_then(|name| name.split('-').next());
@@ -111,7 +111,7 @@ fn clean_up() {
 fn remove(which: impl Fn(&str) -> bool) {
     let Ok(listed) = ip(&["netns", "list"]) else { return };
     for name in listed.lines().filter_map(|line| line.split_whitespace().next()).filter(|name| which(name)) {
-        // Another process may remove what is left at the same time.
+        // Another process may be removing the same namespace.
         drop(ip(&["netns", "del", name]));
     }
 }

@@ -1,5 +1,5 @@
-//! Whole nodes as processes: on loopback, and in network namespaces.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // helpers of tests, too
+//! End-to-end tests with nodes as processes, on loopback and in network namespaces.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod kubernetes;
 mod lab;
@@ -12,9 +12,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use process::{Node, PATIENCE, agree, assert_none_died, grains_of, settle};
+use process::{Node, WAIT_TIMEOUT, agree, assert_none_died, grains_of, settle};
 
-/// Members that see each other.
+/// Starts members and waits until they agree on the topology.
 fn cluster<const N: usize>(flags: &[&str]) -> [Node; N] {
     let seed = Node::spawn(flags);
     let address = seed.address();
@@ -25,7 +25,7 @@ fn cluster<const N: usize>(flags: &[&str]) -> [Node; N] {
     nodes
 }
 
-/// An address without a listener. Its port is below those that the system assigns, so that it stays free.
+/// An address without a listener. Its port is below the ephemeral range, so that it stays free.
 fn free_address() -> String {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     let first = std::process::id() as usize % 200 * 100;
@@ -37,7 +37,8 @@ fn free_address() -> String {
     }
 }
 
-/// Calls grains in turn while `during` runs, which can wait for a number of further calls. Returns the errors.
+/// Calls the grains round-robin while `during` runs, and returns the errors. `during` receives a function that waits
+/// for a number of further calls.
 fn calls_during(caller: &Node, grains: &[String], during: impl FnOnce(&dyn Fn(usize))) -> Vec<String> {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
@@ -57,9 +58,9 @@ fn calls_during(caller: &Node, grains: &[String], during: impl FnOnce(&dyn Fn(us
         });
         let stop = Stop(&stopped);
         during(&|more| {
-            let (until, deadline) = (calls.load(Ordering::Relaxed) + more, Instant::now() + PATIENCE);
+            let (until, deadline) = (calls.load(Ordering::Relaxed) + more, Instant::now() + WAIT_TIMEOUT);
             while calls.load(Ordering::Relaxed) < until {
-                assert!(Instant::now() < deadline, "the calls have come to a halt");
+                assert!(Instant::now() < deadline, "the calls have stalled");
                 std::thread::sleep(Duration::from_millis(5));
             }
         });
@@ -81,7 +82,7 @@ fn nodes_join_and_call_each_other() {
 }
 
 #[test]
-fn health_checks_outlive_a_lack_of_files() {
+fn health_checks_survive_file_descriptor_exhaustion() {
     let address = free_address();
     let mut member = Command::new("sh");
     member.args(["-c", r#"ulimit -n 40; exec "$0""#, env!("CARGO_BIN_EXE_shop")]);
@@ -95,15 +96,17 @@ fn health_checks_outlive_a_lack_of_files() {
         answer.starts_with("HTTP/1.1 200").then_some(())
     };
     let wait_for = |what, holds: &dyn Fn() -> bool| {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !holds() {
-            assert!(Instant::now() < deadline, "never {what}");
+            assert!(Instant::now() < deadline, "timed out waiting until the member is {what}");
             std::thread::sleep(Duration::from_millis(10));
         }
     };
     wait_for("alive", &|| is_alive().is_some());
     let silent: Vec<_> = (0..50).map(|_| TcpStream::connect(&address).unwrap()).collect();
-    wait_for("out of files", &|| member.lines().iter().any(|line| line.contains("cannot accept health checks")));
+    wait_for("out of file descriptors", &|| {
+        member.lines().iter().any(|line| line.contains("cannot accept health checks"))
+    });
     drop(silent);
     wait_for("alive again", &|| is_alive().is_some());
 }
@@ -120,14 +123,14 @@ fn only_grains_of_a_killed_member_move() {
         victim.kill();
         wait_for(2 * lost.len());
     });
-    // The call that was under way.
+    // Only the call that was in flight may fail.
     assert!(errors.len() <= 1 && errors.iter().all(|error| error.contains("UnknownOutcome")), "{errors:?}");
     agree(&[&caller, &stays]);
     assert!(lost.iter().all(|grain| !call(grain).starts_with(&victim.address())));
     kept.iter().for_each(|grain| assert_eq!(call(grain), format!("{} 2", stays.address())));
 }
 
-// proves MG-3.2, FT-5: fault 7, a restart on the same port before the end was noticed
+// proves MG-3.2, FT-5: fault 7, a restart on the same port before the crash is detected
 #[test]
 fn a_killed_member_restarts_on_its_port() {
     let (seed, address) = (Node::spawn(&[]), free_address());
@@ -155,9 +158,9 @@ fn a_killed_cluster_forms_again() {
         agree(&nodes.each_ref());
         nodes.iter().for_each(Node::kill);
     }
-    // One after the other, the last seed first: it forms the cluster, since the hosts of the others refuse connections.
-    let nodes = [2, 1, 0].map(|place| {
-        let node = start(&addresses[place]);
+    // One by one, the last seed first. It forms the cluster, because the other hosts refuse connections.
+    let nodes = [2, 1, 0].map(|index| {
+        let node = start(&addresses[index]);
         node.address();
         node
     });
@@ -165,7 +168,7 @@ fn a_killed_cluster_forms_again() {
 }
 
 #[test]
-fn a_frozen_member_stops_no_young_cluster() {
+fn new_cluster_survives_a_stalled_member() {
     let [oldest, second, third] = cluster(&["--fast"]);
     settle(&[&oldest, &second, &third]);
     oldest.signal("STOP");
@@ -188,43 +191,43 @@ fn a_member_refutes_after_a_short_stall() {
 // proves MG-2.2, FT-6, FT-8: fault 2, longer than a suspicion
 #[test]
 fn a_member_rejoins_after_a_long_stall() {
-    let [caller, host, sleeper] = cluster(&["--fast", "--rejoin"]);
-    settle(&[&caller, &host, &sleeper]);
-    let grain = grains_of(&sleeper, &sleeper, 1).remove(0);
-    assert_eq!(sleeper.ask(&format!("call {grain} 5000")), Ok(format!("{} 1", sleeper.address())));
+    let [caller, host, stalled] = cluster(&["--fast", "--rejoin"]);
+    settle(&[&caller, &host, &stalled]);
+    let grain = grains_of(&stalled, &stalled, 1).remove(0);
+    assert_eq!(stalled.ask(&format!("call {grain} 5000")), Ok(format!("{} 1", stalled.address())));
     let errors = calls_during(&caller, &grains_of(&host, &caller, 3), |_| {
-        sleeper.signal("STOP");
+        stalled.signal("STOP");
         agree(&[&caller, &host]);
     });
-    assert_eq!(errors, Vec::<String>::new(), "calls between the others go on");
-    sleeper.signal("CONT");
-    sleeper.event("Fenced");
-    sleeper.event("Rejoined");
+    assert_eq!(errors, Vec::<String>::new(), "calls between the other members succeed");
+    stalled.signal("CONT");
+    stalled.event("Fenced");
+    stalled.event("Rejoined");
     for node in [&caller, &host] {
-        node.eventually("topology", |members| members.contains(&sleeper.address()));
+        node.eventually("topology", |members| members.contains(&stalled.address()));
     }
     assert_none_died(&[&caller, &host]);
 }
 
 // proves FT-6: fault 2, longer than a suspicion
 #[test]
-fn nothing_begins_on_a_member_that_was_dead() {
-    let [caller, host, sleeper] = cluster(&["--fast"]);
-    settle(&[&caller, &host, &sleeper]);
-    let grains = grains_of(&sleeper, &caller, 50);
+fn member_declared_dead_starts_no_turn_after_a_stall() {
+    let [caller, host, stalled] = cluster(&["--fast"]);
+    settle(&[&caller, &host, &stalled]);
+    let grains = grains_of(&stalled, &caller, 50);
     let queue = |from: &Node, count| grains.iter().for_each(|grain| drop(from.ask(&format!("queue {grain} {count}"))));
     queue(&caller, 1);
-    queue(&sleeper, 400);
-    sleeper.signal("STOP");
-    // These wait in the socket, those before in the mailboxes.
+    queue(&stalled, 400);
+    stalled.signal("STOP");
+    // These messages wait in the socket; the earlier ones wait in the mailboxes.
     queue(&caller, 10);
     agree(&[&caller, &host]);
     let woken = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros();
-    sleeper.signal("CONT");
-    sleeper.event("Fenced");
-    sleeper.event("Shutdown");
-    let begun: u128 = sleeper.ask("begun").unwrap().parse().unwrap();
-    assert!(begun > 0 && begun < woken, "something began {} µs after the member woke", begun.abs_diff(woken));
+    stalled.signal("CONT");
+    stalled.event("Fenced");
+    stalled.event("Shutdown");
+    let begun: u128 = stalled.ask("begun").unwrap().parse().unwrap();
+    assert!(begun > 0 && begun < woken, "a turn started {} µs after the member resumed", begun.abs_diff(woken));
 }
 
 // proves CX-2.3, MG-2.3, MG-4.1, VA-2.4, VA-3.5
@@ -250,8 +253,8 @@ fn junk_on_the_port_disturbs_no_member() {
         let junk: Vec<u8> = (0_u32..4096).map(|i| (i.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
         for bytes in [&junk[..], b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", &0x8000_0000_u32.to_be_bytes()] {
             let mut stream = connect();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
-            // The node may hang up before all is written.
+            stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+            // The node may close the connection before all bytes are written.
             drop(stream.write_all(bytes));
             let end = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
             assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)), "{end:?}");

@@ -1,7 +1,7 @@
-//! Processes on hosts of their own: network namespaces, which lose packets and are unplugged.
+//! Each process runs in its own network namespace, which can lose packets or be unplugged.
 //!
-//! They need root and `ip`, and one of them `nft`. A test that misses something prints `skipped: …` and passes, unless
-//! the variable `GRISTMILL_REQUIRE_NETNS` is set.
+//! These tests need root and `ip`, and one needs `nft`. A test that lacks a prerequisite prints `skipped: …` and
+//! passes, unless `GRISTMILL_REQUIRE_NETNS` is set.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::process::{Node, PROGRAM, agree, assert_none_died, grains_of, settle};
 
 const FAST: &[&str] = &["--fast"];
 
-/// Runs a test with three members, on one host each, that count each other.
+/// Runs a test with three settled members, each on its own host.
 fn on_hosts(flags: &[&str], test: impl FnOnce(&Lab, [Node; 3])) {
     let lab = match Lab::set_up(3) {
         Ok(lab) => lab,
@@ -32,7 +32,7 @@ fn start(lab: &Lab, host: usize, environment: &[(&str, &str)], flags: &[&str]) -
     Node::launch(command, &[&all, flags].concat())
 }
 
-/// Says past the harness, which hides what passing tests print, why a test does not run.
+/// Prints why a test is skipped, bypassing the output capture of the test harness.
 pub(crate) fn skip(why: &str) {
     assert!(std::env::var_os("GRISTMILL_REQUIRE_NETNS").is_none(), "must not be skipped: {why}");
     std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).unwrap();
@@ -52,10 +52,10 @@ fn all_interfaces_include_ipv4() {
 // proves FT-4, FT-6: fault 3
 #[test]
 fn a_minority_stops_and_its_successor_joins() {
-    on_hosts(FAST, |lab, [first, second, lonely]| {
+    on_hosts(FAST, |lab, [first, second, minority]| {
         lab.unplug(3);
-        lonely.event("Fenced");
-        lonely.event("Shutdown");
+        minority.event("Fenced");
+        minority.event("Shutdown");
         agree(&[&first, &second]);
         lab.plug(3);
         let successor = start(lab, 3, &[], FAST);
@@ -74,7 +74,7 @@ fn losing_a_fifth_of_packets_kills_no_member() {
         }
         let (end, mut answered) = (Instant::now() + Duration::from_secs(10), 0);
         while Instant::now() < end {
-            // A connection fails when nothing arrives for 5 s, and its calls with it.
+            // A connection and its calls fail when nothing arrives for 5 s.
             answered += usize::from(nodes[0].ask(&call).is_ok());
         }
         assert!(answered > 0);
@@ -85,7 +85,7 @@ fn losing_a_fifth_of_packets_kills_no_member() {
 
 // proves FT-2, FT-5: fault 12, half-open connections, and another cluster's process on the port
 #[test]
-fn a_vanished_host_is_noticed() {
+fn vanished_host_is_detected() {
     on_hosts(FAST, |lab, [first, second, victim]| {
         lab.unplug(3);
         victim.kill();

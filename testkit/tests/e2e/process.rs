@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Only a test that fails waits so long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// Only a failing test waits this long.
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The node's program, see `src/bin/node.rs`.
+/// The node binary; see `src/bin/node.rs`.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
 
-/// A node. Dropped, it is killed; when the test fails, its output is printed.
+/// A node process. Dropping it kills the process, and prints its output if the test is failing.
 pub(crate) struct Node {
     child: Mutex<Child>,
     stdin: Mutex<ChildStdin>,
@@ -32,7 +32,7 @@ impl Node {
         Self::launch(Command::new(PROGRAM), flags)
     }
 
-    /// The same, by a command that runs [`PROGRAM`].
+    /// Like [`spawn`](Self::spawn), with a custom command that runs [`PROGRAM`].
     pub(crate) fn launch(mut command: Command, flags: &[&str]) -> Self {
         command.args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the node's program starts");
@@ -43,7 +43,7 @@ impl Node {
         Self { child: Mutex::new(child), stdin, output, last_tag: AtomicU64::new(0) }
     }
 
-    /// Its address and member id; waits until it has joined.
+    /// Waits until the node has joined, and returns its address and member id.
     fn started(&self) -> (String, String) {
         self.line("it has joined", |line| {
             assert!(!line.starts_with("* failed"), "{line}");
@@ -52,20 +52,20 @@ impl Node {
         })
     }
 
-    /// Its address; waits until it has joined.
+    /// Waits until the node has joined, and returns its address.
     pub(crate) fn address(&self) -> String {
         self.started().0
     }
 
-    /// Its first member id; waits until it has joined.
+    /// Waits until the node has joined, and returns its first member id.
     pub(crate) fn id(&self) -> String {
         self.started().1
     }
 
-    /// Gives a command and waits for its answer.
+    /// Sends a command and waits for the response.
     pub(crate) fn ask(&self, command: &str) -> Result<String, String> {
         let tag = self.last_tag.fetch_add(1, Ordering::Relaxed);
-        writeln!(self.stdin.lock().unwrap(), "{tag} {command}").expect("it takes commands");
+        writeln!(self.stdin.lock().unwrap(), "{tag} {command}").expect("stdin is open");
         let (ok, error) = (format!("{tag} ok "), format!("{tag} err "));
         self.line(command, |line| {
             let answer = line.strip_prefix(&ok).map(|answer| Ok(answer.to_owned()));
@@ -73,78 +73,78 @@ impl Node {
         })
     }
 
-    /// Asks again and again until the answer is as it should be.
+    /// Repeats a command until the response meets the condition.
     pub(crate) fn eventually(&self, command: &str, condition: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let answer = self.ask(command);
             if answer.as_ref().is_ok_and(|answer| condition(answer)) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{command} still says {answer:?}");
+            assert!(Instant::now() < deadline, "{command} still returns {answer:?}");
             std::thread::sleep(Duration::from_millis(25));
         }
     }
 
-    /// Waits until it has told of an event that begins so.
+    /// Waits until the node has printed an event with this prefix.
     pub(crate) fn event(&self, beginning: &str) {
         let beginning = format!("* event {beginning}");
         self.line(&beginning, |line| line.starts_with(&beginning).then_some(()));
     }
 
-    /// Waits until it has printed this line.
-    pub(crate) fn says(&self, line: &str) {
+    /// Waits until the node has printed this line.
+    pub(crate) fn expect_line(&self, line: &str) {
         self.line(line, |said| (said == line).then_some(()));
     }
 
-    /// Waits until this is its last line that begins with the same word.
-    pub(crate) fn says_last(&self, line: &str) {
+    /// Waits until this line is the latest one that starts with its first word.
+    pub(crate) fn expect_last_line(&self, line: &str) {
         let word = line.split(' ').next().unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.lines().iter().rfind(|said| said.starts_with(word)).is_none_or(|last| last != line) {
-            assert!(Instant::now() < deadline, "never says {line}");
+            assert!(Instant::now() < deadline, "timed out waiting for the line {line}");
             std::thread::sleep(Duration::from_millis(25));
         }
     }
 
-    /// Its exit code, if it has ended: -1 after a signal.
+    /// The exit code if the process has exited, or -1 if a signal ended it.
     pub(crate) fn ended(&self) -> Option<i32> {
         let status = self.child.lock().unwrap().try_wait().expect("its status is known");
         status.map(|status| status.code().unwrap_or(-1))
     }
 
-    /// Its output so far.
+    /// The output so far.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.output.lines.lock().unwrap().clone()
     }
 
-    /// The first line, past or future, for which `pick` has a value.
+    /// Waits for the first line, past or future, for which `pick` returns a value.
     fn line<T>(&self, what: &str, mut pick: impl FnMut(&str) -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut lines = self.output.lines.lock().unwrap();
-        let mut looked_at = 0;
+        let mut scanned = 0;
         loop {
-            if let Some(found) = lines[looked_at..].iter().find_map(|line| pick(line)) {
+            if let Some(found) = lines[scanned..].iter().find_map(|line| pick(line)) {
                 return found;
             }
-            looked_at = lines.len();
+            scanned = lines.len();
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 drop(lines);
-                panic!("never happened: {what}");
+                panic!("timed out waiting until {what}");
             }
             lines = self.output.changed.wait_timeout(lines, left).unwrap().0;
         }
     }
 
-    /// Kills it with SIGKILL.
+    /// Kills the process with `SIGKILL`.
     pub(crate) fn kill(&self) {
         let mut child = self.child.lock().unwrap();
         child.kill().expect("it runs");
         child.wait().expect("it ends");
     }
 
-    /// Sends it a signal, by name.
+    /// Sends the named signal to the process.
     pub(crate) fn signal(&self, signal: &str) {
         let id = self.child.lock().unwrap().id().to_string();
         assert!(Command::new("kill").args([&format!("-{signal}"), &id]).status().unwrap().success());
@@ -154,15 +154,15 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         let child = self.child.get_mut().unwrap_or_else(PoisonError::into_inner);
-        // It may have ended.
+        // The process may already have exited.
         drop(child.kill());
         drop(child.wait());
         if std::thread::panicking() {
             let lines = self.output.lines.lock().unwrap_or_else(PoisonError::into_inner);
-            // Without the answers.
-            let told: Vec<_> =
+            // Omit the responses to commands.
+            let output: Vec<_> =
                 lines.iter().filter(|line| line.starts_with(['*', 's', 'm', 'e'])).map(String::as_str).collect();
-            eprintln!("--- node {}\n{}", child.id(), told.join("\n"));
+            eprintln!("--- node {}\n{}", child.id(), output.join("\n"));
         }
     }
 }
@@ -176,7 +176,7 @@ fn collect(from: impl Read + Send + 'static, output: Arc<Output>, prefix: &'stat
     });
 }
 
-/// Waits until the topology of each of these nodes consists of exactly these.
+/// Waits until each node's topology consists of exactly these nodes.
 pub(crate) fn agree(nodes: &[&Node]) {
     let mut members: Vec<String> = nodes.iter().map(|node| format!("{}={}", node.address(), node.id())).collect();
     members.sort_unstable();
@@ -184,13 +184,13 @@ pub(crate) fn agree(nodes: &[&Node]) {
     nodes.iter().for_each(|node| node.eventually("topology", |seen| seen == members));
 }
 
-/// Waits until these members count each other, so that a partition is decided as promised.
+/// Waits until the members count each other as settled, which the guarantees for partitions require.
 pub(crate) fn settle(nodes: &[&Node]) {
     let all = nodes.len().to_string();
     nodes.iter().for_each(|node| node.eventually("settled", |settled| settled == all));
 }
 
-/// Identities that `owner` owns, as `asked` sees it.
+/// Identities that `owner` owns, according to `asked`.
 pub(crate) fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String> {
     let address = owner.address();
     let owned = |grain: &String| asked.ask(&format!("where {grain}")).unwrap() == address;
@@ -199,7 +199,7 @@ pub(crate) fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String>
     grains
 }
 
-/// Asserts that no node held any of these for dead, nor any of these itself.
+/// Asserts that none of these nodes saw another as dead, fenced itself, or wrote to stderr.
 pub(crate) fn assert_none_died(nodes: &[&Node]) {
     let addresses: Vec<String> = nodes.iter().map(|node| format!(" {} ", node.address())).collect();
     let dies = |line: &String| {

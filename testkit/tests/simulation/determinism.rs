@@ -22,7 +22,7 @@ fn healthy_cluster_only_probes() {
     let mut simulation = Simulation::new(SimulationConfig::new(30, 1));
     simulation.run_until(Timestamp::from_millis(30_000)).unwrap();
     assert_eq!(simulation.agreed(), Ok(()));
-    // One probe and one answer of each node in each second.
+    // Each node sends one probe and one acknowledgement per second.
     let history = simulation.history();
     assert!(history.refutations == 0 && (1700..=1860).contains(&history.messages), "{history:?}");
 }

@@ -1,8 +1,8 @@
-//! Clusters of core machines on a virtual clock.
+//! Deterministic simulations of the core state machines on a virtual clock.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod determinism;
-mod figures;
+mod measurements;
 mod membership;
 mod planted;
 mod schedules;

@@ -1,4 +1,4 @@
-//! Each rule finds a defect that was planted for it.
+//! Each rule detects a defect that was injected for it.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -7,17 +7,17 @@ use gristmill_testkit::simulation::Bug;
 
 #[test]
 fn every_planted_defect_is_found() {
-    // The seed of the table is tried first; a change may have moved the histories.
+    // The recorded seed is tried first, but a code change may have altered its history.
     let search = |(bug, rule, known): (Bug, &'static str, u64)| {
         let found = [known].into_iter().chain(0..1000).find(|seed| bug.is_found(rule, *seed));
-        println!("{bug:?} breaks {rule} with seed {known}, now {found:?}");
+        println!("{bug:?} violates {rule} with seed {known}, now {found:?}");
         found.is_some()
     };
     let found = thread::scope(|scope| {
         let searches = Bug::PLANTED.map(|planted| scope.spawn(move || search(planted)));
         searches.map(|search| search.join().unwrap())
     });
-    assert!(!found.contains(&false), "a defect is found in no history");
+    assert!(!found.contains(&false), "a defect is not detected in any history");
 }
 
 #[test]

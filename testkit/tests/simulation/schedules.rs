@@ -1,4 +1,4 @@
-//! Random schedules of faults: no rule is broken, and all agree in the end.
+//! Random fault schedules: no rule is violated, and the cluster converges.
 
 use gristmill_testkit::simulation::{Bug, Outcome, Schedule, Trial};
 
@@ -26,7 +26,7 @@ fn minority_stops_before_its_keys_move() {
     assert!(armed >= 10, "P2 was checked in {armed} of 40");
 }
 
-/// Splits a cluster within some milliseconds after members have started: some know already that these are up.
+/// Partitions a cluster a few milliseconds after new members start, when only some members see them as up.
 fn split_while_members_join(bug: Option<Bug>) -> Option<String> {
     let splits = ["n0", "n1", "n0,n2", "n1,n2"].into_iter().flat_map(|side| (1..16).map(move |after| (side, after)));
     let trials = splits.flat_map(|(side, after)| {
@@ -39,7 +39,7 @@ fn split_while_members_join(bug: Option<Bug>) -> Option<String> {
 }
 
 #[test]
-fn one_side_goes_on_while_members_join() {
+fn partition_during_joins_causes_no_split_brain() {
     assert_eq!(split_while_members_join(None), None);
     let broken = split_while_members_join(Some(Bug::TakesOneConfirmationForAll));
     let broken = broken.expect("newcomers count when all have confirmed them");
@@ -48,14 +48,14 @@ fn one_side_goes_on_while_members_join() {
 
 // proves VA-2.4
 #[test]
-fn no_grain_runs_twice_while_members_come_and_go() {
+fn membership_churn_causes_no_duplicate_activation() {
     let outcomes = histories(Trial::deploys);
     let moves: u64 = outcomes.iter().map(|outcome| outcome.grains.moves).sum();
     assert!(moves > 100, "{moves} grains moved");
 }
 
 #[test]
-fn faults_excuse_a_split_only_after_they_begin() {
+fn faults_permit_split_brain_only_after_they_start() {
     let broken = |drift: &str| {
         let schedule = format!("@1000ms partition n0,n1 for 10000ms\n{drift}").parse().unwrap();
         let trial = Trial { bug: Some(Bug::NeverFences), hosts: 5, schedule, ..Trial::random(1, 5) };
@@ -65,9 +65,9 @@ fn faults_excuse_a_split_only_after_they_begin() {
     assert_ne!(broken("@500ms drift n4 1001"), Some("P2"));
 }
 
-/// Schedules that once broke a rule, as the simulator has shortened them.
+/// Regression cases: schedules that violated a rule, as shrunk by the simulator.
 #[test]
-fn known_histories_break_no_rule() {
+fn regression_schedules_violate_no_rule() {
     let histories = [
         (
             5,

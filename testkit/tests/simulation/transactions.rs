@@ -1,11 +1,11 @@
-//! The transaction machines under random faults.
+//! The transaction state machines under random faults.
 
 use std::collections::BTreeSet;
 
 use gristmill_testkit::simulation::transactions::{Defect, run};
 
 #[test]
-fn random_histories_keep_the_rules() {
+fn random_histories_violate_no_rule() {
     let reports: Vec<_> = (0..200).map(|seed| run(seed, None, false)).collect();
     for (seed, report) in reports.iter().enumerate() {
         assert_eq!(report.violation, None, "seed {seed}");
@@ -25,8 +25,8 @@ fn every_planted_defect_is_found() {
         let breaks_rule =
             |seed: &u64| run(*seed, Some(*defect), false).violation.is_some_and(|found| found.rule == *rule);
         let seed = (0..1_000).find(breaks_rule);
-        println!("{defect:?} breaks {rule} with seed {seed:?}");
-        assert!(seed.is_some(), "{defect:?} breaks {rule} in no history");
+        println!("{defect:?} violates {rule} with seed {seed:?}");
+        assert!(seed.is_some(), "{defect:?} violates {rule} in no history");
     }
 }
 

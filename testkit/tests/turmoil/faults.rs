@@ -14,7 +14,7 @@ fn is_fence(event: &ClusterEvent, of: MemberId) -> bool {
 #[test]
 fn a_restarted_process_replaces_its_predecessor() {
     let mut world = World::start(3, 4);
-    // A host that refuses connections is known before a suspicion ends; one that is silent is not.
+    // A host that refuses connections is detected before the suspicion timeout; a silent one is not.
     for (host_dies, limit) in [(false, 3), (true, 30)] {
         let (old, ended) = (world.id(3), world.now());
         if host_dies {
@@ -24,12 +24,12 @@ fn a_restarted_process_replaces_its_predecessor() {
         }
         world.see_dead(&[1, 2], old);
         let others = world.names(&[1, 2]);
-        world.history().all_notice_the_end(&others, old, ended, Duration::from_secs(limit)).unwrap();
+        world.history().all_detect_failure(&others, old, ended, Duration::from_secs(limit)).unwrap();
         world.bounce(3);
         world.agree(&[1, 2, 3]);
         assert_ne!(world.id(3), old);
     }
-    // Before the others can have noticed the end.
+    // Restart before the others can have detected the crash.
     let old = world.id(3);
     world.kill(3);
     world.bounce(3);
@@ -42,8 +42,8 @@ fn a_restarted_process_replaces_its_predecessor() {
 #[test]
 fn a_surviving_minority_waits_for_a_new_seed() {
     let mut world = World::start(5, 6);
-    // Until all count each other.
-    world.pass(Duration::from_secs(7));
+    // Wait until all members have settled.
+    world.advance(Duration::from_secs(7));
     let left = [1, 2].map(|node| (node, world.id(node)));
     for node in [3, 4, 5] {
         world.crash(node);
@@ -54,7 +54,7 @@ fn a_surviving_minority_waits_for_a_new_seed() {
     for node in [3, 4, 5] {
         world.bounce(node);
     }
-    // Only a seed that starts anew forms a cluster.
+    // Only a restarted seed node forms a new cluster.
     world.kill(1);
     world.bounce(1);
     let history = world.end(&[1, 2, 3, 4, 5]);
@@ -65,17 +65,17 @@ fn a_surviving_minority_waits_for_a_new_seed() {
 
 // proves FT-2, FT-9: fault 1, under load
 #[test]
-fn a_killed_member_costs_only_its_calls() {
+fn killed_member_fails_only_its_own_calls() {
     let mut world = World::start(5, 5);
     world.call(true);
-    world.pass(Duration::from_secs(3));
+    world.advance(Duration::from_secs(3));
     let victim = world.id(4);
     world.kill(4);
     world.agree(&[1, 2, 3, 5]);
     let known = world.now();
-    world.pass(Duration::from_secs(10));
+    world.advance(Duration::from_secs(10));
     world.call(false);
-    world.pass(Duration::from_secs(1));
+    world.advance(Duration::from_secs(1));
     let history = world.end(&[1, 2, 3, 5]);
     let (mut grains, mut failed) = (BTreeSet::new(), Vec::new());
     for entry in history.entries() {
@@ -97,27 +97,27 @@ fn a_killed_member_costs_only_its_calls() {
 #[test]
 fn the_smaller_side_stops_first_and_rejoins() {
     let mut world = World::start(5, 1);
-    let lonely = [4, 5].map(|node| (node, world.id(node)));
+    let minority = [4, 5].map(|node| (node, world.id(node)));
     world.call(true);
-    // Until all count each other.
-    world.pass(Duration::from_secs(7));
+    // Wait until all members have settled.
+    world.advance(Duration::from_secs(7));
     let cut_at = world.now();
     world.partition(&[1, 2, 3], &[4, 5]);
-    for (node, id) in lonely {
+    for (node, id) in minority {
         world.sees(node, "its fence", |event| is_fence(event, id));
     }
     world.agree(&[1, 2, 3]);
-    world.pass(Duration::from_secs(10));
-    // Later, while grains move back, two may overlap.
+    world.advance(Duration::from_secs(10));
+    // Checked before healing, because activations may overlap while grains move back.
     world.no_grain_was_active_twice();
     world.heal();
     world.agree(&[1, 2, 3, 4, 5]);
-    world.pass(Duration::from_secs(5));
+    world.advance(Duration::from_secs(5));
     world.call(false);
     let history = world.end(&[1, 2, 3, 4, 5]);
-    for (node, id) in lonely {
+    for (node, id) in minority {
         assert_ne!(world.id(node), id);
-        history.all_notice_the_end(&world.names(&[1, 2, 3]), id, cut_at, Duration::from_secs(30)).unwrap();
+        history.all_detect_failure(&world.names(&[1, 2, 3]), id, cut_at, Duration::from_secs(30)).unwrap();
         history.fenced_before_takeover(id).unwrap();
     }
 }
@@ -129,19 +129,19 @@ fn one_broken_link_kills_no_member() {
     let healthy = world.names(&[1, 2, 3, 4]);
     for (from, to) in [(1, 2), (2, 1)] {
         world.cut(from, to);
-        world.pass(Duration::from_secs(30));
+        world.advance(Duration::from_secs(30));
     }
     world.heal();
     world.end(&[1, 2, 3, 4]).no_false_death(&healthy).unwrap();
 }
 
-// proves FT-2, FT-4, FT-6: fault 4, a member that is not heard, and one that does not hear
+// proves FT-2, FT-4, FT-6: fault 4, a member that cannot send, and one that cannot receive
 #[test]
 fn only_a_mute_or_deaf_member_dies() {
     let mut world = World::start(4, 7);
     let healthy = world.names(&[1, 2, 3]);
     for deaf in [false, true] {
-        world.pass(Duration::from_secs(7));
+        world.advance(Duration::from_secs(7));
         let faulty = world.id(4);
         for node in 1..=3 {
             let (from, to) = if deaf { (node, 4) } else { (4, node) };
@@ -161,7 +161,7 @@ fn only_a_mute_or_deaf_member_dies() {
 fn ten_nodes_agree_on_a_slow_network() {
     let mut world = World::with_latency(10, 3, 50, 200);
     let nodes: Vec<usize> = (1..=10).collect();
-    world.pass(Duration::from_secs(30));
+    world.advance(Duration::from_secs(30));
     let healthy = world.names(&nodes);
     world.end(&nodes).no_false_death(&healthy).unwrap();
 }

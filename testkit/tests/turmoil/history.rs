@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterEvent, MemberId, MemberStatus};
 
-/// What the nodes of a simulation have seen, in order, and what must hold of it. A failed check shows all of it.
+/// The observations of all nodes in order, and their invariants. A failed check prints the full history.
 #[derive(Clone, Default)]
 pub(crate) struct History(Vec<Entry>);
 
@@ -20,7 +20,7 @@ pub(crate) struct Entry {
 #[derive(Debug, Clone)]
 pub(crate) enum Seen {
     Event(ClusterEvent),
-    /// A grain has answered a call, its activation's `turn`-th.
+    /// A grain replied to a call, in turn number `turn` of its activation.
     Answered {
         grain: String,
         activation: String,
@@ -30,7 +30,7 @@ pub(crate) enum Seen {
     Failed(String),
 }
 
-/// What breaks a rule, and the history.
+/// A description of a violation, followed by the history.
 pub(crate) struct Violation(String);
 
 impl fmt::Debug for Violation {
@@ -63,8 +63,8 @@ impl History {
         Violation(format!("{what}\n{self}"))
     }
 
-    /// FT-1, FT-5: to each node a member that is dead, removed or gone from the topology stays so, until
-    /// `forgotten_after` its removal. No topology has two members at one address.
+    /// FT-1, FT-5: once a node sees a member as dead, removed or gone from the topology, it does so until
+    /// `forgotten_after` has passed since the removal. No topology has two members at one address.
     pub(crate) fn no_member_returns(&self, forgotten_after: Duration) -> Result<(), Violation> {
         let mut views = BTreeMap::<&str, Option<View>>::new();
         for entry in &self.0 {
@@ -72,7 +72,7 @@ impl History {
             let view = views.entry(&entry.by).or_insert_with(|| Some(View::default()));
             match event {
                 ClusterEvent::Started { .. } | ClusterEvent::Rejoined { .. } => *view = Some(View::default()),
-                // Between two lives events of both may come.
+                // Between two node instances, events of both may arrive.
                 ClusterEvent::Fenced { .. } => *view = None,
                 _ => {}
             }
@@ -84,8 +84,8 @@ impl History {
         Ok(())
     }
 
-    /// FT-2: all `observers` know within `limit` that a member has ended, which it has at `since`.
-    pub(crate) fn all_notice_the_end(
+    /// FT-2: all `observers` detect within `limit` that a member stopped at `since`.
+    pub(crate) fn all_detect_failure(
         &self,
         observers: &[String],
         member: MemberId,
@@ -100,13 +100,17 @@ impl History {
         for observer in observers {
             match self.events(observer).find(|(at, event)| *at >= since && knows(event)) {
                 Some((at, _)) if at - since <= limit => {}
-                late => return Err(self.violation(format!("{observer} notices the end of {member}: {late:?}"))),
+                late => {
+                    return Err(
+                        self.violation(format!("{observer} detects the failure of {member} late or never: {late:?}"))
+                    );
+                }
             }
         }
         Ok(())
     }
 
-    /// FT-3: none of these processes was ever declared dead, in any of its lives.
+    /// FT-3: no node instance of these processes was ever declared dead.
     pub(crate) fn no_false_death(&self, healthy: &[String]) -> Result<(), Violation> {
         let mut ids = BTreeSet::new();
         for process in healthy {
@@ -146,7 +150,7 @@ impl History {
         if agree { Ok(()) } else { Err(self.violation(format!("{observers:?} disagree"))) }
     }
 
-    /// FT-6, FT-7: a member was fenced before the topology of another process was without it.
+    /// FT-6, FT-7: a member was fenced before any other process removed it from its topology.
     pub(crate) fn fenced_before_takeover(&self, member: MemberId) -> Result<(), Violation> {
         let fences =
             |entry: &&Entry| matches!(entry.seen, Seen::Event(ClusterEvent::Fenced { member: id, .. }) if id == member);
@@ -191,7 +195,7 @@ const fn is_over(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Dead | MemberStatus::Removed)
 }
 
-/// What one node has made of the others, in one life.
+/// One node instance's view of the other members.
 #[derive(Default)]
 struct View {
     statuses: BTreeMap<MemberId, (Duration, MemberStatus)>,
@@ -215,7 +219,7 @@ impl View {
                     (Some(MemberStatus::Removed), _) => Err("a removed member has changed"),
                     (Some(MemberStatus::Dead), to) if *to != MemberStatus::Removed => Err("a dead member is back"),
                     (Some(_), MemberStatus::Joining) => Err("a known member is joining again"),
-                    (Some(last), _) if *from != Some(last) => Err("a change was not told"),
+                    (Some(last), _) if *from != Some(last) => Err("a status change was not reported"),
                     _ => Ok(()),
                 }
             }
@@ -277,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_return_from_the_dead_is_found() {
+    fn resurrection_is_detected() {
         let life = [(0, status(B, None, Joining)), (1, status(B, Joining, Up)), (2, status(B, Up, Dead))];
         assert!(!returns(&life, 99));
         for then in [status(B, Dead, Up), status(B, None, Joining), status(B, Suspect, Removed)] {
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_false_death_is_found() {
+    fn false_death_is_detected() {
         let started = |by, member| (0, by, ClusterEvent::Started { member });
         for dies in [(1, "a", status(B, Suspect, Dead)), (1, "b", fenced(B))] {
             let history = history([started("a", A), started("b", B), dies]);
@@ -300,17 +304,17 @@ mod tests {
     }
 
     #[test]
-    fn an_unnoticed_end_is_found() {
+    fn missed_failure_is_detected() {
         let history = history([(3, "a", status(B, Suspect, Dead)), (4, "c", topology(&[A]))]);
         let notice = |observers: &[&str], limit| {
             let observers: Vec<_> = observers.iter().map(ToString::to_string).collect();
-            history.all_notice_the_end(&observers, B, Duration::from_secs(2), Duration::from_secs(limit)).is_ok()
+            history.all_detect_failure(&observers, B, Duration::from_secs(2), Duration::from_secs(limit)).is_ok()
         };
         assert!(notice(&["a", "c"], 2) && !notice(&["a", "c"], 1) && !notice(&["a", "d"], 9));
     }
 
     #[test]
-    fn a_disagreement_is_found() {
+    fn disagreement_is_detected() {
         let agree = |last: &[MemberId]| {
             let history = history([(1, "a", topology(&[A, B])), (2, "b", topology(last))]);
             history.all_agree(&["a".into(), "b".into()]).is_ok()
@@ -319,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_takeover_is_found() {
+    fn early_takeover_is_detected() {
         let fenced_at = |at| {
             let fenced = (at, "b", fenced(B));
             let mut events = vec![(1, "a", topology(&[A, B])), (5, "a", topology(&[A])), fenced];
@@ -331,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_answers_twice_is_found() {
+    fn duplicate_reply_is_detected() {
         let answers = |turns: &[(&str, u64)]| {
             let mut history = History::default();
             for (by, turn) in turns {

@@ -1,8 +1,8 @@
-//! Whole nodes in a simulated network and in simulated time: a minute takes a second or two.
+//! Complete nodes on a simulated network and clock: a simulated minute takes a second or two.
 //!
-//! The order in which a node's tasks run and the ids of members are not simulated, so that a run cannot be repeated in
-//! every detail. No test depends on them.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // helpers of tests, too
+//! Task scheduling within a node and member ids are not simulated, so a run is not exactly reproducible. No test
+//! depends on them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod faults;
 mod history;

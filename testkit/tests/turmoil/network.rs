@@ -14,14 +14,14 @@ use tokio::sync::watch;
 use turmoil::Sim;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// As long as sent data may stay unacknowledged in `TcpNetwork`.
-const SILENCE: Duration = Duration::from_secs(5);
+/// How long sent data may stay unacknowledged in `TcpNetwork`.
+const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The network of one simulation. A clone shares it.
+/// The network of one simulation. Clones share it.
 ///
-/// Turmoil sends no segment twice, and refuses a connection whose first segment was dropped; TCP does neither. So cuts
-/// are made here: a connection over a cut hangs and fails after 5 s, also when the cut heals before, and connecting
-/// over a cut waits.
+/// Unlike TCP, Turmoil never retransmits, and refuses a connection whose first segment was dropped. So cuts are
+/// modelled here: an open connection over a cut hangs and fails after 5 s, even if the cut heals earlier, and a new
+/// connection attempt over a cut hangs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TurmoilNetwork(Arc<Mutex<Links>>);
 
@@ -29,9 +29,9 @@ pub(crate) struct TurmoilNetwork(Arc<Mutex<Links>>);
 struct Links {
     /// From, to.
     cut: BTreeSet<(String, String)>,
-    /// Changes when the link between two hosts is cut, in either direction; the lesser name is first.
+    /// Signals when the link between two hosts is cut in either direction. The key has the lesser name first.
     cuts: BTreeMap<(String, String), watch::Sender<()>>,
-    /// Hosts that answer, but whose process is gone.
+    /// Hosts that are up but have no process, and so refuse connections.
     refusing: BTreeSet<String>,
 }
 
@@ -56,13 +56,13 @@ impl TurmoilNetwork {
         }
     }
 
-    /// Ends the process on a host, which refuses connections from now on.
+    /// Kills the process on a host, which then refuses connections.
     pub(crate) fn kill(&self, simulation: &mut Sim<'_>, host: &str) {
         self.links().refusing.insert(host.into());
         simulation.crash(host);
     }
 
-    /// Starts a host again.
+    /// Restarts a host.
     pub(crate) fn bounce(&self, simulation: &mut Sim<'_>, host: &str) {
         self.links().refusing.remove(host);
         simulation.bounce(host);
@@ -92,7 +92,7 @@ impl TurmoilHost {
         let mut cuts = self.network.links().cuts_between(&self.name, peer).subscribe();
         let failure = Box::pin(async move {
             match cuts.changed().await {
-                Ok(()) => tokio::time::sleep(SILENCE).await,
+                Ok(()) => tokio::time::sleep(ACK_TIMEOUT).await,
                 // The simulation is over.
                 Err(_) => std::future::pending().await,
             }
@@ -120,7 +120,7 @@ impl Network for TurmoilHost {
                 (is_cut(&self.name, host) || is_cut(host, &self.name), links.refusing.contains(host))
             };
             if is_cut {
-                // The attempts of TCP outlast the handshake timeout.
+                // TCP's connection retries outlast the handshake timeout.
                 return std::future::pending().await;
             }
             if refuses {
@@ -169,7 +169,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Reader<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.failure.as_mut().poll(context).is_ready() {
-            // Polled no more after an error.
+            // The reader is not polled again after an error.
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Pin::new(&mut self.reader).poll_read(context, buffer)

@@ -13,8 +13,8 @@ use turmoil::Sim;
 use crate::history::{History, Seen};
 use crate::network::TurmoilNetwork;
 
-/// Simulated time for a condition to come true; only a test that fails waits so long.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// In simulated time. Only a failing test waits this long.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 const PORT: u16 = 7000;
 
@@ -32,7 +32,7 @@ struct Shared {
     history: Mutex<History>,
     /// The running process of each host: its name in the history, and its context.
     running: Mutex<BTreeMap<usize, (String, ClusterContext)>>,
-    /// Whether each node calls grains, one after the other.
+    /// Whether each node calls the grains in a loop.
     calling: Mutex<bool>,
     probe: Probe,
 }
@@ -43,16 +43,16 @@ impl World {
         Self::with_latency(nodes, seed, 1, 20)
     }
 
-    /// The same, with the least and the greatest latency of the network in milliseconds.
-    pub(crate) fn with_latency(nodes: usize, seed: u64, least: u64, greatest: u64) -> Self {
+    /// Like [`start`](Self::start), with the minimum and maximum network latency in milliseconds.
+    pub(crate) fn with_latency(nodes: usize, seed: u64, min: u64, max: u64) -> Self {
         let mut builder = turmoil::Builder::new();
         builder
             .rng_seed(seed)
             .enable_random_order()
             .simulation_duration(Duration::from_secs(3600))
             .tick_duration(Duration::from_millis(5))
-            .min_message_latency(Duration::from_millis(least))
-            .max_message_latency(Duration::from_millis(greatest))
+            .min_message_latency(Duration::from_millis(min))
+            .max_message_latency(Duration::from_millis(max))
             .tcp_capacity(1 << 14);
         let (history, running, calling) = Default::default();
         let shared = Arc::new(Shared { history, running, calling, probe: Probe::new() });
@@ -67,7 +67,7 @@ impl World {
         world
     }
 
-    /// Cuts both directions between each of these and each of those.
+    /// Partitions the nodes in `these` from the nodes in `those`, in both directions.
     pub(crate) fn partition(&self, these: &[usize], those: &[usize]) {
         for (one, other) in these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other))) {
             self.cut(one, other);
@@ -84,13 +84,13 @@ impl World {
         self.network.heal(&self.simulation);
     }
 
-    /// Ends a process; its host refuses connections.
+    /// Kills a process; its host refuses connections.
     pub(crate) fn kill(&mut self, number: usize) {
         self.shared.running.lock().unwrap().remove(&number);
         self.network.kill(&mut self.simulation, &host(number));
     }
 
-    /// Ends a process and its host, which does not answer any more.
+    /// Crashes a host, which stops responding.
     pub(crate) fn crash(&mut self, number: usize) {
         self.shared.running.lock().unwrap().remove(&number);
         self.simulation.crash(host(number));
@@ -101,13 +101,13 @@ impl World {
         self.network.bounce(&mut self.simulation, &host(number));
     }
 
-    /// Makes every node call grains, or stop it.
+    /// Starts or stops the call load on every node.
     pub(crate) fn call(&self, calling: bool) {
         *self.shared.calling.lock().unwrap() = calling;
     }
 
-    /// Lets time pass.
-    pub(crate) fn pass(&mut self, time: Duration) {
+    /// Advances the simulation by the given time.
+    pub(crate) fn advance(&mut self, time: Duration) {
         let end = self.now() + time;
         while self.now() < end {
             self.simulation.step().unwrap();
@@ -135,16 +135,16 @@ impl World {
         numbers.iter().map(|number| self.running(*number).expect("it runs").0).collect()
     }
 
-    /// Lets time pass until the condition holds.
+    /// Runs until the condition holds.
     pub(crate) fn eventually(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
-        let deadline = self.now() + PATIENCE;
+        let deadline = self.now() + WAIT_TIMEOUT;
         while !condition(self) {
-            assert!(self.now() < deadline, "never happened: {what}\n{}", self.history());
+            assert!(self.now() < deadline, "timed out waiting until {what}\n{}", self.history());
             self.simulation.step().unwrap();
         }
     }
 
-    /// Lets time pass until the process on a host has seen such an event.
+    /// Runs until the process on a host has seen a matching event.
     pub(crate) fn sees(&mut self, number: usize, what: &str, is_it: impl Fn(&ClusterEvent) -> bool) {
         let name = self.names(&[number]).remove(0);
         self.eventually(&format!("{name} sees: {what}"), |world| {
@@ -152,7 +152,7 @@ impl World {
         });
     }
 
-    /// Lets time pass until these processes hold a member for dead.
+    /// Runs until these processes see a member as dead.
     pub(crate) fn see_dead(&mut self, numbers: &[usize], id: MemberId) {
         for number in numbers {
             self.sees(*number, "a death", |event| {
@@ -162,7 +162,7 @@ impl World {
         }
     }
 
-    /// Whether the process on a host was fenced and has not joined again.
+    /// Whether the process on a host was fenced and has not rejoined.
     pub(crate) fn is_fenced(&self, number: usize) -> bool {
         let Some((name, _)) = self.running(number) else { return false };
         let history = self.shared.history.lock().unwrap();
@@ -174,7 +174,7 @@ impl World {
         last == Some(true)
     }
 
-    /// Lets time pass until the topology of each of these consists of exactly these.
+    /// Runs until each node's topology consists of exactly these nodes.
     pub(crate) fn agree(&mut self, numbers: &[usize]) {
         self.eventually(&format!("{numbers:?} agree"), |world| {
             let running: Option<Vec<_>> = numbers.iter().map(|number| world.running(*number)).collect();
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Lets time pass until these agree, and checks what must hold of every history.
+    /// Runs until these nodes agree, and checks the invariants of every history.
     pub(crate) fn end(&mut self, numbers: &[usize]) -> History {
         self.agree(numbers);
         let history = self.history();
@@ -213,7 +213,7 @@ fn host(number: usize) -> String {
     format!("node{number}")
 }
 
-/// One life of a host, which ends with it. `starts` counts the nodes that it has started: each has a name of its own.
+/// Runs a host's process until the host crashes. `starts` counts the host's node instances, to give each a unique name.
 async fn run(number: usize, starts: Rc<Cell<usize>>, shared: Arc<Shared>, network: TurmoilNetwork) -> turmoil::Result {
     let address = |number| format!("{}:{PORT}", host(number));
     let timing = Timing::lan();
@@ -241,7 +241,7 @@ async fn run(number: usize, starts: Rc<Cell<usize>>, shared: Arc<Shared>, networ
         if !*shared.calling.lock().unwrap() {
             continue;
         }
-        // Each node walks through the same grains by steps of its own.
+        // Each node iterates over the same grains with its own stride.
         turn += number;
         let grain = format!("grain-{}", turn % GRAINS);
         let seen = match context.request::<_, Said>(("test", grain.as_str()), Say::new("hello")).await {

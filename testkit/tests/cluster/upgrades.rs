@@ -1,4 +1,4 @@
-//! What changes in rolling restarts: secrets, certificates, settings and schemas.
+//! Rolling upgrades that change secrets, certificates, settings and schemas.
 
 use gristmill::{
     Certificates, ClusterConfigBuilder, ClusterEvent, GrainContext, GrainError, Kind, SqliteStorage, State,
@@ -32,7 +32,7 @@ fn counter<const SCHEMA: u32, const READS: u32>() -> Kind {
 
 type Program<'a> = &'a dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder;
 
-/// Replaces three members by each program in turn, and calls all grains after each step.
+/// Rolls three members through each configuration in turn, and calls all grains after each step.
 async fn roll(programs: &[Program<'_>]) -> TestCluster {
     let mut cluster = TestCluster::builder().members(0).start().await;
     for (program, sum) in programs.iter().flat_map(|program| [program; 3]).zip(1..) {
@@ -49,7 +49,7 @@ async fn roll(programs: &[Program<'_>]) -> TestCluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn credentials_change_in_two_rolling_restarts() {
+async fn credentials_rotate_in_two_rolling_restarts() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/certificates");
     let certificates = || Certificates::new(folder, "shop.internal");
     let member = |config: ClusterConfigBuilder| config.kind(counter::<1, 1>());
@@ -64,7 +64,7 @@ async fn credentials_change_in_two_rolling_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_schema_read_first_fails_no_call() {
+async fn two_phase_schema_upgrade_fails_no_call() {
     let reads = |config: ClusterConfigBuilder| config.kind(counter::<1, 2>());
     let old = |config: ClusterConfigBuilder| config.kind(counter::<1, 1>());
     let mut cluster = roll(&[&old, &reads, &|config| config.kind(counter::<2, 2>()), &reads]).await;
@@ -73,11 +73,11 @@ async fn a_schema_read_first_fails_no_call() {
         cluster.shutdown(node).await.unwrap();
     }
     let error = CounterClient::new(cluster.member(last).context(), "0").add().await.unwrap_err();
-    assert!(error.to_string().contains("the state has schema 2"), "the schema went down: {error}");
+    assert!(error.to_string().contains("the state has schema 2"), "the stored schema was downgraded: {error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_settings_are_told_while_they_last() {
+async fn settings_mismatch_is_reported_while_it_lasts() {
     let mut cluster = TestCluster::builder().start().await;
     let config = gristmill::ClusterConfig::builder("test").timing(gristmill::Timing::test()).listen("other:0");
     let config = config.network(std::sync::Arc::new(cluster.network().host("other")));
@@ -87,16 +87,16 @@ async fn other_settings_are_told_while_they_last() {
     let _other = gristmill::ClusterActor::start_member(config).await.unwrap();
     let (member, differences) = (cluster.member(0).id(), "window is 16384 there and 7 here".to_owned());
     let warning = format!("{}: {differences}", cluster.member(0).context().address());
-    cluster.eventually("it is told", |_| health.warnings() == [&*warning]).await;
+    cluster.eventually("the warning appears", |_| health.warnings() == [&*warning]).await;
     assert_eq!(health.ready(), Ok(()));
     let event = ClusterEvent::OtherSettings { member, differences };
     while tokio::time::timeout(std::time::Duration::ZERO, events.next()).await.unwrap().unwrap() != event {}
     cluster.shutdown(0).await.unwrap();
-    cluster.eventually("it is over", |_| health.warnings().is_empty()).await;
+    cluster.eventually("the warning is cleared", |_| health.warnings().is_empty()).await;
 }
 
 #[tokio::test]
-async fn state_outlives_each_end_of_a_process() {
+async fn state_survives_stall_shutdown_and_kill() {
     let mut cluster = ProcessCluster::start(3, async |config, folder| {
         config.kind(counter::<1, 1>()).storage(SqliteStorage::open(folder.join("state")).unwrap())
     })

@@ -1,4 +1,4 @@
-//! Reports, drains, and the calls of a member that leaves.
+//! Reports, drains, and the outgoing calls of a leaving member.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,7 @@ async fn say(context: &ClusterContext, grain: impl Into<ClusterIdentity>) -> Res
     context.request(grain, Say::new("hello")).await
 }
 
-/// A call from one node to a grain of another, which goes on until the probe releases it.
+/// Starts a call from one node to a grain on another, which blocks until the probe releases it.
 async fn held(cluster: &TestCluster, probe: &Probe, from: usize, to: usize) -> (ClusterIdentity, JoinHandle<bool>) {
     let name = cluster.owned_by(to, "echo").next().unwrap();
     let grain = context(cluster, from).grain(&name).deadline(Duration::from_secs(600));
@@ -38,7 +38,7 @@ async fn held(cluster: &TestCluster, probe: &Probe, from: usize, to: usize) -> (
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_tells_its_calls_through_a_member() {
+async fn client_reports_its_calls_through_a_member() {
     let (mut cluster, _probe) = start(1).await;
     let client = cluster.add_client().await;
     let (member, client) = (context(&cluster, 0), context(&cluster, client));
@@ -67,7 +67,7 @@ async fn a_report_has_version_pauses_and_events() {
     let newest = cluster.add_member_with(|config| config.version("2.14.1")).await;
     let dead = context(&cluster, 1).address().to_string();
     cluster.crash(1).await;
-    cluster.eventually("the crash is noticed", TestCluster::all_agree).await;
+    cluster.eventually("the crash is detected", TestCluster::all_agree).await;
     advance(Duration::from_millis(900)).await;
     sleep(Duration::from_secs(1)).await;
     let report =
@@ -79,7 +79,7 @@ async fn a_report_has_version_pauses_and_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_owner_tells_of_a_busy_grain() {
+async fn owner_reports_a_busy_grain() {
     let (mut cluster, probe) = start(3).await;
     let (asker, name) = (context(&cluster, 0), cluster.owned_by(1, "echo").next().unwrap());
     assert_eq!((asker.grain_report(&name).await.unwrap().activation, probe.activations(&name)), (None, 0));
@@ -95,7 +95,7 @@ async fn the_owner_tells_of_a_busy_grain() {
     assert_eq!(report.former_owner.map(|it| (it.address, it.has_gone)), Some((asker.address().to_string(), false)));
 
     cluster.crash(1).await;
-    cluster.eventually("the crash is noticed", TestCluster::all_agree).await;
+    cluster.eventually("the crash is detected", TestCluster::all_agree).await;
     let former = asker.grain_report(&name).await.unwrap().former_owner.unwrap();
     assert_eq!((former.address, former.has_died), (report.owner, true));
     assert_eq!(asker.grain_report(("no", "a")).await, Err(ReportError::UnknownKind("no".into())));
@@ -116,20 +116,22 @@ impl Planner for Diary {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_stored_is_told_after_an_end() {
+async fn report_lists_stored_calls_after_deactivation() {
     let cluster = TestCluster::builder().members(1).kind(Diary::kind(|| Diary)).start().await;
     let context = context(&cluster, 0);
     PlannerClient::new(&context, "a").plan().await.unwrap();
     context.operator("oncall").end(("planner", "a")).await.unwrap();
     cluster
-        .eventually("it ends", |it| it.member(0).saw(|it| matches!(it, ClusterEvent::ActivationTerminated { .. })))
+        .eventually("the grain deactivates", |it| {
+            it.member(0).saw(|it| matches!(it, ClusterEvent::ActivationTerminated { .. }))
+        })
         .await;
     let stored = context.grain_report(("planner", "a")).await.unwrap().stored;
     assert!(stored.reminders.iter().map(|it| (&*it.method, it.period)).eq([("plan", 600_000)]));
     assert!(stored.calls.iter().map(|it| (&*it.grain.identity, &*it.method)).eq([("other", "plan")]));
 }
 
-/// The time is simulated. `--bench operating` does the same with sockets.
+/// Runs in simulated time. `--bench operating` does the same over sockets.
 #[tokio::test(start_paused = true)]
 async fn draining_and_hosting_fail_no_call() {
     let (mut cluster, probe) = start(5).await;
@@ -146,7 +148,7 @@ async fn draining_and_hosting_fail_no_call() {
             }
         });
     }
-    // By a client, and by the member itself. The first member is the seed.
+    // Drained first by a client, then by the member itself. Member 0 is the seed.
     for (by, node) in [(5, 2), (0, 0)] {
         let (operator, member) = (context(&cluster, by).operator("oncall").reason("disk"), context(&cluster, node));
         let grains = async || member.report(Wanted::default()).await.grains.values().sum::<u64>();
@@ -160,9 +162,9 @@ async fn draining_and_hosting_fail_no_call() {
         assert_eq!(operator.drain(drained).await.unwrap().id, drained);
         let hosts = operator.host(drained).await.unwrap().id;
         assert!(context(&cluster, by).topology().member(hosts).unwrap().kinds.contains("echo"));
-        let told =
+        let is_drain_command =
             |it: &_| matches!(it, ClusterEvent::Ordered { operation: Operation::Drain, user, .. } if user == "oncall");
-        assert_eq!(cluster.member(node).count(told), 1);
+        assert_eq!(cluster.member(node).count(is_drain_command), 1);
     }
     done.store(true, Ordering::Relaxed);
     callers.join_all().await;
@@ -180,7 +182,7 @@ async fn a_long_call_outlasts_its_members_drain() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_host_stays_and_can_return() {
+async fn last_host_is_not_drained_and_hosting_can_resume() {
     let (mut cluster, _probe) = start(2).await;
     let (first, second) = (context(&cluster, 0), context(&cluster, 1));
     let drained = first.operator("oncall").drain(second.id()).await.unwrap().id;
@@ -247,7 +249,7 @@ async fn draining_all_at_once_leaves_a_host() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_tells_what_it_cut_off() {
+async fn drain_reports_the_grains_it_cut_off() {
     let (cluster, probe) = start(2).await;
     let _call = held(&cluster, &probe, 0, 1).await;
     let operator = context(&cluster, 0).operator("oncall").grace(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! Clients, and the topologies that members send them.
+//! Clients poll members for the topology.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use gristmill_testkit::TestCluster;
 use gristmill_transport::{Acceptor, Handler, IncomingRequest, Local, LocalPeer, Outcome, Peer};
 use prost::Message as _;
 
-/// A member that answers with its topology, unless the client knows it.
+/// A fake member that responds with its topology, unless the client already has it.
 struct Scripted {
     topology: Mutex<Topology>,
     asked: AtomicUsize,
@@ -23,10 +23,10 @@ struct Scripted {
 impl Handler for Scripted {
     fn request(&self, _: &Peer, request: IncomingRequest) {
         self.asked.fetch_add(1, Ordering::SeqCst);
-        let question = request.data.decode::<TopologyRequest>().unwrap();
+        let query = request.data.decode::<TopologyRequest>().unwrap();
         let topology = self.topology.lock().unwrap();
-        let answer = if question.known_hash == topology.content_hash().get() {
-            ClusterTopology { topology_hash: question.known_hash, ..Default::default() }
+        let answer = if query.known_hash == topology.content_hash().get() {
+            ClusterTopology { topology_hash: query.known_hash, ..Default::default() }
         } else {
             ClusterTopology::from(&*topology)
         };
@@ -64,19 +64,19 @@ async fn a_client_follows_one_member() {
         .unwrap();
     let mut events = config.events();
     let (client, context) = ClusterActor::start_client(config).await.unwrap();
-    let patience = tokio::time::Instant::now() + Duration::from_secs(30);
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     let until = async |what: &str, holds: &dyn Fn() -> bool| {
         while !holds() {
-            assert!(tokio::time::Instant::now() < patience, "never: {what}");
+            assert!(tokio::time::Instant::now() < deadline, "timed out waiting until {what}");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    until("it asks ten times", &|| early.asked.load(Ordering::SeqCst) >= 10).await;
-    assert_eq!(late.asked.load(Ordering::SeqCst), 0, "it follows the one that answers");
+    until("the client has polled ten times", &|| early.asked.load(Ordering::SeqCst) >= 10).await;
+    assert_eq!(late.asked.load(Ordering::SeqCst), 0, "the client keeps polling the member that responds");
     assert_eq!((context.topology().members().len(), context.topology().blocked()), (2, &[x.id][..]));
     // The same members, and an empty block list.
     *early.topology.lock().unwrap() = topology(&[&a, &b], &[]).into_inner().unwrap();
-    until("the block ends", &|| context.topology().blocked().is_empty()).await;
+    until("the block expires", &|| context.topology().blocked().is_empty()).await;
     client.shutdown(Shutdown::immediate()).await.unwrap();
     let mut applied = 0;
     loop {
@@ -91,7 +91,7 @@ async fn a_client_follows_one_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_asks_another_member_after_a_crash() {
+async fn client_polls_another_member_after_a_crash() {
     let mut cluster = TestCluster::builder().members(3).start().await;
     let client = cluster.add_client().await;
     for gone in [0, 1] {
@@ -102,7 +102,7 @@ async fn a_client_asks_another_member_after_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_reaches_no_member_is_told() {
+async fn client_reports_isolation_when_no_member_responds() {
     let mut cluster = TestCluster::builder().members(2).start().await;
     let client = cluster.add_client().await;
     let context = cluster.member(client).context().clone();
@@ -111,7 +111,7 @@ async fn a_client_that_reaches_no_member_is_told() {
         cluster.crash(member).await;
     }
     let isolated = |cluster: &TestCluster| cluster.member(client).saw(|event| *event == ClusterEvent::Isolated);
-    cluster.eventually("it is told", isolated).await;
+    cluster.eventually("the client reports isolation", isolated).await;
     assert!(matches!(context.health(), Err(Unhealthy::Isolated(_))), "{:?}", context.health());
     let members = context.members().await.unwrap();
     assert!(members.iter().all(|info| info.status == MemberStatus::Suspect), "{members:?}");

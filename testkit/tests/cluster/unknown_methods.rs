@@ -1,4 +1,4 @@
-//! Calls and reminders for methods that a grain lacks, and the clock that lets a test get there.
+//! Calls and reminders for unknown methods, and clock jumps that make reminders due.
 
 use std::time::{Duration, SystemTime};
 
@@ -36,7 +36,7 @@ async fn start(members: usize) -> TestCluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_lacking_method_has_not_run() {
+async fn only_an_unknown_method_is_reported_as_not_run() {
     let cluster = start(2).await;
     for (member, (method, has_run)) in cluster.running().flat_map(|it| [(it, ("none", false)), (it, ("pass_on", true))])
     {
@@ -50,18 +50,18 @@ async fn only_a_lacking_method_has_not_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_clock_jumps_to_a_reminder() {
+async fn clock_jump_fires_a_due_reminder() {
     let cluster = start(1).await;
     let (context, alarm) = (cluster.member(0).context(), AlarmClient::new(cluster.member(0).context(), "a"));
     alarm.tomorrow(Bell::DAYS_AHEAD.into()).await.unwrap();
     assert_eq!(alarm.days_ahead().await, Ok(0));
     cluster.jump(DAY * 30);
     assert_eq!(alarm.days_ahead().await, Ok(30));
-    cluster.eventually("it has come", |_| context.metrics().unwrap().reminders == 1).await;
+    cluster.eventually("the reminder has fired", |_| context.metrics().unwrap().reminders == 1).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_reminder_is_told_and_rare() {
+async fn unknown_reminder_is_reported_and_retried_with_backoff() {
     let mut cluster = start(1).await;
     AlarmClient::new(cluster.member(0).context(), "a").tomorrow("none".into()).await.unwrap();
     let tries_after = async |cluster: &TestCluster, time| {
@@ -79,7 +79,7 @@ async fn an_unknown_reminder_is_told_and_rare() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_does_not_hide_that_it_ran() {
+async fn error_with_idempotency_key_reports_that_the_call_ran() {
     let cluster = start(1).await;
     let error = AlarmClient::new(cluster.member(0).context(), "a").once("key").pass_on().await.unwrap_err();
     assert!(error.may_have_run() && matches!(error, RequestError::Rejected(_)), "{error}");

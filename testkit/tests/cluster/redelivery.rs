@@ -1,4 +1,4 @@
-//! One-way messages reach the next activation of their grain when the last one has ended.
+//! One-way messages are redelivered to the next activation when their grain deactivates.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,23 +17,23 @@ use tokio::sync::Notify;
 trait Notes {
     #[call(one_way)]
     async fn note(&mut self, number: u64);
-    /// How many notes there are.
+    /// Returns the number of notes.
     async fn count(&mut self) -> Result<u64, GrainError>;
     async fn fail(&mut self) -> Result<(), GrainError>;
-    /// Fails when other messages wait behind this one.
+    /// Fails after a delay, so that other messages queue up behind this one.
     async fn fail_late(&mut self) -> Result<(), GrainError>;
 }
 
-/// What all activations did together.
+/// Observations shared by all activations.
 #[derive(Default)]
-struct Seen {
+struct Observations {
     notes: Mutex<Vec<u64>>,
     activations: AtomicU32,
     /// Activations that have yet to fail.
     failures: AtomicU32,
 }
 
-struct Writer(Arc<Seen>);
+struct Writer(Arc<Observations>);
 
 impl Notes for Writer {
     async fn on_activate(&mut self, _: &GrainContext) -> Result<(), GrainError> {
@@ -59,17 +59,17 @@ impl Notes for Writer {
         panic!("told to")
     }
 
-    /// The same note without a type.
+    /// Receives a note through the untyped API.
     async fn receive(&mut self, call: Call<'_>, _: &GrainContext) -> Result<Reply, GrainError> {
         self.note(call.decode::<u64>()?).await;
         Reply::empty()
     }
 }
 
-/// How a note is sent.
+/// The API through which a note is sent.
 enum Sender {
     Typed(NotesClient),
-    Kept(GrainRef),
+    Reference(GrainRef),
     Context(ClusterContext, String),
 }
 
@@ -77,7 +77,7 @@ impl Sender {
     fn all(context: &ClusterContext, name: &str) -> [Self; 3] {
         [
             Self::Typed(NotesClient::new(context, name)),
-            Self::Kept(context.grain(("notes", name))),
+            Self::Reference(context.grain(("notes", name))),
             Self::Context(context.clone(), name.into()),
         ]
     }
@@ -85,15 +85,15 @@ impl Sender {
     async fn send(&self, number: u64) -> Result<(), RequestError> {
         match self {
             Self::Typed(client) => client.note(number).await,
-            Self::Kept(grain) => grain.notify(number).await,
+            Self::Reference(grain) => grain.notify(number).await,
             Self::Context(context, name) => context.notify(("notes", name), number).await,
         }
     }
 }
 
-/// Two members and a client, and what the grains of the members did.
-async fn start(idle_after: Option<Duration>) -> (TestCluster, Arc<Seen>) {
-    let seen = Arc::new(Seen::default());
+/// Starts two members and a client, and returns the grains' shared observations.
+async fn start(idle_after: Option<Duration>) -> (TestCluster, Arc<Observations>) {
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
     let kind = Writer::kind(move || Writer(Arc::clone(&shared))).idle_after(idle_after);
     let mut cluster = TestCluster::builder().members(2).kind(kind).start().await;
@@ -102,14 +102,14 @@ async fn start(idle_after: Option<Duration>) -> (TestCluster, Arc<Seen>) {
 }
 
 /// Waits until no grain is active.
-async fn ends(cluster: &TestCluster) {
+async fn all_deactivated(cluster: &TestCluster) {
     let active = |node: usize| cluster.member(node).context().metrics().unwrap().activations;
-    cluster.eventually("the grain ends", |_| active(0) + active(1) == 0).await;
+    cluster.eventually("the grain deactivates", |_| active(0) + active(1) == 0).await;
 }
 
-impl Seen {
-    /// Waits for so many notes, which have to be in order.
-    async fn has(&self, cluster: &TestCluster, count: u64) {
+impl Observations {
+    /// Waits for `count` notes, and checks their order.
+    async fn expect_in_order(&self, cluster: &TestCluster, count: u64) {
         assert_eq!(self.take(cluster, count).await, (0..count).collect::<Vec<_>>());
     }
 
@@ -121,7 +121,7 @@ impl Seen {
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_reach_a_grain_after_any_pause() {
+async fn one_way_messages_reactivate_an_idle_grain() {
     let (cluster, seen) = start(Some(Duration::from_millis(50))).await;
     for (node, owner) in [(0, 0), (0, 1), (2, 0), (2, 1)] {
         let name = cluster.owned_by(owner, "notes").next().unwrap().identity;
@@ -131,10 +131,10 @@ async fn notices_reach_a_grain_after_any_pause() {
                 sender.send(number).await.unwrap();
                 let noted = |_: &TestCluster| seen.notes.lock().unwrap().len() as u64 > number;
                 cluster.eventually("it arrives", noted).await;
-                ends(&cluster).await;
+                all_deactivated(&cluster).await;
             }
-            seen.has(&cluster, 10).await;
-            assert_eq!(seen.activations.load(Ordering::SeqCst) - before, 10, "the grain had ended each time");
+            seen.expect_in_order(&cluster, 10).await;
+            assert_eq!(seen.activations.load(Ordering::SeqCst) - before, 10, "the grain was deactivated each time");
         }
     }
     for node in [0, 1] {
@@ -143,7 +143,7 @@ async fn notices_reach_a_grain_after_any_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_keep_their_order_while_activations_end() {
+async fn one_way_messages_keep_order_across_deactivations() {
     let (cluster, seen) = start(None).await;
     for (node, owner) in [(0, 0), (0, 1), (2, 0), (2, 1)] {
         let name = cluster.owned_by(owner, "notes").next().unwrap().identity;
@@ -153,23 +153,23 @@ async fn notices_keep_their_order_while_activations_end() {
                 sender.send(number).await.unwrap();
                 match number % 20 {
                     7 => grain.deactivate().await.unwrap(),
-                    // Later messages wait behind those that it leaves.
+                    // Later messages queue behind those that the failed activation leaves.
                     14 => drop(NotesClient::new(cluster.member(owner).context(), &name).fail().await),
                     _ => {}
                 }
             }
-            seen.has(&cluster, 300).await;
+            seen.expect_in_order(&cluster, 300).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_refused_while_a_grain_ends_stay_last() {
+async fn messages_rejected_during_a_drain_stay_last() {
     let (cluster, seen) = start(None).await;
     let name = cluster.owned_by(0, "notes").next().unwrap().identity;
     let notes = NotesClient::new(cluster.member(2).context(), &name);
     notes.note(0).await.unwrap();
-    // Time stands still while anything is on its way.
+    // The paused clock does not advance while a message is in flight.
     let arrives = || tokio::time::sleep(Duration::from_millis(20));
     let send = async {
         arrives().await;
@@ -177,16 +177,16 @@ async fn notices_refused_while_a_grain_ends_stay_last() {
         arrives().await;
         cluster.member(0).context().grain(("notes", &name)).deactivate().await.unwrap();
         arrives().await;
-        // The grain takes no more, and fails before it handles the first.
+        // The draining grain accepts no more messages, and fails before it handles the queued one.
         notes.note(2).await.unwrap();
     };
     let (failed, ()) = tokio::join!(notes.fail_late(), send);
     assert!(failed.is_err(), "{failed:?}");
-    seen.has(&cluster, 3).await;
+    seen.expect_in_order(&cluster, 3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_come_behind_earlier_notices() {
+async fn calls_follow_earlier_one_way_messages() {
     let (cluster, seen) = start(Some(Duration::from_millis(50))).await;
     for (node, owner) in [(0, 0), (0, 1), (2, 0), (2, 1)] {
         let name = cluster.owned_by(owner, "notes").next().unwrap().identity;
@@ -194,14 +194,14 @@ async fn calls_come_behind_earlier_notices() {
         for number in 0..10 {
             notes.note(number).await.unwrap();
             assert_eq!(notes.count().await, Ok(number + 1));
-            ends(&cluster).await;
+            all_deactivated(&cluster).await;
         }
-        seen.has(&cluster, 10).await;
+        seen.expect_in_order(&cluster, 10).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_follow_a_grain_that_moves() {
+async fn one_way_messages_follow_a_grain_that_moves() {
     let (mut cluster, seen) = start(None).await;
     let name = cluster.owned_by(0, "notes").next().unwrap().identity;
     for sender in Sender::all(&cluster.member(2).context().clone(), &name) {
@@ -226,31 +226,31 @@ async fn notices_follow_a_grain_that_moves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_activation_loses_no_notice() {
+async fn failed_activation_loses_no_one_way_message() {
     let (cluster, seen) = start(Some(Duration::from_millis(50))).await;
     let name = cluster.owned_by(0, "notes").next().unwrap().identity;
-    // The call begins the activation, for which the notice waits, too.
+    // The call triggers the activation, and the one-way message waits for it too.
     seen.failures.store(1, Ordering::SeqCst);
     let notes = NotesClient::new(cluster.member(0).context(), &name);
     let (called, told) = tokio::join!(notes.count(), notes.note(0));
     assert!(called.is_err(), "{called:?}");
     assert_eq!(told, Ok(()));
-    seen.has(&cluster, 1).await;
-    // A client knows an activation that has ended, and the next one fails.
+    seen.expect_in_order(&cluster, 1).await;
+    // The client has cached a stopped activation, and the next activation fails.
     for sender in Sender::all(cluster.member(2).context(), &name) {
         sender.send(0).await.unwrap();
         cluster.eventually("it arrives", |_| !seen.notes.lock().unwrap().is_empty()).await;
-        ends(&cluster).await;
+        all_deactivated(&cluster).await;
         seen.failures.store(1, Ordering::SeqCst);
         sender.send(1).await.unwrap();
-        seen.has(&cluster, 2).await;
+        seen.expect_in_order(&cluster, 2).await;
     }
 }
 
-/// Ends after each message whose number is a multiple of this, and leaves the others in its mailbox.
-struct Quitter(Arc<Seen>, u64);
+/// Stops after each message whose number is a multiple of the second field, leaving the rest in its mailbox.
+struct StoppingActor(Arc<Observations>, u64);
 
-impl Actor for Quitter {
+impl Actor for StoppingActor {
     type Msg = HostedCall;
     type State = ();
     type Arguments = Arc<GrainContext>;
@@ -277,34 +277,34 @@ impl Actor for Quitter {
 }
 
 #[tokio::test(start_paused = true)]
-async fn actors_leave_notices_to_the_next_activation() {
-    let seen = Arc::new(Seen::default());
+async fn stopped_actor_leaves_messages_to_the_next_activation() {
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
-    let kind = Kind::actor("quitter", move || Quitter(Arc::clone(&shared), 1));
+    let kind = Kind::actor("quitter", move || StoppingActor(Arc::clone(&shared), 1));
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
     for owner in [0, 1] {
         let grain = cluster.member(0).context().grain(cluster.owned_by(owner, "quitter").next().unwrap());
         for number in 0..10 {
             grain.notify::<u64>(number).await.unwrap();
         }
-        seen.has(&cluster, 10).await;
+        seen.expect_in_order(&cluster, 10).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn notices_left_by_actors_keep_their_order() {
-    let seen = Arc::new(Seen::default());
+async fn messages_left_by_actors_keep_their_order() {
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
-    let kind = Kind::actor("quitter", move || Quitter(Arc::clone(&shared), 100));
+    let kind = Kind::actor("quitter", move || StoppingActor(Arc::clone(&shared), 100));
     let cluster = TestCluster::builder().members(1).kind(kind).start().await;
     let grain = cluster.member(0).context().grain(("quitter", "a"));
     for number in 0..900 {
         grain.notify::<u64>(number).await.unwrap();
     }
-    seen.has(&cluster, 900).await;
+    seen.expect_in_order(&cluster, 900).await;
 }
 
-/// The steps of [`an_actor_that_fails_during_a_delivery_keeps_order`], in their order.
+/// The steps of [`an_actor_that_fails_during_a_delivery_keeps_order`], in order.
 static ALL_SENT: Notify = Notify::const_new();
 static DELIVERING: Notify = Notify::const_new();
 static FAILED: Notify = Notify::const_new();
@@ -320,7 +320,7 @@ impl From<HostedCall> for Delayed {
         // Five notes go to the first activation. The seventh conversion is that of note 2 for the second one.
         if CONVERTED.fetch_add(1, Ordering::SeqCst) == 6 {
             DELIVERING.notify_one();
-            // The limit is reached if the end of the activation waits for this delivery, as it should.
+            // This times out if deactivation waits for the delivery, which is the correct behaviour.
             let failed = tokio::time::timeout(Duration::from_millis(300), FAILED.notified());
             drop(tokio::task::block_in_place(|| Handle::current().block_on(failed)));
         }
@@ -329,7 +329,7 @@ impl From<HostedCall> for Delayed {
 }
 
 /// Fails after notes 0 and 1.
-struct Failing(Arc<Seen>);
+struct Failing(Arc<Observations>);
 
 impl Actor for Failing {
     type Msg = Delayed;
@@ -351,7 +351,7 @@ impl Actor for Failing {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_actor_that_fails_during_a_delivery_keeps_order() {
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
     let kind = Kind::actor("failing", move || Failing(Arc::clone(&shared)));
     let cluster = TestCluster::builder().members(1).kind(kind).start().await;
@@ -363,16 +363,16 @@ async fn an_actor_that_fails_during_a_delivery_keeps_order() {
     ALL_SENT.notify_one();
     cluster.eventually("the second activation runs", |_| seen.notes.lock().unwrap().len() >= 2).await;
     cluster
-        .eventually("it has ended", |_| {
+        .eventually("the activation has stopped", |_| {
             context.metrics().unwrap().activations == 0 || seen.notes.lock().unwrap().len() > 2
         })
         .await;
     FAILED.notify_one();
-    seen.has(&cluster, 5).await;
+    seen.expect_in_order(&cluster, 5).await;
 }
 
-/// Kills itself after each note, and its first activation while it starts.
-struct Killed(Arc<Seen>);
+/// Kills itself after each note. Its first activation kills itself during startup.
+struct Killed(Arc<Observations>);
 
 impl Actor for Killed {
     type Msg = HostedCall;
@@ -407,8 +407,8 @@ impl Actor for Killed {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_actor_leaves_notices_to_the_next_activation() {
-    let seen = Arc::new(Seen::default());
+async fn killed_actor_leaves_messages_to_the_next_activation() {
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
     let kind = Kind::actor("killed", move || Killed(Arc::clone(&shared)));
     let cluster = TestCluster::builder().members(1).kind(kind).start().await;
@@ -416,11 +416,11 @@ async fn a_killed_actor_leaves_notices_to_the_next_activation() {
     for number in 0..10 {
         grain.notify::<u64>(number).await.unwrap();
     }
-    seen.has(&cluster, 10).await;
+    seen.expect_in_order(&cluster, 10).await;
 }
 
 /// Drains itself, and drops each message unopened.
-struct Ignoring(Arc<Seen>);
+struct Ignoring(Arc<Observations>);
 
 impl Actor for Ignoring {
     type Msg = HostedCall;
@@ -444,8 +444,8 @@ impl Actor for Ignoring {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_notice_that_an_actor_drops_is_not_delivered_again() {
-    let seen = Arc::new(Seen::default());
+async fn message_dropped_by_an_actor_is_not_redelivered() {
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
     let kind = Kind::actor("ignoring", move || Ignoring(Arc::clone(&shared)));
     let cluster = TestCluster::builder().members(1).kind(kind).start().await;
@@ -462,7 +462,7 @@ async fn a_task_keeps_the_order_of_concurrent_messages() {
         for calls in [0, 1, 2] {
             let context = cluster.member(node).context();
             let name = cluster.owned_by(owner, "notes").nth(calls as usize).unwrap().identity;
-            // The second time, the first activation has ended, which refuses calls and passes notices on.
+            // In the second round the first activation has stopped, so it rejects calls and forwards one-way messages.
             for _ in 0..if calls == 2 { 1 } else { 2 } {
                 let grain = context.grain(("notes", &name));
                 let send = async |number: u64| match calls {
@@ -472,8 +472,8 @@ async fn a_task_keeps_the_order_of_concurrent_messages() {
                     _ => context.request::<_, ()>(("notes", &name), number).await,
                 };
                 join_all((0..500).map(send)).await.into_iter().for_each(|sent| sent.unwrap());
-                seen.has(&cluster, 500).await;
-                ends(&cluster).await;
+                seen.expect_in_order(&cluster, 500).await;
+                all_deactivated(&cluster).await;
             }
         }
     }
@@ -481,7 +481,7 @@ async fn a_task_keeps_the_order_of_concurrent_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn a_grain_may_stop_while_it_activates() {
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(Observations::default());
     let shared = Arc::clone(&seen);
     let kind = Kind::new("brief", move || Brief(Arc::clone(&shared)));
     let cluster = TestCluster::builder().members(2).kind(kind).start().await;
@@ -489,15 +489,15 @@ async fn a_grain_may_stop_while_it_activates() {
         let identity = cluster.owned_by(owner, "brief").next().unwrap();
         for number in 0..3_u64 {
             let () = cluster.member(0).context().request(&identity, number).await.unwrap();
-            ends(&cluster).await;
+            all_deactivated(&cluster).await;
         }
         assert_eq!(seen.activations.swap(0, Ordering::SeqCst), 3);
-        seen.has(&cluster, 3).await;
+        seen.expect_in_order(&cluster, 3).await;
     }
 }
 
 /// Handles one message in each activation.
-struct Brief(Arc<Seen>);
+struct Brief(Arc<Observations>);
 
 impl Grain for Brief {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
