@@ -1,10 +1,15 @@
 //! Rolling upgrades that change secrets, certificates, settings and schemas.
 
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
 use gristmill::{
-    Certificates, ClusterConfigBuilder, ClusterEvent, GrainContext, GrainError, Kind, SqliteStorage, State,
-    TransportConfig,
+    Certificates, ClusterConfigBuilder, ClusterContext, ClusterEvent, GrainContext, GrainError, Kind, SqliteStorage,
+    State, TransportConfig,
 };
 use gristmill_testkit::{ProcessCluster, TestCluster};
+use tokio::time::{sleep, timeout};
 
 #[gristmill::grain]
 trait Counter {
@@ -90,18 +95,35 @@ async fn settings_mismatch_is_reported_while_it_lasts() {
     cluster.eventually("the warning appears", |_| health.warnings() == [&*warning]).await;
     assert_eq!(health.ready(), Ok(()));
     let event = ClusterEvent::OtherSettings { member, differences };
-    while tokio::time::timeout(std::time::Duration::ZERO, events.next()).await.unwrap().unwrap() != event {}
+    while timeout(Duration::ZERO, events.next()).await.unwrap().unwrap() != event {}
     cluster.shutdown(0).await.unwrap();
     cluster.eventually("the warning is cleared", |_| health.warnings().is_empty()).await;
 }
 
+/// Runs in each member process, and creates a file in `settled/` once the member counts all three for the majority.
+async fn report_settled(context: ClusterContext, folder: &Path) {
+    while !context.metrics().is_ok_and(|metrics| metrics.settled_members == 3) {
+        sleep(Duration::from_millis(10)).await;
+    }
+    let folder = folder.join("settled");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join(std::process::id().to_string()), "").unwrap();
+}
+
 #[tokio::test]
 async fn state_survives_stall_shutdown_and_kill() {
-    let mut cluster = ProcessCluster::start(3, async |config, folder| {
+    let configure = async |config: ClusterConfigBuilder, folder: &Path| {
         config.kind(counter::<1, 1>()).storage(SqliteStorage::open(folder.join("state")).unwrap())
-    })
-    .await;
-    let counter = CounterClient::new(cluster.context(), "a").deadline(std::time::Duration::from_secs(60));
+    };
+    let mut cluster = ProcessCluster::start_with(3, configure, report_settled).await;
+    // A stall before all members have settled may leave the other two without a majority.
+    let all_settled = async {
+        while fs::read_dir(cluster.folder().join("settled")).map_or(0, Iterator::count) < 3 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), all_settled).await.expect("the members have not settled");
+    let counter = CounterClient::new(cluster.context(), "a").deadline(Duration::from_secs(60));
     assert_eq!(counter.add().await, Ok(1));
     let stalled = cluster.owner(("counter", "a"));
     cluster.stall(stalled);
