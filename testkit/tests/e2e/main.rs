@@ -88,10 +88,10 @@ fn health_checks_survive_file_descriptor_exhaustion() {
     member.args(["-c", r#"ulimit -n 40; exec "$0""#, env!("CARGO_BIN_EXE_shop")]);
     member.env("LISTEN", "127.0.0.1:0").env("HEALTH", &address);
     let member = Node::launch(member, &[]);
-    let is_alive = || {
+    let passes = |path: &str| {
         let mut answer = String::new();
         let mut socket = TcpStream::connect(&address).ok()?;
-        socket.write_all(b"GET /alive HTTP/1.1\r\n\r\n").ok()?;
+        socket.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).ok()?;
         socket.read_to_string(&mut answer).ok()?;
         answer.starts_with("HTTP/1.1 200").then_some(())
     };
@@ -102,13 +102,14 @@ fn health_checks_survive_file_descriptor_exhaustion() {
             std::thread::sleep(Duration::from_millis(10));
         }
     };
-    wait_for("alive", &|| is_alive().is_some());
+    // A member is alive before it has opened its own listener, which needs a file descriptor too.
+    wait_for("ready", &|| passes("/ready").is_some());
     let silent: Vec<_> = (0..50).map(|_| TcpStream::connect(&address).unwrap()).collect();
     wait_for("out of file descriptors", &|| {
         member.lines().iter().any(|line| line.contains("cannot accept health checks"))
     });
     drop(silent);
-    wait_for("alive again", &|| is_alive().is_some());
+    wait_for("alive again", &|| passes("/alive").is_some());
 }
 
 // proves MG-2.2, MG-3.1, VA-3.2, VA-3.5: fault 1
