@@ -124,7 +124,10 @@ fn a_jump_of_the_wall_clock_changes_nothing() {
         agree(&[&first, &second, &third]);
         let clock = |node: &Node| node.ask("clock").unwrap().parse::<i64>().unwrap();
         for (by, seconds) in [("+3600", 3600), ("-3600", -3600), ("+0", 0)] {
-            std::fs::write(&file, by).unwrap();
+            // Replaced atomically, because libfaketime reads the file on every clock access.
+            let next = file.with_extension("next");
+            std::fs::write(&next, by).unwrap();
+            std::fs::rename(&next, &file).unwrap();
             let ahead = clock(&third) - clock(&first);
             assert!((ahead - seconds).abs() < 60, "the clock does not jump: {ahead}");
             std::thread::sleep(Duration::from_secs(1));
