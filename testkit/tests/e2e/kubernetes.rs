@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -107,7 +108,11 @@ impl<'a> Platform<'a> {
         let service = self.manifest.service["metadata"]["name"].as_str().unwrap();
         let published = self.pods.iter().filter(|pod| pod.is_ready || self.manifest.publishes_all());
         let lines = published.map(|pod| format!("{} {service} {}.{service}\n", lab::address(pod.host), pod.name));
-        fs::write(&self.names, format!("127.0.0.1 localhost\n{}", lines.collect::<String>())).unwrap();
+        let hosts = format!("127.0.0.1 localhost\n{}#", lines.collect::<String>());
+        // Pods must never see an empty file, and a bind mount does not follow a rename. So the file is overwritten in
+        // place, and padded to a constant length.
+        let mut file = fs::File::options().write(true).create(true).truncate(false).open(&self.names).unwrap();
+        file.write_all(format!("{hosts:<511}\n").as_bytes()).unwrap();
     }
 
     /// Runs one of the manifest's probes, as the kubelet does.
