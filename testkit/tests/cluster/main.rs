@@ -13,6 +13,7 @@ mod membership;
 mod operations;
 mod order;
 mod placement;
+mod real_time;
 mod redelivery;
 mod requests;
 mod superseding;

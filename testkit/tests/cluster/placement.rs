@@ -40,7 +40,7 @@ async fn all_members_compute_the_same_owners() {
 // proves VA-1.5
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owners_are_updated_before_the_topology_event() {
-    let mut cluster = TestCluster::builder().kind(Probe::new().kind("test")).start().await;
+    let mut cluster = super::real_time::builder().kind(Probe::new().kind("test")).start().await;
     let context = cluster.member(0).context().clone();
     let mut events = context.events();
     let watcher = tokio::spawn(async move {
@@ -203,7 +203,7 @@ async fn epochs_order_the_activations_of_an_identity() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_identity_has_two_activations() {
     let probe = Probe::new();
-    let mut cluster = TestCluster::builder().members(2).kind(probe.kind("test")).start().await;
+    let mut cluster = super::real_time::builder().members(2).kind(probe.kind("test")).start().await;
     let callers: Vec<_> = (0..8)
         .map(|caller| {
             let context = cluster.member(caller % 2).context().clone();

@@ -330,7 +330,7 @@ async fn grains_call_each_other_across_members() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_call_runs_once_while_grains_stop() {
     let probe = Probe::new();
-    let cluster = TestCluster::builder().members(2).kind(probe.kind("test")).start().await;
+    let cluster = super::real_time::builder().members(2).kind(probe.kind("test")).start().await;
     for owner in [0, 1] {
         let identity = cluster.owned_by(owner, "test").next().unwrap();
         let callers: Vec<_> = (0..20)
