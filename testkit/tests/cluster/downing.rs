@@ -47,7 +47,9 @@ async fn a_minority_stops_before_the_majority_takes_over() {
         assert_ne!(said.member, id.to_string());
         assert_eq!(probe.most_alive(grain.clone()), 1, "activations at once");
     }
-    let majority = [0, 1].map(|node| cluster.member(node).id());
+    let mut majority = [0, 1].map(|node| cluster.member(node).id());
+    // Members that start within the same millisecond have ids in random order.
+    majority.sort_unstable();
     let reason = |event: &ClusterEvent| {
         matches!(event, ClusterEvent::Fenced { member, reason: FenceReason::Partition(fence) }
         if *member == id && fence.members.len() == 3 && fence.unreachable == majority)
