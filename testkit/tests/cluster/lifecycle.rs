@@ -317,7 +317,9 @@ async fn an_abandoned_start_leaves_nothing_behind() {
 async fn start_and_shutdown_emit_one_event_each() {
     let mut cluster = TestCluster::builder().members(2).start().await;
     for node in cluster.running() {
-        assert_eq!(node.count(|event| *event == ClusterEvent::Started { member: node.id() }), 1);
+        let started = |event: &ClusterEvent| *event == ClusterEvent::Started { member: node.id() };
+        cluster.eventually("the start is recorded", |_| node.saw(started)).await;
+        assert_eq!(node.count(started), 1);
         let topology = node.context().topology();
         assert!(topology.members().iter().all(|member| member.kinds.iter().any(|kind| kind.as_str() == "topic")));
     }
