@@ -146,10 +146,10 @@ async fn member_rejoins_after_learning_of_its_death() {
     cluster.eventually("all members agree", |cluster| cluster.member(node).id() != old && cluster.all_agree()).await;
     let node = cluster.member(node);
     let order = [
-        position(
-            node,
-            |event| matches!(event, ClusterEvent::Fenced { member, reason: FenceReason::DeclaredDead { .. } } if *member == old),
-        ),
+        position(node, |event| match event {
+            ClusterEvent::Fenced { member, reason: FenceReason::DeclaredDead { .. } } => *member == old,
+            _ => false,
+        }),
         position(node, |event| *event == ClusterEvent::Rejoined { old, new: node.id() }),
     ];
     assert!(order.is_sorted());

@@ -107,7 +107,10 @@ async fn every_member_reports_topology_consensus() {
     cluster.eventually("all members agree", TestCluster::all_agree).await;
     for node in cluster.running() {
         let context = node.context().clone();
-        let reached = move |event: &ClusterEvent| matches!(event, ClusterEvent::TopologyConsensusReached { hash, .. } if *hash == context.topology().hash());
+        let reached = move |event: &ClusterEvent| match event {
+            ClusterEvent::TopologyConsensusReached { hash, .. } => *hash == context.topology().hash(),
+            _ => false,
+        };
         cluster.eventually("the consensus is reported", |_| node.saw(&reached)).await;
         let took =
             |event| if let ClusterEvent::TopologyConsensusReached { after, .. } = event { Some(after) } else { None };

@@ -174,7 +174,10 @@ async fn a_shutdown_deactivates_the_grains() {
     cluster.shutdown(1).await.unwrap();
     assert_eq!(probe.alive(&identity), 0);
     assert_eq!(probe.deactivations(&identity).len(), 1);
-    let end = |event: &ClusterEvent| matches!(event, ClusterEvent::ActivationTerminated { identity: ended, .. } if **ended == identity);
+    let end = |event: &ClusterEvent| match event {
+        ClusterEvent::ActivationTerminated { identity: ended, .. } => **ended == identity,
+        _ => false,
+    };
     cluster.eventually("the other member sees it", |cluster| cluster.member(0).count(end) == 1).await;
     let said: Said = cluster.member(0).context().request(&identity, Say::new("")).await.unwrap();
     assert_eq!(said.member, cluster.member(0).id().to_string());

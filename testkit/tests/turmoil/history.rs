@@ -64,7 +64,7 @@ impl History {
     }
 
     /// FT-1, FT-5: once a node sees a member as dead, removed or gone from the topology, it does so until
-    /// `forgotten_after` has passed since the removal. No topology has two members at one address.
+    /// `forgotten_after` has passed since the removal.
     pub(crate) fn no_member_returns(&self, forgotten_after: Duration) -> Result<(), Violation> {
         let mut views = BTreeMap::<&str, Option<View>>::new();
         for entry in &self.0 {
