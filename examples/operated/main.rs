@@ -52,14 +52,14 @@ async fn show() -> Result<(), Failure> {
     }
     let (context, page) = start(false, &seed).await?;
     tokio::spawn(customers(context.clone()));
-    headline(&page, "All is well.").await?;
+    headline(&page, "The cluster is healthy.").await?;
 
     let (operator, member) = (context.operator("example"), context.owner(("account", "alice")).ok_or("no owner")?);
     println!("{:?}", operator.plan_drain(member.id).await?);
     let drained = operator.drain(member.id).await?;
-    headline(&page, &format!("All is well. {} is drained.", member.address)).await?;
+    headline(&page, &format!("The cluster is healthy. {} is drained.", member.address)).await?;
     operator.host(drained.id).await?;
-    headline(&page, "All is well.").await?;
+    headline(&page, "The cluster is healthy.").await?;
 
     let (ready, metrics) = (get(&page, "readyz")?, get(&page, "metrics")?);
     let calls: Vec<_> =

@@ -95,18 +95,18 @@ fn the_documented_bounds_are_those_of_the_code() {
     };
     let expected: [(&str, &[usize]); 23] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
-        ("calls without answer on one connection", &[transport.window]),
+        ("calls in flight on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
         ("a frame", &[transport.frame_limit]),
-        ("a peer that takes no bytes", &[usize::try_from(transport.stall_timeout.as_secs()).unwrap()]),
-        ("accepted sockets", &[transport.max_handshakes, transport.max_connections]),
-        ("messages of peers waiting for one system actor", &[crate::node::PLACES]),
-        ("messages whose grain has ended", &[Backlog::MESSAGES, Backlog::BYTES]),
+        ("a peer that accepts no data", &[usize::try_from(transport.stall_timeout.as_secs()).unwrap()]),
+        ("inbound handshakes", &[transport.max_handshakes, transport.max_connections]),
+        ("messages from peers queued", &[crate::node::PLACES]),
+        ("messages waiting on one node", &[Backlog::MESSAGES, Backlog::BYTES]),
         ("activations of one node", &[activations.max_activations, activations.max_waiters]),
-        ("lookups under way", &[lookups.max_lookups, lookups.max_waiters]),
+        ("lookups in flight", &[lookups.max_lookups, lookups.max_waiters]),
         ("the state of a grain", &[config.settings.max_state_size]),
         ("turns of a grain that wait", &[turns, bytes]),
-        ("calls that a turn sends", &[calls, crate::grain::durable::turn::BYTES, key]),
+        ("durable calls sent by one turn", &[calls, crate::grain::durable::turn::BYTES, key]),
         ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::KEY]),
         ("grains on a page", &[crate::persistence::query::PAGE]),
         ("durable calls that wait", &[together]),
@@ -117,7 +117,7 @@ fn the_documented_bounds_are_those_of_the_code() {
         ),
         ("messages in a subscriber's stream", &[crate::system::topic::SUBSCRIBER_BUFFER]),
         ("events that a subscriber", &[DEFAULT_EVENT_BUFFER]),
-        ("members remembered", &[config.settings.timing.membership.max_members]),
+        ("known members", &[config.settings.timing.membership.max_members]),
         (
             "keys of a member in gossip",
             &[
@@ -128,8 +128,8 @@ fn the_documented_bounds_are_those_of_the_code() {
         ),
         ("updates that a gossip subscriber", &[crate::system::gossip::UPDATES]),
     ];
-    let semantics = include_str!("../../../semantics.md");
-    let (_, bounds) = semantics.split_once("## Bounds").unwrap();
+    let semantics = include_str!("../../../configuration.md");
+    let (_, bounds) = semantics.split_once("## Limits").unwrap();
     let rows: Vec<&str> = bounds.lines().skip(4).take_while(|line| line.starts_with("| ")).collect();
     assert_eq!(rows.len(), expected.len());
     for (row, (what, values)) in rows.into_iter().zip(expected) {
