@@ -118,9 +118,7 @@ on_each_database!(all_agrees_after_kills_and_schema_changes);
 
 async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
     database.run("CREATE TABLE tickets (ticket BIGINT UNIQUE, buyer TEXT, bills INT DEFAULT 0)").await;
-    // No outgoing connection takes a port of this address while its member restarts.
-    let host = if cfg!(target_os = "linux") { "127.0.0.2" } else { "127.0.0.1" };
-    let seeds = [(); 3].map(|()| format!("{host}:{}", free_port()));
+    let seeds = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut members = seeds.each_ref().map(|listen| Process::start(database, listen, &seeds));
     let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).seeds(seeds.clone());
     let (_client, context) =

@@ -1,14 +1,16 @@
 //! A PostgreSQL server and a pooler for the tests, from the packages of the system.
 
-use std::net::TcpListener;
+use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use gristmill::PostgresStorage;
+use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 
 use crate::Folder;
@@ -46,8 +48,23 @@ fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
     command
 }
 
+/// Returns a port that stays free until its server starts, and while that server restarts.
+///
+/// The kernel may give an ephemeral port to any other socket as soon as it is released, so this one is below that
+/// range. A counter keeps concurrent tests apart, and its start depends on the process.
 pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    const PORTS: Range<u16> = 10_000..32_000;
+    static TRIED: AtomicUsize = AtomicUsize::new(0);
+    let next = |_| {
+        let offset = std::process::id() as usize * 101 + TRIED.fetch_add(1, Ordering::Relaxed);
+        PORTS.start + u16::try_from(offset % PORTS.len()).unwrap()
+    };
+    // The socket does not listen, so a copy in a child that another test has just forked cannot block the server.
+    let is_free = |port: &u16| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], *port).into())).is_ok()
+    };
+    PORTS.map(next).find(is_free).expect("no port is free")
 }
 
 /// Ends it in order: PostgreSQL ends the processes of its connections, too.
