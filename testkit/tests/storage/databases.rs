@@ -343,11 +343,8 @@ async fn the_host_that_takes_writes_is_found() {
     let url = format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", one.port, other.port);
     let storage = PostgresStorage::connect(&url).await.unwrap();
     save(&storage, "a").await.unwrap();
-    let become_read_only = async |server: &Server, value: &str| {
-        let admin = server.session("postgres").await;
-        admin.batch_execute(&format!("ALTER SYSTEM SET default_transaction_read_only = {value}")).await.unwrap();
-        admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
-    };
+    let become_read_only =
+        async |server: &Server, value| server.configure("default_transaction_read_only", value).await;
     become_read_only(&one, "on").await;
     save_at_last(&storage, "b").await;
     become_read_only(&other, "on").await;

@@ -167,6 +167,19 @@ impl Server {
         self.wait_until_up().await;
     }
 
+    /// Changes a setting of the server, and waits until every process has been signalled to reload it.
+    pub(crate) async fn configure(&self, setting: &str, value: &str) {
+        let admin = self.session("postgres").await;
+        admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
+        admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+        // The postmaster reloads, and signals its children, before it accepts the next connection.
+        let (deadline, is_set) = (Instant::now() + Duration::from_secs(60), "SELECT WHERE current_setting($1) = $2");
+        while self.session("postgres").await.query(is_set, &[&setting, &value]).await.unwrap().is_empty() {
+            assert!(Instant::now() < deadline, "the server does not reload {setting}");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
     /// Creates a database with these settings.
     pub(crate) async fn create(&self, name: &str, settings: &str) -> String {
         let admin = self.session("postgres").await;

@@ -30,14 +30,18 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-async fn configure(admin: &Client, setting: &str, value: &str) {
-    admin.batch_execute(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await.unwrap();
-    admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
-}
-
 async fn until_standby_is(admin: &Client, state: &str) {
     let standbys = format!("pg_stat_replication WHERE state = 'streaming' AND sync_state = '{state}'");
     until(state, async || count(admin, &standbys).await == 1).await;
+}
+
+/// Makes commits wait for the standby.
+async fn require_standby(primary: &Server) {
+    primary.configure("synchronous_standby_names", "*").await;
+    let admin = primary.session("postgres").await;
+    // Commits wait only once the checkpointer has reloaded the setting, which it does before its next checkpoint.
+    admin.batch_execute("CHECKPOINT").await.unwrap();
+    until_standby_is(&admin, "sync").await;
 }
 
 /// The warnings, without that of `fsync`, which is off for speed.
@@ -69,7 +73,7 @@ async fn settings_that_lose_commits_in_a_crash_are_reported() {
     assert_eq!(health.warnings(), Vec::<String>::new());
 
     for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
-        configure(&admin, setting, "off").await;
+        server.configure(setting, "off").await;
     }
     admin.batch_execute("ALTER TABLE gristmill_rows SET UNLOGGED").await.unwrap();
     until("a running member notices", async || health.warnings().len() == 4).await;
@@ -109,9 +113,8 @@ async fn an_asynchronous_standby_loses_commits_and_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_synchronous_standby_keeps_every_answered_call() {
     let Some(mut primary) = Server::start("sync").await else { return };
-    let (mut standby, admin) = (primary.standby().await, primary.session("postgres").await);
-    configure(&admin, "synchronous_standby_names", "*").await;
-    until_standby_is(&admin, "sync").await;
+    let mut standby = primary.standby().await;
+    require_standby(&primary).await;
     let storage = PostgresStorage::connect(&both(&primary, &standby)).await.unwrap();
     assert_eq!(warnings(&storage).await, "");
     let local = format!("{}?options=-csynchronous_commit%3Dlocal", primary.url("postgres"));
@@ -150,15 +153,14 @@ async fn a_cancelled_wait_for_the_standby_is_not_a_success() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
     let Some(primary) = Server::start("demoted").await else { return };
-    let (standby, admin) = (primary.standby().await, primary.session("postgres").await);
-    configure(&admin, "synchronous_standby_names", "*").await;
-    until_standby_is(&admin, "sync").await;
+    let standby = primary.standby().await;
+    require_standby(&primary).await;
     let storage = PostgresStorage::builder(&both(&primary, &standby)).connections(2).connect().await.unwrap();
     promote(&standby).await;
     assert!(matches!(save(&storage, "waits").await, Err(StorageError::Failed(_))));
     // The connection of this read leads to the old primary.
     assert_eq!(storage.load(&ClusterIdentity::new("account", "waits")).await, Ok(None));
-    configure(&admin, "default_transaction_read_only", "on").await;
+    primary.configure("default_transaction_read_only", "on").await;
     save_at_last(&storage, "later").await;
 }
 
@@ -195,8 +197,7 @@ async fn the_connection_limit_holds_while_the_standby_is_away() {
         storages.push(("pooler", connect(&pooler.url("pooler")).await));
     }
     let (mut standby, admin) = (primary.standby().await, primary.session("postgres").await);
-    configure(&admin, "synchronous_standby_names", "*").await;
-    until_standby_is(&admin, "sync").await;
+    require_standby(&primary).await;
     for (_, storage) in &storages {
         save(storage, "before").await.unwrap();
     }
