@@ -13,11 +13,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional,
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::postgres::{ENCRYPTED, Pooler, Server, free_port};
 use crate::state::{AccountClient, start};
 use crate::{commit, record, reminder, states_and_reminders, suite};
+
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Saves a new grain, commits a change of it, and loads it.
 pub(crate) async fn save(storage: &PostgresStorage, name: impl ToString) -> Result<(), StorageError> {
@@ -36,7 +39,7 @@ pub(crate) async fn save_at_last(storage: &PostgresStorage, name: &str) -> Durat
     for number in 0.. {
         match save(storage, format!("{name}{number}")).await {
             Ok(()) => break,
-            Err(error) => assert!(began.elapsed() < Duration::from_secs(60), "{error}"),
+            Err(error) => assert!(began.elapsed() < TIMEOUT, "{error}"),
         }
     }
     began.elapsed()
@@ -100,7 +103,7 @@ async fn a_save_waits_for_a_connection() {
         })
         .collect();
     for saved in saves {
-        assert!(saved.await.unwrap().is_ok_and(|saved| saved.len() == 200));
+        assert_eq!(saved.await.unwrap().map(|saved| saved.len()), Ok(200));
     }
 }
 
@@ -109,17 +112,24 @@ async fn a_locked_row_stops_only_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let storage = PostgresStorage::builder(&server.create("locked", "").await).connections(2).connect().await.unwrap();
     let cluster = start(1, storage).await;
-    let account = |name| AccountClient::new(cluster.member(0).context(), name);
+    let account = |name| AccountClient::new(cluster.member(0).context(), name).deadline(TIMEOUT);
     assert_eq!(account("alice").deposit(1).await, Ok(1));
     let other = server.session("locked").await;
     other.batch_execute("BEGIN; SELECT FROM gristmill_state WHERE identity = 'alice' FOR UPDATE").await.unwrap();
-    for _ in 0..10 {
-        let refused = account("alice").deadline(Duration::from_millis(500)).deposit(1).await;
-        let Err(RequestError::Rejected(error)) = refused else { panic!("{refused:?}") };
-        assert_eq!(error.code, ErrorCode::Aborted, "{error}");
+    // More failed saves than there are connections.
+    let (began, mut aborted) = (Instant::now(), 0);
+    while aborted < 4 {
+        match account("alice").deadline(Duration::from_millis(500)).deposit(1).await {
+            Err(RequestError::Rejected(error)) if error.code == ErrorCode::Aborted => aborted += 1,
+            // The save gives up only 50 ms before the deadline, which a busy machine can miss.
+            Err(RequestError::DeadlineExceeded { .. }) => {
+                assert!(began.elapsed() < TIMEOUT, "no save gives up in time")
+            }
+            outcome => panic!("{outcome:?}"),
+        }
     }
     assert_eq!(account("bob").deposit(1).await, Ok(1));
-    let alice = account("alice").deadline(Duration::from_secs(60));
+    let alice = account("alice");
     let waits = tokio::spawn(async move { alice.deposit(1).await });
     assert_eq!(account("carol").deposit(1).await, Ok(1));
     other.batch_execute("COMMIT").await.unwrap();
@@ -136,15 +146,24 @@ async fn commits_wait_for_a_locked_row_without_a_connection() {
     let other = server.session("locked_rows").await;
     other.batch_execute("BEGIN; SELECT FROM gristmill_rows FOR UPDATE").await.unwrap();
     let (locked, free) = (set("locked"), set("free"));
-    let mut waiting = futures_util::future::join_all((0..10).map(|_| storage.commit(&locked)));
+    // A commit outside a grain gives up after 2 s, and the other commits may take longer on a busy machine. One that
+    // blocked its connection would fail with `Failed` instead.
+    let wait = async |_| loop {
+        let began = Instant::now();
+        match storage.commit(&locked).await {
+            Err(StorageError::Unavailable(_)) if began.elapsed() > Duration::from_secs(1) => {}
+            outcome => return outcome,
+        }
+    };
+    let mut waiting = futures_util::future::join_all((0..10).map(wait));
     let others = async {
         for _ in 0..100 {
             assert_eq!(storage.commit(&free).await, Ok(()));
         }
     };
     tokio::select! {
-        refused = &mut waiting => panic!("the others took longer: {refused:?}"),
-        () = others => {}
+        outcomes = &mut waiting => panic!("the commits did not wait for the lock: {outcomes:?}"),
+        done = timeout(TIMEOUT, others) => done.expect("the waiting commits block the others"),
     }
     other.batch_execute("COMMIT").await.unwrap();
     assert_eq!(waiting.await, [const { Ok(()) }; 10]);
@@ -204,8 +223,10 @@ async fn a_statement_that_was_given_up_ends() {
     assert!(matches!(saved, Err(StorageError::Failed(_))), "{saved:?}");
     assert_eq!(storage.load(&grain).await, Ok(None), "another table");
     let waiting = "SELECT FROM pg_stat_activity WHERE datname = 'hung' AND wait_event_type = 'Lock'";
+    let began = Instant::now();
     while !other.query(waiting, &[]).await.unwrap().is_empty() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert!(began.elapsed() < TIMEOUT, "the statement still waits for the lock");
+        sleep(Duration::from_millis(10)).await;
     }
     other.batch_execute("COMMIT").await.unwrap();
     assert_eq!(storage.reminders(&grain).await, Ok(vec![]), "it was cancelled");
@@ -246,7 +267,7 @@ async fn saving_continues_when_all_busy_connections_fall_silent() {
         let waiting = "SELECT FROM pg_locks WHERE relation = 'gristmill_reminders'::regclass AND NOT granted";
         let began = Instant::now();
         while other.query(waiting, &[]).await.unwrap().len() < 3 {
-            assert!(began.elapsed() < Duration::from_secs(60), "the three statements never wait together");
+            assert!(began.elapsed() < TIMEOUT, "the three statements never wait together");
             sleep(Duration::from_millis(10)).await;
         }
         silence.send(()).unwrap();
@@ -324,7 +345,7 @@ async fn a_save_without_a_caller_outlasts_a_failover() {
     let url = server.create("away", "").await.replace(&server.port.to_string(), &port.to_string());
     let way = way_to(server.port, port).await;
     let cluster = start(1, PostgresStorage::connect(&url).await.unwrap()).await;
-    let account = AccountClient::new(cluster.member(0).context(), "alice").deadline(Duration::from_secs(60));
+    let account = AccountClient::new(cluster.member(0).context(), "alice").deadline(TIMEOUT);
     assert_eq!(account.deposit(1).await, Ok(1));
     way.abort();
     assert!(way.await.unwrap_err().is_cancelled());
