@@ -10,6 +10,7 @@ use gristmill::{
     ClusterIdentity, Commit, GrainStorage, NewState, Order, Record, RedbStorage, RowChange, SqliteStorage, StateChange,
     StorageError,
 };
+use tokio::task::JoinSet;
 
 use crate::{Folder, record};
 
@@ -40,11 +41,18 @@ async fn count(storage: &dyn GrainStorage, grain: &ClusterIdentity, old: Option<
     let new = NewState::Record(record(next, b"x"));
     let row = (grain.to_string().into(), RowChange::Set(next.to_string().into()));
     let commit = Commit::new(Some(StateChange { grain: grain.clone(), old, new }), vec![row]);
-    match storage.commit(&commit).await {
-        Err(StorageError::NoTurns) => storage.replace(grain, old, Some(record(next, b"x"))).await?,
-        committed => committed?,
+    let began = Instant::now();
+    loop {
+        let outcome = match storage.commit(&commit).await {
+            Err(StorageError::NoTurns) => storage.replace(grain, old, Some(record(next, b"x"))).await,
+            outcome => outcome,
+        };
+        match outcome {
+            // A write waits only 2 s for the file, which another process may hold for longer on a busy disk.
+            Err(StorageError::Unavailable(_)) if began.elapsed() < Duration::from_secs(60) => {}
+            outcome => return outcome.map(|()| next),
+        }
     }
-    Ok(next)
 }
 
 /// The version that is stored, and checked against the row.
@@ -63,9 +71,10 @@ async fn writes_until_it_is_killed() {
     let Some(path) = std::env::var_os("STATE_FILE") else { return };
     let first: u64 = std::env::var("FIRST_GRAIN").unwrap().parse().unwrap();
     let storage = open(Path::new(&path)).unwrap();
+    let mut writers = JoinSet::new();
     for number in 0..GRAINS {
         let storage = Arc::clone(&storage);
-        tokio::spawn(async move {
+        writers.spawn(async move {
             let grain = grain(first + number);
             let mut old = counted(&*storage, &grain).await;
             loop {
@@ -75,7 +84,8 @@ async fn writes_until_it_is_killed() {
             }
         });
     }
-    std::future::pending::<()>().await;
+    // A failed writer ends the process. Otherwise the test would wait for its output forever.
+    writers.join_all().await;
 }
 
 /// It counts [`GRAINS`] from this one on.
