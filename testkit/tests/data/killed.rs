@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{Read as _, stdin};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill::{
@@ -27,6 +28,8 @@ trait Buyer {
     async fn stall(&mut self, turn: &Turn) -> Result<(), GrainError>;
     /// The sum of the tickets in its rows.
     async fn sum(&self) -> Result<i64, GrainError>;
+    /// The number of members that count for the majority on this member.
+    async fn settled(&self, context: &GrainContext) -> Result<u64, GrainError>;
 }
 
 #[derive(Default)]
@@ -62,6 +65,10 @@ impl Buyer for Fan {
 
     async fn sum(&self) -> Result<i64, GrainError> {
         Ok(self.tickets.ascending(.., usize::MAX).await?.iter().map(|(ticket, ())| ticket).sum())
+    }
+
+    async fn settled(&self, context: &GrainContext) -> Result<u64, GrainError> {
+        Ok(context.cluster().metrics().map_err(GrainError::internal)?.settled_members)
     }
 }
 
@@ -104,6 +111,29 @@ impl Drop for Process {
     }
 }
 
+/// Waits until all members run and count each other for the majority. An earlier fault could stop the other two.
+async fn await_settled(database: &Database, context: &ClusterContext, seeds: &[String], members: &mut [Process]) {
+    eventually("all members have settled", async || {
+        for (member, listen) in members.iter_mut().zip(seeds) {
+            // A busy machine can cause an eviction, after which the process exits normally.
+            if let Some(status) = member.0.try_wait().unwrap() {
+                assert!(status.success(), "the member at {listen} has crashed: {status}");
+                *member = Process::start(database, listen, seeds);
+            }
+        }
+        for listen in seeds {
+            let is_there =
+                |name: &String| context.owner(("buyer", &**name)).is_some_and(|it| it.address.as_str() == listen);
+            let Some(name) = (0..200).map(|number| format!("probe {number}")).find(is_there) else { return false };
+            if BuyerClient::new(context, name).deadline(Duration::from_secs(5)).settled().await != Ok(3) {
+                return false;
+            }
+        }
+        true
+    })
+    .await;
+}
+
 /// Whether the buyer has got the ticket.
 async fn buy(context: &ClusterContext, buyer: u64, ticket: i64) -> bool {
     let buyer = BuyerClient::new(context, buyer.to_string()).deadline(PATIENCE);
@@ -123,7 +153,7 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
     let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).seeds(seeds.clone());
     let (_client, context) =
         ClusterActor::start_client(config.request_timeout(PATIENCE).build().unwrap()).await.unwrap();
-    eventually("all have joined", async || context.topology().members().len() == 3).await;
+    await_settled(database, &context, &seeds, &mut members).await;
 
     let (tries, is_open, sold) = (Cell::new(0), Cell::new(true), RefCell::new(BTreeMap::new()));
     let buyers = (0..BUYERS).map(async |buyer| {
@@ -147,8 +177,8 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
             let before = context.topology();
             members[node].kill();
             members[node] = Process::start(database, &seeds[node], &seeds);
-            let is_replaced = || context.topology().members().len() == 3 && context.topology().hash() != before.hash();
-            eventually("it is replaced", async || is_replaced()).await;
+            eventually("the client notices the kill", async || context.topology().hash() != before.hash()).await;
+            await_settled(database, &context, &seeds, &mut members).await;
         }
         go_on().await;
         is_open.set(false);
@@ -160,6 +190,7 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
 
     // A process that stalls while it writes to SQLite holds up all others.
     if database.is_postgres() {
+        await_settled(database, &context, &seeds, &mut members).await;
         let owner = context.owner(("buyer", "0")).unwrap();
         let stale = &mut members[seeds.iter().position(|seed| seed == owner.address.as_str()).unwrap()];
         assert!(BuyerClient::new(&context, "0").stall().await.is_err());
