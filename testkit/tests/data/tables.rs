@@ -124,7 +124,9 @@ async fn a_refused_stored_call_sends_its_other(database: &Database) {
     }
     eventually("bob has two seats", async || bob.seats().await == Ok(2)).await;
     assert_eq!(database.number("SELECT sum(seat) FROM seats WHERE guest = 'bob'").await, 3 + 10);
-    let refused = cluster.member(0).context().refused_calls().await.unwrap();
+    let dead_letters = async || cluster.member(0).context().refused_calls().await.unwrap();
+    eventually("the rejected fallback is dead-lettered", async || !dead_letters().await.is_empty()).await;
+    let refused = dead_letters().await;
     assert!(matches!(&refused[..], [call] if call.refusal().contains("constraint")), "{refused:?}");
 }
 

@@ -188,6 +188,12 @@ async fn empty(storage: &Faulty) {
     }
 }
 
+/// Reads the storage, because an activation that has outlived a partition may be stale until its next write.
+async fn stored_log(storage: &Faulty, name: &str) -> Vec<u64> {
+    let record = storage.storage.load(&("log", name).into()).await.unwrap().unwrap();
+    <Numbers as prost::Message>::decode(record.data).unwrap().all
+}
+
 async fn disturb(cluster: &mut TestCluster, random: &mut StdRng) {
     match random.random_range(0..30) {
         0 => cluster.partition([0], [1, 2]),
@@ -227,7 +233,7 @@ async fn history(seed: u64, is_unruly: bool, through: &str) -> (Vec<Vec<u64>>, u
     empty(&storage).await;
     let mut logs = Vec::new();
     for log in ["log 0", "log 1"] {
-        logs.push(LogClient::new(cluster.member(0).context(), log).numbers().await.unwrap().all);
+        logs.push(stored_log(&storage, log).await);
     }
     (logs, 100)
 }
@@ -288,7 +294,7 @@ async fn a_call_that_repeats_itself_comes_once_each_time() {
         sleep(Duration::from_secs(20)).await;
         source.once("end").end().await.unwrap();
         empty(&storage).await;
-        let log = LogClient::new(cluster.member(0).context(), "ticks").numbers().await.unwrap().all;
+        let log = stored_log(&storage, "ticks").await;
         let mut sorted = log.clone();
         sorted.sort_unstable();
         let (first, last) = (sorted[0], sorted[sorted.len() - 1]);
