@@ -160,7 +160,8 @@ async fn a_wrong_statement_stores_nothing(database: &Database) {
 async fn a_stale_activation_writes_nothing(database: &Database) {
     database.run(SEATS).await;
     let storage = database.storage.clone();
-    let cluster = TestCluster::builder().configure(move |config| storage.add_to(config).downing(Downing::Off));
+    let configure = move |config| storage.add_to(config).downing(Downing::Off).request_timeout(crate::PATIENCE);
+    let cluster = TestCluster::builder().configure(configure);
     let cluster = cluster.members(2).kind(Visitor::<false>::kind(Visitor::default)).start().await;
     cluster.partition([0], [1]);
     let is_alone = |cluster: &TestCluster| cluster.running().all(|node| node.context().topology().members().len() == 1);

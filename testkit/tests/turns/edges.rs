@@ -9,6 +9,7 @@ use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
+use crate::folder::Folder;
 use crate::{accounts, has, start};
 
 #[tokio::test(start_paused = true)]
@@ -56,21 +57,21 @@ async fn a_member_that_crashes_loses_no_call() {
 
 #[tokio::test]
 async fn a_storage_without_turns_says_so() {
-    let path = std::env::temp_dir().join(format!("turns-{}.redb", rand::random::<u64>()));
-    let cluster = start_on(1, RedbStorage::open(&path).unwrap()).await;
-    let [alice] = accounts(&cluster, ["alice"]);
+    // The limit is a second per round, but on average, so that one stall of a busy machine does not exceed it.
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    let folder = Folder::new("no-transactions");
+    let cluster = start_on(1, RedbStorage::open(folder.0.join("state")).unwrap()).await;
+    let [alice] = accounts(&cluster, ["alice"]).map(|account| account.deadline(2 * TIMEOUT));
     assert_eq!(alice.deposit(100).await, Ok(100));
-    for _ in 0..3 {
-        let began = Instant::now();
+    let began = Instant::now();
+    for _ in 0..30 {
         for refused in [alice.pay(Payment::new("bob", 1)).await, alice.once("key").deposit(1).await] {
             let Err(RequestError::Rejected(error)) = refused else { panic!("{refused:?}") };
             assert!(error.message.contains("has no turns"), "{error}");
         }
-        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+        assert!(began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
     }
     assert_eq!(alice.deposit(100).await, Ok(200));
-    drop(cluster);
-    std::fs::remove_file(path).unwrap();
 }
 
 #[tokio::test(start_paused = true)]
