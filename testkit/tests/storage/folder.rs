@@ -1,11 +1,14 @@
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A folder that is removed at the end.
+/// A temporary directory that is removed on drop. Each has its own path, even if the names are equal.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
     pub(crate) fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("gristmill-{name}-{}", std::process::id()));
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+        let (process, number) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let folder = std::env::temp_dir().join(format!("gristmill-{name}-{process}-{number}"));
         drop(std::fs::remove_dir_all(&folder));
         std::fs::create_dir_all(&folder).unwrap();
         Self(folder)

@@ -1,5 +1,7 @@
 //! A PostgreSQL server and a pooler for the tests, from the packages of the system.
 
+use std::fs::File;
+use std::io::Seek as _;
 use std::ops::Range;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -46,6 +48,21 @@ fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
     }
     command.current_dir(folder);
     command
+}
+
+/// Creates `data` in this folder. Only the first call runs `initdb`, which costs ten times as much as a copy.
+fn create_data_directory(programs: &Path, folder: &Path) {
+    static ARCHIVE: std::sync::Mutex<Option<File>> = std::sync::Mutex::new(None);
+    let run = |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
+    let mut archive = ARCHIVE.lock().unwrap();
+    if let Some(archive) = &mut *archive {
+        archive.rewind().unwrap();
+        return run(as_ordinary_user(folder, "tar").args(["-xf", "-"]).stdin(archive.try_clone().unwrap()));
+    }
+    run(as_ordinary_user(folder, programs.join("initdb")).args(["-A", "trust", "-U", "test", "-N", "-D", "data"]));
+    run(as_ordinary_user(folder, "tar").args(["-cf", "data.tar", "data"]));
+    // The open file outlives its folder, and disappears with the process.
+    *archive = Some(File::open(folder.join("data.tar")).unwrap());
 }
 
 /// Returns a port that stays free until its server starts, and while that server restarts.
@@ -103,13 +120,13 @@ impl Server {
                 "unset {variable}: it would send the tests to another server"
             );
         }
-        // The server of tests that have just ended may still remove its folder.
+        // The server of tests that have just ended may still be removing its folder.
         let port = free_port();
         let folder = Folder::new(&format!("{name}-{port}"));
         let run = |program: &Path, arguments: &[&str]| {
             assert!(as_ordinary_user(&folder.0, program).args(arguments).status().unwrap().success(), "{program:?}");
         };
-        run(&programs.join("initdb"), &["-A", "trust", "-U", "test", "-N", "-D", "data"]);
+        create_data_directory(&programs, &folder.0);
         let certificate = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost";
         let names = "-addext subjectAltName=DNS:localhost -keyout data/server.key -out data/server.crt";
         run(Path::new("openssl"), &certificate.split(' ').chain(names.split(' ')).collect::<Vec<_>>());
