@@ -42,6 +42,7 @@ mod message;
 mod node;
 mod processes;
 pub mod simulation;
+pub mod storage;
 mod wire;
 
 pub use cluster::{TestCluster, TestClusterBuilder};

@@ -9,6 +9,7 @@ use gristmill::{
     ClusterIdentity, Commit, ErrorCode, GrainStorage, NewState, Order, PostgresStorage, RequestError, RowChange,
     StateChange, StorageError,
 };
+use gristmill_testkit::storage::check_commits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, copy_bidirectional, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -17,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::postgres::{ENCRYPTED, Pooler, Server, free_port};
 use crate::state::{AccountClient, start};
-use crate::{commit, record, reminder, states_and_reminders, suite};
+use crate::{record, reminder, states_and_reminders, suite};
 
 /// Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +51,7 @@ async fn postgres() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("direct", "").await;
     suite(Arc::new(PostgresStorage::connect(&url).await.unwrap())).await;
-    commit::suite(Arc::new(PostgresStorage::connect(&url).await.unwrap())).await;
+    check_commits(Arc::new(PostgresStorage::connect(&url).await.unwrap())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

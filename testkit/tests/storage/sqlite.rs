@@ -7,10 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use gristmill::{ClusterIdentity, GrainStorage, SqliteStorage, StorageError};
+use gristmill_testkit::storage::check_commits;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::{Folder, commit, goes_on_after_the_disk_was_full, record, small_disk, suite};
+use crate::{Folder, goes_on_after_the_disk_was_full, record, small_disk, suite};
 
 fn open(path: &Path) -> Arc<dyn GrainStorage> {
     Arc::new(SqliteStorage::open(path).unwrap())
@@ -21,7 +22,7 @@ async fn sqlite() {
     let folder = Folder::new("sqlite");
     let path = folder.0.join("state");
     suite(open(&path)).await;
-    commit::suite(open(&path)).await;
+    check_commits(open(&path)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
