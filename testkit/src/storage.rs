@@ -1,4 +1,4 @@
-//! The contract test suite for storage backends.
+//! The contract test suite for storage backends, and [`FaultyStorage`] for testing grains under storage faults.
 //!
 //! Each function checks one group of [`GrainStorage`] methods. Call those that your backend implements:
 //!
@@ -30,6 +30,7 @@
 #![allow(clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod commits;
+mod faulty;
 mod listing;
 mod reminders;
 mod state;
@@ -41,6 +42,7 @@ use gristmill::{ClusterIdentity, GrainStorage, Record, StorageError, StorageFutu
 use tokio::task::JoinSet;
 
 pub use self::commits::check_commits;
+pub use self::faulty::{FaultyStorage, Operation};
 pub use self::listing::check_listing;
 pub use self::reminders::check_reminders;
 pub use self::state::check_state;

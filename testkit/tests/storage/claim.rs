@@ -1,15 +1,17 @@
 //! Two clusters on one storage.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gristmill::{
-    Cluster, ClusterActor, ClusterConfig, ClusterIdentity, Downing, GrainStorage, MemoryNetwork, MemoryProvider,
-    MemoryStorage, Record, Shutdown, ShutdownError, StartError, StorageError, StorageFuture, Timing,
+    Cluster, ClusterActor, ClusterConfig, Downing, GrainStorage, MemoryNetwork, MemoryProvider, MemoryStorage,
+    Shutdown, ShutdownError, StartError, StorageError, Timing,
 };
+use gristmill_testkit::storage::{FaultyStorage, Operation};
 use gristmill_testkit::{Probe, TestCluster};
 use tokio::time::timeout;
+
+use crate::contract::StateOnly;
 
 /// Starts a member that knows no other one.
 async fn start_alone(storage: impl GrainStorage) -> Result<Cluster, StartError> {
@@ -43,65 +45,34 @@ async fn a_member_leaves_the_storage_of_others_alone() {
     start_alone(storage).await.unwrap().shutdown(Shutdown::immediate()).await.unwrap();
 }
 
-/// Does not answer at first.
-#[derive(Debug, Clone, Default)]
-struct Late(MemoryStorage, Arc<AtomicBool>);
-
-impl GrainStorage for Late {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        match self.1.load(Ordering::SeqCst) {
-            true => self.0.load(grain),
-            false => Box::pin(async { Err(StorageError::Failed("it starts".into())) }),
-        }
-    }
-
-    fn replace<'a>(
-        &'a self,
-        grain: &'a ClusterIdentity,
-        old: Option<u64>,
-        new: Option<Record>,
-    ) -> StorageFuture<'a, ()> {
-        self.0.replace(grain, old, new)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_younger_of_two_clusters_stops() {
-    let storage = Late::default();
+    let storage = FaultyStorage::new(StateOnly::default());
+    storage.before(async |operation| match operation {
+        Operation::Load(_) => Err(StorageError::Failed("the database is starting".into())),
+        _ => Ok(()),
+    });
     let old = start_alone(storage.clone()).await.unwrap();
     // Ids grow with the time of the system, in milliseconds.
     std::thread::sleep(Duration::from_millis(5));
     let young = start_alone(storage.clone()).await.unwrap();
-    storage.1.store(true, Ordering::SeqCst);
+    storage.heal();
     let ended = young.ended().await;
     assert!(matches!(ended, Err(ShutdownError::StorageInUse { .. })), "{ended:?}");
     old.shutdown(Shutdown::graceful(Duration::from_secs(1))).await.unwrap();
 }
 
-/// Knows no record but those of its own grains.
-#[derive(Debug, Clone)]
-struct Strange {
-    panics: bool,
-}
-
-impl GrainStorage for Strange {
-    fn load<'a>(&'a self, _: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        Box::pin(async { Ok(None) })
-    }
-
-    fn replace<'a>(&'a self, _: &'a ClusterIdentity, _: Option<u64>, _: Option<Record>) -> StorageFuture<'a, ()> {
-        let panics = self.panics;
-        Box::pin(async move {
-            assert!(!panics, "there is no such table");
-            Err(StorageError::StaleWriter)
-        })
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_storage_without_claims_delays_no_start() {
     for panics in [false, true] {
-        let started = timeout(Duration::from_secs(10), start_alone(Strange { panics })).await;
+        // A backend may accept only the records of the application's grains.
+        let storage = FaultyStorage::new(StateOnly::default());
+        storage.before(move |operation| async move {
+            let Operation::Commit(_) = operation else { return Ok(()) };
+            assert!(!panics, "there is no such table");
+            Err(StorageError::StaleWriter)
+        });
+        let started = timeout(Duration::from_secs(10), start_alone(storage)).await;
         started.expect("it hangs").unwrap().shutdown(Shutdown::immediate()).await.unwrap();
     }
 }

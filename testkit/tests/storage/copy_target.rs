@@ -1,15 +1,15 @@
 //! `copy_storage` makes an exact copy, or says why it cannot.
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use gristmill::{
-    ClusterIdentity, Commit, GrainStorage, MemoryStorage, Order, Record, RowChange, SqliteStorage, StorageError,
-    StorageFuture, copy_storage,
+    ClusterIdentity, Commit, GrainStorage, MemoryStorage, RowChange, SqliteStorage, StorageError, StorageFuture,
+    copy_storage,
 };
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::{FaultyStorage, Operation};
 
 use crate::{Folder, record, reminder};
 
@@ -112,40 +112,24 @@ async fn the_status_of_an_index_is_the_sources() {
     }
 }
 
-/// A storage that cannot list its grains. It runs a hook with the number of each commit before that commit.
-struct Hooked<F> {
-    inner: MemoryStorage,
-    commits: AtomicUsize,
-    hook: F,
-}
-
-impl<F> Hooked<F> {
-    fn new(hook: F) -> Self {
-        Self { inner: MemoryStorage::new(), commits: AtomicUsize::new(0), hook }
-    }
-}
-
-impl<F> std::fmt::Debug for Hooked<F> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.inner.fmt(f)
-    }
-}
-
-impl<F: Fn(usize, MemoryStorage) -> StorageFuture<'static, ()> + Send + Sync + 'static> GrainStorage for Hooked<F> {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        self.inner.load(grain)
-    }
-
-    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        Box::pin(async move {
-            (self.hook)(self.commits.fetch_add(1, Ordering::Relaxed), self.inner.clone()).await?;
-            self.inner.commit(commit).await
-        })
-    }
-
-    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
-        self.inner.scan(keys, order, limit)
-    }
+/// A target that has only `load`, `commit` and `scan`. Before each commit it runs a hook with the number of that commit.
+fn minimal_target<F>(hook: impl Fn(usize, MemoryStorage) -> F + Send + Sync + 'static) -> FaultyStorage
+where
+    F: Future<Output = Result<(), StorageError>> + Send + 'static,
+{
+    let (data, commits) = (MemoryStorage::new(), AtomicUsize::new(0));
+    let storage = FaultyStorage::new(data.clone());
+    storage.before(move |operation| -> StorageFuture<'static, ()> {
+        let outcome = match operation {
+            Operation::Commit(_) => return Box::pin(hook(commits.fetch_add(1, Ordering::Relaxed), data.clone())),
+            Operation::Other { method: "grains", .. } => Err(StorageError::NoList),
+            Operation::Other { method: "appended", .. } => Err(StorageError::NoTurns),
+            Operation::Other { method: "reminders" | "replace_reminder", .. } => Err(StorageError::NoReminders),
+            _ => Ok(()),
+        };
+        Box::pin(std::future::ready(outcome))
+    });
+    storage
 }
 
 #[tokio::test]
@@ -157,8 +141,8 @@ async fn an_interrupted_copy_is_continued() {
     }
     // One commit for the state, two for the rows, and one for the index.
     for failing in 0..4 {
-        let to = Hooked::new(move |number, _| -> StorageFuture<'static, ()> {
-            Box::pin(async move { if number == failing { Err(StorageError::Failed("lost".into())) } else { Ok(()) } })
+        let to = minimal_target(move |number, _| async move {
+            if number == failing { Err(StorageError::Failed("lost".into())) } else { Ok(()) }
         });
         assert_refused(&from, &to, "lost").await;
         assert_eq!(to.load(&index()).await, Ok(None));
@@ -176,24 +160,20 @@ async fn a_copy_fails_if_members_change_the_source() {
     let _cluster = cluster(&from).await;
     assert_eq!(copy_storage(&from, &MemoryStorage::new()).await, Ok(1), "idle members do no harm");
     let changed = from.clone();
-    let to = Hooked::new(move |number, _| -> StorageFuture<'static, ()> {
+    let to = minimal_target(move |number, _| {
         let changed = changed.clone();
         let new = Some(reminder("pay", u64::MAX >> 1));
-        Box::pin(async move {
-            if number == 1 { changed.replace_reminder(&account("alice"), "pay", None, new).await } else { Ok(()) }
-        })
+        async move { if number == 1 { changed.replace_reminder(&account("alice"), "pay", None, new).await } else { Ok(()) } }
     });
     assert_refused(&from, &to, "has changed in the source").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_fails_if_a_member_starts_on_the_target() {
-    let to = Hooked::new(|_, inner: MemoryStorage| -> StorageFuture<'static, ()> {
-        Box::pin(async move {
-            let claim = ClusterIdentity::new("gristmill", "members");
-            drop(inner.replace(&claim, None, Some(record(1, b""))).await);
-            Ok(())
-        })
+    let to = minimal_target(async |_, data: MemoryStorage| {
+        let ownership = ClusterIdentity::new("gristmill", "members");
+        drop(data.replace(&ownership, None, Some(record(1, b""))).await);
+        Ok(())
     });
     assert_refused(&source().await, &to, "a member has started on the target").await;
 }

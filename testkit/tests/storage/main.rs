@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
 
 mod claim;
+mod contract;
 mod copied;
 mod copy_target;
 mod databases;

@@ -1,14 +1,16 @@
 //! Grains with state, while their members end and their storage fails.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::future::{pending, ready};
 use std::time::Duration;
 
 use gristmill::{
     ClusterEvent, ClusterIdentity, DeactivationReason, Downing, ErrorCode, GrainContext, GrainError, GrainStorage,
-    MemoryStorage, Record, RequestError, State, StorageError, StorageFuture,
+    MemoryStorage, RequestError, State, StorageError, StorageFuture,
 };
+use gristmill_testkit::storage::{FaultyStorage, Operation};
 use gristmill_testkit::{TestCluster, TestNode};
+
+use crate::contract::StateOnly;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Balance {
@@ -174,77 +176,48 @@ async fn state_needs_a_storage_and_has_to_be_loaded() {
     assert_eq!(State::<Balance>::default().save(|_| {}).await, Err(StorageError::NotLoaded));
 }
 
-/// Does what it is told to.
-#[derive(Debug, Clone, Default)]
-struct Broken {
-    storage: MemoryStorage,
-    how: Arc<AtomicU8>,
-}
-
-const WORKS: u8 = 0;
-const FAILS: u8 = 1;
-const FAILS_AFTER_THE_WRITE: u8 = 2;
-const HANGS: u8 = 3;
-const REFUSES: u8 = 4;
-
-impl GrainStorage for Broken {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        self.storage.load(grain)
-    }
-
-    fn replace<'a>(
-        &'a self,
-        grain: &'a ClusterIdentity,
-        old: Option<u64>,
-        new: Option<Record>,
-    ) -> StorageFuture<'a, ()> {
-        Box::pin(async move {
-            let how = self.how.load(Ordering::SeqCst);
-            if how == HANGS {
-                std::future::pending::<()>().await;
-            }
-            if how == REFUSES {
-                return Err(StorageError::Unavailable("told to".into()));
-            }
-            if how != FAILS {
-                self.storage.replace(grain, old, new).await?;
-            }
-            if how == WORKS { Ok(()) } else { Err(StorageError::Failed("told to".into())) }
-        })
+/// A hook that fails every write with this error, or hangs without one.
+fn on_write(error: Option<StorageError>) -> impl Fn(Operation) -> StorageFuture<'static, ()> {
+    move |operation| match (operation, error.clone()) {
+        (Operation::Commit(_), Some(error)) => Box::pin(ready(Err(error))),
+        (Operation::Commit(_), None) => Box::pin(pending()),
+        _ => Box::pin(ready(Ok(()))),
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_grain_goes_on_after_its_storage_has_failed() {
-    let storage = Broken::default();
+    let storage = FaultyStorage::new(StateOnly::default());
     let cluster = start(1, storage.clone()).await;
     let alice = AccountClient::new(cluster.member(0).context(), "alice").deadline(Duration::from_secs(1));
     assert_eq!(alice.deposit(1).await, Ok(1));
-    for (how, code) in [(FAILS, ErrorCode::Unknown), (REFUSES, ErrorCode::Aborted)] {
-        storage.how.store(how, Ordering::SeqCst);
+    let (failed, unavailable) = (StorageError::Failed("injected".into()), StorageError::Unavailable("injected".into()));
+    for (fault, code) in [(failed.clone(), ErrorCode::Unknown), (unavailable, ErrorCode::Aborted)] {
+        storage.before(on_write(Some(fault)));
         let Err(RequestError::Rejected(error)) = alice.deposit(1).await else { panic!("it was told to fail") };
         assert_eq!(error.code, code, "{error}");
         assert_eq!(alice.balance().await, Ok(1), "it has what is stored");
     }
-    storage.how.store(FAILS_AFTER_THE_WRITE, Ordering::SeqCst);
+    storage.heal();
+    storage.after(on_write(Some(failed)));
     assert_eq!(alice.deposit(1).await, Ok(2), "it finds what it has saved");
-    storage.how.store(HANGS, Ordering::SeqCst);
+    storage.before(on_write(None));
     assert!(alice.deposit(1).await.is_err_and(|error| error.may_have_run()));
-    storage.how.store(WORKS, Ordering::SeqCst);
+    storage.heal();
     alice.grain().deactivate().await.unwrap();
     assert_eq!(alice.deadline(Duration::from_secs(30)).deposit(1).await, Ok(3));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_save_ends_the_activation() {
-    let storage = Broken::default();
+    let storage = FaultyStorage::new(StateOnly::default());
     let cluster = start(1, storage.clone()).await;
     let alice = AccountClient::new(cluster.member(0).context(), "alice");
-    storage.how.store(HANGS, Ordering::SeqCst);
+    storage.before(on_write(None));
     assert_eq!(alice.try_deposit(1).await, Ok(false));
     let ended = |event: &ClusterEvent| matches!(event, ClusterEvent::ActivationTerminated { .. });
     cluster.eventually("it ends", |cluster| cluster.member(0).saw(ended)).await;
-    storage.how.store(WORKS, Ordering::SeqCst);
+    storage.heal();
     assert_eq!(alice.try_deposit(1).await, Ok(true));
     assert_eq!(alice.balance().await, Ok(1));
 }

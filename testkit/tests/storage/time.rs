@@ -3,12 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gristmill::{
-    ClusterIdentity, ErrorCode, GrainContext, GrainError, GrainStorage, MemoryStorage, Record, Reminder, StorageError,
-    StorageFuture, Timing,
-};
+use gristmill::{ErrorCode, GrainContext, GrainError, GrainStorage, MemoryStorage, Reminder, StorageError, Timing};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
+
+use crate::contract::StateOnly;
 
 /// When a grain was called, in seconds since the start, and how late that was.
 #[derive(Clone)]
@@ -203,25 +202,6 @@ async fn ticks_are_turns_and_end_with_the_activation() {
     clock.grain().deactivate().await.unwrap();
     diary.at(begun + 600).await;
     assert_eq!(diary.take(), []);
-}
-
-/// Keeps state, but no reminders.
-#[derive(Debug, Clone, Default)]
-struct StateOnly(MemoryStorage);
-
-impl GrainStorage for StateOnly {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        self.0.load(grain)
-    }
-
-    fn replace<'a>(
-        &'a self,
-        grain: &'a ClusterIdentity,
-        old: Option<u64>,
-        new: Option<Record>,
-    ) -> StorageFuture<'a, ()> {
-        self.0.replace(grain, old, new)
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 //! that two activations of an account overlap. In the end each payment was made once, or not at all.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,6 +14,7 @@ use gristmill::{
     RequestError, RowChange, StorageError, StorageFuture,
 };
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::{FaultyStorage, Operation};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -25,54 +27,90 @@ const OPENING: i64 = 1_000;
 /// Accounts that pay each other. The last one is full, and refuses money.
 const ACCOUNTS: usize = 5;
 
-/// What a storage does wrong. The test has to notice each.
+/// A violation of the storage contract. The test has to detect each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Defect {
     None,
-    /// It is only slow.
+    /// No violation and no failures, only latency.
     Slow,
-    /// It does not compare the version of the state.
+    /// Ignores the version of the state.
     AnyVersion,
-    /// It leaves a call in the queue that was handled.
+    /// Leaves a handled call in its inbox.
     KeepsCalls,
-    /// It forgets calls.
+    /// Drops durable calls.
     LosesCalls,
-    /// It forgets answers to calls with a key.
+    /// Drops the answers to calls with an idempotency key.
     LosesAnswers,
-    /// It stores half of a commit.
+    /// Stores only the rows of a commit.
     Half,
-    /// It says that something is stored, and stores it later, or never.
+    /// Acknowledges a commit, and stores it later or never.
     Early,
 }
 
-/// Fails, is slow, and sometimes does later what it said to have failed.
+/// A backend with a defect, and the source of random faults for it.
 #[derive(Debug, Clone)]
-pub(crate) struct Faulty {
+pub(crate) struct Chaos {
+    /// Direct access, without defect or faults.
     pub(crate) storage: MemoryStorage,
     random: Arc<AtomicU64>,
-    /// From now on it works.
-    pub(crate) is_well: Arc<AtomicBool>,
+    /// Ends the latency and the failures.
+    pub(crate) is_healed: Arc<AtomicBool>,
     defect: Defect,
 }
 
-impl Faulty {
+impl Chaos {
     pub(crate) fn new(seed: u64, defect: Defect) -> Self {
-        let (random, is_well) = (Arc::new(AtomicU64::new(seed << 32)), Arc::default());
-        Self { storage: MemoryStorage::new(), random, is_well, defect }
+        let (random, is_healed) = (Arc::new(AtomicU64::new(seed << 32)), Arc::default());
+        Self { storage: MemoryStorage::new(), random, is_healed, defect }
+    }
+
+    /// The storage for members. It is slow, fails, and sometimes applies a commit after reporting it as failed.
+    pub(crate) fn faulty(&self) -> FaultyStorage {
+        let (storage, before, after) = (FaultyStorage::new(self.clone()), self.clone(), self.clone());
+        storage.before(move |operation| before.clone().before(operation));
+        storage.after(move |operation| {
+            let is_lost = after.commit_at_risk(operation).is_some() && after.random().random_bool(0.03);
+            ready(if is_lost { Err(StorageError::Failed("lost after it was stored".into())) } else { Ok(()) })
+        });
+        storage
     }
 
     fn random(&self) -> StdRng {
         StdRng::seed_from_u64(self.random.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Takes a while, and may fail without having done something.
-    async fn begin(&self) -> Result<(), StorageError> {
-        if self.is_well.load(Ordering::Relaxed) {
+    async fn before(self, operation: Operation) -> Result<(), StorageError> {
+        if self.is_healed.load(Ordering::Relaxed) || matches!(operation, Operation::Other { .. }) {
             return Ok(());
         }
-        let (pause, fails) = (self.random().random_range(0..20), self.random().random_bool(0.03));
-        sleep(Duration::from_millis(pause)).await;
-        if fails && self.defect != Defect::Slow { Err(StorageError::Unavailable("refused".into())) } else { Ok(()) }
+        let (latency, fails) = (self.random().random_range(0..20), self.random().random_bool(0.03));
+        sleep(Duration::from_millis(latency)).await;
+        if fails && self.defect != Defect::Slow {
+            return Err(StorageError::Unavailable("no connection".into()));
+        }
+        match (self.commit_at_risk(operation), self.random().random_range(0..100)) {
+            (Some(_), 0..3) => Err(StorageError::Failed("lost before it was stored".into())),
+            (Some(commit), 3..6) => {
+                self.commit_later(self.damage(&commit).await);
+                Err(StorageError::Failed("delayed in transit".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The commit, if its outcome may become unknown. The members' own records are spared, so that they can start.
+    fn commit_at_risk(&self, operation: Operation) -> Option<Commit> {
+        let Operation::Commit(commit) = operation else { return None };
+        let is_own = commit.rows.is_empty() && commit.state.as_ref().is_some_and(|it| it.grain.kind == "gristmill");
+        (!is_own && self.defect != Defect::Slow && !self.is_healed.load(Ordering::Relaxed)).then_some(commit)
+    }
+
+    fn commit_later(&self, commit: Commit) {
+        let (storage, delay) = (self.storage.clone(), self.random().random_range(0..400));
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(delay)).await;
+            drop(storage.commit(&commit).await);
+        });
     }
 
     async fn damage(&self, commit: &Commit) -> Commit {
@@ -100,12 +138,9 @@ impl Faulty {
     }
 }
 
-impl GrainStorage for Faulty {
+impl GrainStorage for Chaos {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        Box::pin(async {
-            self.begin().await?;
-            self.storage.load(grain).await
-        })
+        self.storage.load(grain)
     }
 
     fn replace<'a>(
@@ -114,46 +149,22 @@ impl GrainStorage for Faulty {
         old: Option<u64>,
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
-        Box::pin(async move {
-            self.begin().await?;
-            self.storage.replace(grain, old, new).await
-        })
+        self.storage.replace(grain, old, new)
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
         Box::pin(async move {
-            self.begin().await?;
             let commit = self.damage(commit).await;
-            if self.is_well.load(Ordering::Relaxed) {
-                return self.storage.commit(&commit).await;
+            if self.defect == Defect::Early && !self.is_healed.load(Ordering::Relaxed) {
+                self.commit_later(commit);
+                return Ok(());
             }
-            let (outcome, pause) = (self.random().random_range(0..100), self.random().random_range(0..400));
-            let later = || {
-                let (storage, commit) = (self.storage.clone(), commit.clone());
-                tokio::spawn(async move {
-                    sleep(Duration::from_millis(pause)).await;
-                    drop(storage.commit(&commit).await);
-                });
-            };
-            match outcome {
-                _ if self.defect == Defect::Slow => return self.storage.commit(&commit).await,
-                _ if self.defect == Defect::Early => later(),
-                0..3 => return Err(StorageError::Failed("lost before it was stored".into())),
-                3..6 => {
-                    later();
-                    return Err(StorageError::Failed("lost on the way".into()));
-                }
-                _ => self.storage.commit(&commit).await?,
-            }
-            if outcome < 9 { Err(StorageError::Failed("lost after it was stored".into())) } else { Ok(()) }
+            self.storage.commit(&commit).await
         })
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
-        Box::pin(async move {
-            self.begin().await?;
-            self.storage.scan(keys, order, limit).await
-        })
+        self.storage.scan(keys, order, limit)
     }
 }
 
@@ -177,8 +188,8 @@ async fn pay(cluster: gristmill::ClusterContext, from: usize, key: u64, payment:
 
 /// Returns what is wrong in the end.
 async fn history(seed: u64, defect: Defect) -> Result<(), String> {
-    let (storage, mut random) = (Faulty::new(seed, defect), StdRng::seed_from_u64(seed));
-    let used = storage.clone();
+    let (storage, mut random) = (Chaos::new(seed, defect), StdRng::seed_from_u64(seed));
+    let used = storage.faulty();
     let configure = move |builder: ClusterConfigBuilder| {
         builder.storage(used.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
     };
@@ -210,7 +221,7 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
         sleep(Duration::from_millis(random.random_range(0..100))).await;
     }
     cluster.heal();
-    storage.is_well.store(true, Ordering::Relaxed);
+    storage.is_healed.store(true, Ordering::Relaxed);
     while let Some(paid) = payments.join_next().await {
         let (from, to, cents, is_paid) = paid.unwrap();
         if is_paid && to != ACCOUNTS - 1 {

@@ -36,7 +36,7 @@ use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
-use crate::faults::{Defect, Faulty};
+use crate::faults::{Chaos, Defect};
 
 async fn start(members: usize) -> TestCluster {
     TestCluster::builder().members(members).kind(Ledger::kind(Ledger::default)).start().await
@@ -160,7 +160,7 @@ async fn a_refused_call_is_kept() {
 /// An ordinary save and the commit of a call that is due have to take turns.
 #[tokio::test(start_paused = true)]
 async fn a_save_succeeds_while_calls_are_due() {
-    let storage = Faulty::new(1, Defect::Slow);
+    let storage = Chaos::new(1, Defect::Slow).faulty();
     let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
     let kind = Ledger::kind(Ledger::default);
     let cluster = TestCluster::builder().members(2).kind(kind).configure(configure).start().await;
@@ -180,7 +180,7 @@ async fn a_save_succeeds_while_calls_are_due() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_that_is_cancelled_in_time_never_comes() {
-    let storage = Faulty::new(2, Defect::Slow);
+    let storage = Chaos::new(2, Defect::Slow).faulty();
     let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
     let kind = Ledger::kind(Ledger::default);
     let cluster = TestCluster::builder().members(1).kind(kind).configure(configure).start().await;

@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::faults::{Defect, Faulty, seeds};
+use crate::faults::{Chaos, Defect, seeds};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Numbers {
@@ -164,8 +164,8 @@ fn kinds(is_unruly: &Arc<AtomicBool>) -> [Kind; 3] {
     [log.turn_timeout(Duration::from_secs(1)), Spring::kind(Spring::default), Wire::kind(|| Wire)]
 }
 
-async fn start(members: usize, storage: &Faulty, is_unruly: &Arc<AtomicBool>) -> TestCluster {
-    let storage = storage.clone();
+async fn start(members: usize, storage: &Chaos, is_unruly: &Arc<AtomicBool>) -> TestCluster {
+    let storage = storage.faulty();
     let configure = move |builder: ClusterConfigBuilder| {
         builder.storage(storage.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
     };
@@ -174,7 +174,7 @@ async fn start(members: usize, storage: &Faulty, is_unruly: &Arc<AtomicBool>) ->
 }
 
 /// Waits until no stored call is left.
-async fn empty(storage: &Faulty) {
+async fn empty(storage: &Chaos) {
     let begin = Instant::now();
     loop {
         // In one scan, since a call moves between the schedule and an inbox.
@@ -189,7 +189,7 @@ async fn empty(storage: &Faulty) {
 }
 
 /// Reads the storage, because an activation that has outlived a partition may be stale until its next write.
-async fn stored_log(storage: &Faulty, name: &str) -> Vec<u64> {
+async fn stored_log(storage: &Chaos, name: &str) -> Vec<u64> {
     let record = storage.storage.load(&("log", name).into()).await.unwrap().unwrap();
     <Numbers as prost::Message>::decode(record.data).unwrap().all
 }
@@ -212,7 +212,7 @@ async fn disturb(cluster: &mut TestCluster, random: &mut StdRng) {
 /// What two logs have in the end, and how many numbers were sent.
 async fn history(seed: u64, is_unruly: bool, through: &str) -> (Vec<Vec<u64>>, u64) {
     let is_unruly = Arc::new(AtomicBool::new(is_unruly));
-    let (storage, mut random) = (Faulty::new(seed, Defect::None), StdRng::seed_from_u64(seed));
+    let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
     let mut cluster = start(3, &storage, &is_unruly).await;
     let mut sent = JoinSet::new();
     for key in 0..100 {
@@ -227,7 +227,7 @@ async fn history(seed: u64, is_unruly: bool, through: &str) -> (Vec<Vec<u64>>, u
         disturb(&mut cluster, &mut random).await;
     }
     cluster.heal();
-    storage.is_well.store(true, Ordering::Relaxed);
+    storage.is_healed.store(true, Ordering::Relaxed);
     while sent.join_next().await.is_some() {}
     is_unruly.store(false, Ordering::Relaxed);
     empty(&storage).await;
@@ -271,7 +271,7 @@ async fn calls_come_once_through_a_grain_without_state() {
 
 #[tokio::test(start_paused = true)]
 async fn calls_for_later_come_in_the_order_of_their_times() {
-    let storage = Faulty::new(1, Defect::Slow);
+    let storage = Chaos::new(1, Defect::Slow);
     let cluster = start(1, &storage, &Arc::default()).await;
     SourceClient::new(cluster.member(0).context(), "source").plan(50).await.unwrap();
     empty(&storage).await;
@@ -282,7 +282,7 @@ async fn calls_for_later_come_in_the_order_of_their_times() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_repeats_itself_comes_once_each_time() {
     for seed in seeds(1) {
-        let (storage, mut random) = (Faulty::new(seed, Defect::None), StdRng::seed_from_u64(seed));
+        let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
         let mut cluster = start(3, &storage, &Arc::default()).await;
         let source = SourceClient::new(cluster.member(0).context(), "source");
         while source.once("begin").tick().await.is_err() {}
@@ -290,7 +290,7 @@ async fn a_call_that_repeats_itself_comes_once_each_time() {
             disturb(&mut cluster, &mut random).await;
         }
         cluster.heal();
-        storage.is_well.store(true, Ordering::Relaxed);
+        storage.is_healed.store(true, Ordering::Relaxed);
         sleep(Duration::from_secs(20)).await;
         source.once("end").end().await.unwrap();
         empty(&storage).await;
@@ -307,7 +307,7 @@ async fn a_call_that_repeats_itself_comes_once_each_time() {
 /// What an activation still has to do with calls for later does not disturb the next activation.
 #[tokio::test(start_paused = true)]
 async fn calls_succeed_while_a_grain_with_due_calls_starts_anew() {
-    let storage = Faulty::new(1, Defect::Slow);
+    let storage = Chaos::new(1, Defect::Slow);
     let cluster = start(2, &storage, &Arc::default()).await;
     let source = SourceClient::new(cluster.member(0).context(), "source");
     source.emit("log".into()).await.unwrap();

@@ -1,16 +1,14 @@
-//! A storage backend that injects the faults a test asks for, and counts reads.
+//! A `FaultyStorage` that injects the faults a test asks for, and counts reads.
 
-use std::fmt;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill::{
-    ClusterConfigBuilder, ClusterIdentity, Commit, GrainStorage, Kind, MemoryStorage, NewState, Order, Record,
-    RowChange, Sql, SqlRow, StorageError, StorageFuture, Timing,
+    ClusterConfigBuilder, Commit, GrainStorage, Kind, MemoryStorage, NewState, Order, RowChange, StorageError, Timing,
 };
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::{FaultyStorage, Operation};
 use tokio::time::sleep;
 
 /// What happens to a commit instead of being stored.
@@ -36,7 +34,8 @@ pub(crate) struct Reads {
 
 #[derive(Clone)]
 pub(crate) struct Scripted {
-    backend: Arc<dyn GrainStorage>,
+    /// Direct access, which bypasses the script: this one has no hooks.
+    pub(crate) backend: FaultyStorage,
     script: Arc<Mutex<Script>>,
 }
 
@@ -64,12 +63,14 @@ impl Scripted {
     }
 
     pub(crate) fn over(backend: impl GrainStorage) -> Self {
-        Self { backend: Arc::new(backend), script: Arc::default() }
+        Self { backend: FaultyStorage::new(backend), script: Arc::default() }
     }
 
     /// Starts one member on this storage. Its timers tick rarely, so that an hour of virtual time is cheap.
     pub(crate) async fn start(&self, kind: Kind) -> TestCluster {
-        let storage = self.clone();
+        let (storage, before, after) = (FaultyStorage::new(self.backend.clone()), self.clone(), self.clone());
+        storage.before(move |operation| before.clone().before(operation));
+        storage.after(move |operation| after.clone().after(operation));
         let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
         TestCluster::builder().timing(Timing::lan()).kind(kind).configure(configure).start().await
     }
@@ -136,6 +137,57 @@ impl Scripted {
         keys
     }
 
+    async fn before(self, operation: Operation) -> Result<(), StorageError> {
+        let unavailable = || Err(StorageError::Unavailable("no connection".into()));
+        match operation {
+            Operation::Commit(commit) => {
+                let latency = self.script().commit_latency;
+                delay(latency).await;
+                match self.fault_for(&commit) {
+                    None => Ok(()),
+                    Some(Fault::Unavailable) => unavailable(),
+                    Some(Fault::Lost | Fault::Late | Fault::LandsAfterLoad) => {
+                        Err(StorageError::Failed("timeout".into()))
+                    }
+                    Some(Fault::Panic) => panic!("scripted panic"),
+                }
+            }
+            Operation::Scan { keys, .. }
+                if self.script().unreadable.is_some_and(|tag| keys.start.starts_with(&[tag])) =>
+            {
+                unavailable()
+            }
+            Operation::Names { kind, .. } if self.script().panics_on_list == Some(&kind) => panic!("scripted panic"),
+            _ => Ok(()),
+        }
+    }
+
+    async fn after(self, operation: Operation) -> Result<(), StorageError> {
+        match operation {
+            Operation::Load(grain) => {
+                let lands = self.script().held.as_ref().is_some_and(|(commit, fault)| {
+                    *fault == Fault::LandsAfterLoad && commit.state.as_ref().is_some_and(|state| state.grain == grain)
+                });
+                if lands {
+                    self.land().await;
+                }
+            }
+            Operation::Scan { keys, limit, .. } => {
+                // A hook does not see the result. In memory, nothing can change between the scan and its repetition.
+                let rows = self.backend.scan(&keys.start..&keys.end, Order::Ascending, limit).await?;
+                let latency = {
+                    let mut script = self.script();
+                    script.reads.scans += 1;
+                    script.reads.rows += rows.len();
+                    script.scan_latency.as_mut().map(|latency| latency(&keys.start))
+                };
+                delay(latency.unwrap_or_default()).await;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn script(&self) -> MutexGuard<'_, Script> {
         self.script.lock().unwrap()
     }
@@ -157,77 +209,6 @@ pub(crate) fn saves(name: &'static str) -> impl Fn(&Commit) -> bool + Send {
         commit.state.as_ref().is_some_and(|state| {
             state.grain.identity == name && matches!(&state.new, NewState::Record(record) if !record.data.is_empty())
         })
-    }
-}
-
-impl GrainStorage for Scripted {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        Box::pin(async move {
-            let record = self.backend.load(grain).await;
-            let lands = self.script().held.as_ref().is_some_and(|(commit, fault)| {
-                *fault == Fault::LandsAfterLoad && commit.state.as_ref().is_some_and(|state| state.grain == *grain)
-            });
-            if lands {
-                self.land().await;
-            }
-            record
-        })
-    }
-
-    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        Box::pin(async move {
-            let latency = self.script().commit_latency;
-            delay(latency).await;
-            match self.fault_for(commit) {
-                None => self.backend.commit(commit).await,
-                Some(Fault::Unavailable) => Err(StorageError::Unavailable("no connection".into())),
-                Some(Fault::Lost | Fault::Late | Fault::LandsAfterLoad) => Err(StorageError::Failed("timeout".into())),
-                Some(Fault::Panic) => panic!("scripted panic"),
-            }
-        })
-    }
-
-    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
-        Box::pin(async move {
-            if self.script().unreadable.is_some_and(|tag| keys.start.starts_with(&[tag])) {
-                return Err(StorageError::Unavailable("no connection".into()));
-            }
-            let rows = self.backend.scan(keys.clone(), order, limit).await?;
-            let latency = {
-                let mut script = self.script();
-                script.reads.scans += 1;
-                script.reads.rows += rows.len();
-                script.scan_latency.as_mut().map(|latency| latency(keys.start))
-            };
-            delay(latency.unwrap_or_default()).await;
-            Ok(rows)
-        })
-    }
-
-    fn names<'a>(
-        &'a self,
-        kind: &'a str,
-        after: Option<&'a str>,
-        order: Order,
-        limit: usize,
-    ) -> StorageFuture<'a, Vec<String>> {
-        let panics = self.script().panics_on_list == Some(kind);
-        assert!(!panics, "scripted panic");
-        self.backend.names(kind, after, order, limit)
-    }
-
-    fn runs_sql(&self) -> bool {
-        self.backend.runs_sql()
-    }
-
-    fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
-        self.backend.select(sql)
-    }
-}
-
-impl fmt::Debug for Scripted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Scripted").field(&self.backend).finish()
     }
 }
 

@@ -68,7 +68,7 @@ async fn count_indexed(states: u64, undecodable: Range<u64>) -> Result<u64, Find
     for number in 0..states {
         let data = if undecodable.contains(&number) { GARBAGE } else { Bytes::from(number.encode_to_vec()) };
         let grain = ClusterIdentity::new("item", format!("{number:04}"));
-        storage.replace(&grain, None, Some(Record { version: 1, schema: 1, data })).await.unwrap();
+        storage.backend.replace(&grain, None, Some(Record { version: 1, schema: 1, data })).await.unwrap();
     }
     start_with_index(&storage).await.member(0).context().find(PRICES).count().await
 }
@@ -101,7 +101,7 @@ async fn index_is_built_despite_frequent_restarts() {
     let price = |price: u64| Some(Record { version: price, schema: 1, data: price.encode_to_vec().into() });
     let item = |number| ClusterIdentity::new("item", format!("{number:04}"));
     for number in 0..3_000 {
-        storage.replace(&item(number), None, price(1)).await.unwrap();
+        storage.backend.replace(&item(number), None, price(1)).await.unwrap();
     }
     // No member lives long enough to write all entries.
     storage.delay_commits(Duration::from_secs(1));
