@@ -8,13 +8,13 @@ use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::postgres::Server;
-use crate::{Database, PATIENCE, Storage};
+use crate::{Database, Storage, TIMEOUT};
 
 struct Backlog {
     /// The slow statement of each call.
     statement: &'static str,
     calls: usize,
-    /// The test ends when so many calls are done.
+    /// The test ends when this many calls are done.
     observed: i64,
 }
 
@@ -63,7 +63,7 @@ impl Cart for Items {
 }
 
 #[tokio::test]
-async fn live_saves_pass_a_backlog_on_postgres() {
+async fn live_saves_overtake_a_backlog_on_postgres() {
     let Some(server) = Server::shared().await else { return };
     // No pooler: the storage's own connections are the limit.
     let storage = PostgresStorage::connect(&server.create("backlog", "").await).await.unwrap();
@@ -75,7 +75,7 @@ async fn live_saves_pass_a_backlog_on_postgres() {
 }
 
 #[tokio::test]
-async fn live_saves_pass_a_backlog_on_sqlite() {
+async fn live_saves_overtake_a_backlog_on_sqlite() {
     let database = Database::sqlite("backlog");
     database.run("CREATE TABLE exports (one INT)").await;
     let statement = "WITH RECURSIVE slow (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM slow WHERE n < 30000) \
@@ -87,7 +87,7 @@ async fn live_saves_pass_a_backlog_on_sqlite() {
 async fn save_during(Backlog { statement, calls, observed }: Backlog, storage: Storage, done: impl AsyncFn() -> i64) {
     let cluster = TestCluster::builder()
         .timing(Timing { membership: Timing::lan().membership, ..Timing::test() })
-        .configure(move |config| storage.add_to(config).request_timeout(PATIENCE))
+        .configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
         .kind(SlowExport::kind(move || SlowExport(statement)))
         .kind(Items::kind(Items::default))
         .start()
@@ -102,7 +102,7 @@ async fn save_during(Backlog { statement, calls, observed }: Backlog, storage: S
     try_join_all((0..calls).map(plan)).await.unwrap();
     cluster.jump(hour);
 
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let before = done().await;
         cart.add().await.unwrap();

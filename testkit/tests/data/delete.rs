@@ -38,7 +38,7 @@ struct Letter {
     to: String,
     #[prost(string, tag = "2")]
     text: String,
-    /// The sender reads "returned" and the text if the call is refused.
+    /// If the call is rejected, the sender reads "returned" and the text.
     #[prost(bool, tag = "3")]
     has_fallback: bool,
 }
@@ -51,7 +51,7 @@ trait Customer {
     async fn plan(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn unplan(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn recur(&mut self, turn: &Turn) -> Result<(), GrainError>;
-    /// Saves a state and two reminders, without a turn.
+    /// Saves a state and two reminders, outside a transaction.
     async fn subscribe(&mut self, context: &GrainContext) -> Result<(), GrainError>;
     async fn renew(&mut self) -> Result<(), GrainError>;
     async fn post(&mut self, letter: Letter, turn: &Turn) -> Result<(), GrainError>;
@@ -408,7 +408,7 @@ async fn redb_refuses_deletion_and_loses_nothing() {
     let storage = RedbStorage::open(folder.0.join("data.redb")).unwrap();
     let shared = storage.clone();
     let builder = TestCluster::builder().kind(kind(&Arc::default()));
-    let cluster = builder.configure(move |config| config.storage(shared.clone()).request_timeout(crate::PATIENCE));
+    let cluster = builder.configure(move |config| config.storage(shared.clone()).request_timeout(crate::TIMEOUT));
     let cluster = cluster.start().await;
     let customer = CustomerClient::new(cluster.member(0).context(), NAME);
     customer.subscribe().await.unwrap();

@@ -24,7 +24,7 @@ const TAGS: Index<AuctionClient, Lot, String> = Index::many("tags", |lot| lot.ta
 #[gristmill::grain]
 trait Auction {
     async fn end_at(&mut self, ends: u64, turn: &Turn) -> Result<(), GrainError>;
-    /// Without a turn.
+    /// Saves outside a transaction.
     async fn tag(&mut self, tag: String) -> Result<(), GrainError>;
     async fn forget(&mut self) -> Result<(), GrainError>;
     /// Adds a row, or removes it.
@@ -183,13 +183,13 @@ async fn an_index_is_rebuilt_after_a_rollback() {
 
     let old = cluster.add_member_with(|config| config.kind(house())).await;
     end_all(2).await;
-    let Err(FindError::Incomplete(why)) = context.find(ENDS).count().await else { panic!("it has answered") };
+    let Err(FindError::Incomplete(why)) = context.find(ENDS).count().await else { panic!("the query must fail") };
     assert!(why.contains(cluster.member(old).context().address().as_str()), "{why}");
     cluster.shutdown(old).await.unwrap();
     assert_eq!(context.find(ENDS).equal(2).count().await, Ok(20));
     assert_eq!(context.find(ENDS).count().await, Ok(20));
 
-    // The two programs never meet.
+    // The old and the new version never run at the same time.
     cluster.shutdown(new).await.unwrap();
     let old = cluster.add_member_with(|config| config.kind(house())).await;
     end_all(3).await;
@@ -211,17 +211,17 @@ async fn indexes_that_cannot_work_are_refused() {
     assert!(error.to_string().contains("the index auction/text reads a alloc::string::String"), "{error}");
 }
 
-/// Otherwise it would keep an entry that this commit has just tried to remove.
+/// Otherwise the build would keep an entry that the commit has just tried to remove.
 #[tokio::test]
-async fn a_build_waits_for_commits_under_way() {
-    let Some(database) = Database::postgres("under_way").await else { return };
+async fn index_build_waits_for_commits_in_flight() {
+    let Some(database) = Database::postgres("in_flight").await else { return };
     database.run("INSERT INTO gristmill_state VALUES ('auction', 'a', 1, 1, '')").await;
     let change = StateChange { grain: ("auction", "a").into(), old: Some(1), new: NewState::Version(2) };
     let mut slow = Commit::new(Some(change), vec![]);
     slow.sql.push(Sql::new("SELECT pg_sleep(0.5)"));
     let has_begun = "SELECT count(*) FROM gristmill_state WHERE NOT xmax = '0' OR version = 2";
     let (stored, read) = tokio::join!(database.storage().commit(&slow), async {
-        eventually("it has begun", async || database.number(has_begun).await == 1).await;
+        eventually("the commit has begun", async || database.number(has_begun).await == 1).await;
         database.storage().load_many("auction", &["a".into(), "b".into()]).await.unwrap()
     });
     assert_eq!((stored, read[0].as_ref().unwrap().version, &read[1]), (Ok(()), 2, &None));

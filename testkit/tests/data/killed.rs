@@ -14,7 +14,7 @@ use gristmill::{
 };
 
 use crate::postgres::free_port;
-use crate::{Database, PATIENCE, eventually};
+use crate::{Database, TIMEOUT, eventually};
 
 const BUYERS: u64 = 6;
 
@@ -76,7 +76,7 @@ fn shell(commands: &str) {
     assert!(Command::new("sh").args(["-c", commands]).status().unwrap().success());
 }
 
-/// The other processes. One ends when it is evicted, or with its stdin.
+/// A member process. It exits when it is evicted, or when its stdin closes.
 #[tokio::test]
 async fn member() {
     let [Ok(database), Ok(listen), Ok(seeds)] = ["TICKETS", "LISTEN", "SEEDS"].map(std::env::var) else { return };
@@ -134,9 +134,9 @@ async fn await_settled(database: &Database, context: &ClusterContext, seeds: &[S
     .await;
 }
 
-/// Whether the buyer has got the ticket.
+/// Returns whether the buyer got the ticket.
 async fn buy(context: &ClusterContext, buyer: u64, ticket: i64) -> bool {
-    let buyer = BuyerClient::new(context, buyer.to_string()).deadline(PATIENCE);
+    let buyer = BuyerClient::new(context, buyer.to_string()).deadline(TIMEOUT);
     match buyer.once(ticket.to_string()).buy(ticket).await {
         Ok(()) => true,
         Err(RequestError::Rejected(error)) if error.code == ErrorCode::FailedPrecondition => false,
@@ -144,28 +144,28 @@ async fn buy(context: &ClusterContext, buyer: u64, ticket: i64) -> bool {
     }
 }
 
-on_each_database!(all_agrees_after_kills_and_schema_changes);
+on_each_database!(data_is_consistent_after_kills_and_schema_changes);
 
-async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
+async fn data_is_consistent_after_kills_and_schema_changes(database: &Database) {
     database.run("CREATE TABLE tickets (ticket BIGINT UNIQUE, buyer TEXT, bills INT DEFAULT 0)").await;
     let seeds = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let mut members = seeds.each_ref().map(|listen| Process::start(database, listen, &seeds));
     let config = ClusterConfig::builder("tickets").timing(Timing::fast_lan()).seeds(seeds.clone());
     let (_client, context) =
-        ClusterActor::start_client(config.request_timeout(PATIENCE).build().unwrap()).await.unwrap();
+        ClusterActor::start_client(config.request_timeout(TIMEOUT).build().unwrap()).await.unwrap();
     await_settled(database, &context, &seeds, &mut members).await;
 
     let (tries, is_open, sold) = (Cell::new(0), Cell::new(true), RefCell::new(BTreeMap::new()));
     let buyers = (0..BUYERS).map(async |buyer| {
         while is_open.get() {
-            // Each third ticket is wanted twice.
+            // Two buyers compete for every third ticket.
             let ticket = tries.replace(tries.get() + 1) * 3 / 4;
             if buy(&context, buyer, ticket).await {
                 assert!(sold.borrow_mut().insert(ticket, buyer).is_none_or(|first| first == buyer), "sold twice");
             }
         }
     });
-    let go_on = async || {
+    let await_progress = async || {
         let until = tries.get() + 30;
         eventually("more is bought", async || tries.get() > until).await;
     };
@@ -173,22 +173,22 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
         let changes = ["ADD price INT DEFAULT 5", "RENAME bills TO billed", "RENAME billed TO bills", "DROP price"];
         for (change, node) in changes.into_iter().zip([0, 1, 2, 0]) {
             database.run(&format!("ALTER TABLE tickets {change}")).await;
-            go_on().await;
+            await_progress().await;
             let before = context.topology();
             members[node].kill();
             members[node] = Process::start(database, &seeds[node], &seeds);
             eventually("the client notices the kill", async || context.topology().hash() != before.hash()).await;
             await_settled(database, &context, &seeds, &mut members).await;
         }
-        go_on().await;
+        await_progress().await;
         is_open.set(false);
     };
     tokio::join!(join_all(buyers), faults);
     eventually("all is billed", async || database.number("SELECT min(bills) FROM tickets").await == 1).await;
     let mut sold = sold.into_inner();
-    assert_eq!(sold.len() as i64, (tries.get() - 1) * 3 / 4 + 1, "a ticket was refused to all");
+    assert_eq!(sold.len() as i64, (tries.get() - 1) * 3 / 4 + 1, "a ticket was sold to nobody");
 
-    // A process that stalls while it writes to SQLite holds up all others.
+    // On SQLite, a process that stalls during a write blocks all others.
     if database.is_postgres() {
         await_settled(database, &context, &seeds, &mut members).await;
         let owner = context.owner(("buyer", "0")).unwrap();
@@ -197,7 +197,7 @@ async fn all_agrees_after_kills_and_schema_changes(database: &Database) {
         assert!(buy(&context, 0, 1_000_000).await);
         sold.insert(1_000_000, 0);
         shell(&format!("kill -CONT {}", stale.0.id()));
-        eventually("the stale member ends", async || stale.0.try_wait().unwrap().is_some()).await;
+        eventually("the stale member exits", async || stale.0.try_wait().unwrap().is_some()).await;
     }
 
     assert_eq!(database.number("SELECT count(*) FROM tickets WHERE bills <= 1").await, sold.len() as i64);

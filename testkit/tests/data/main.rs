@@ -1,7 +1,7 @@
 //! Rows, indexes and the user's own tables, each on SQLite and on PostgreSQL behind pgbouncer.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
-/// Makes a test for each database out of functions that take one.
+/// Generates a SQLite test and a PostgreSQL test for each function that takes a [`Database`].
 macro_rules! on_each_database {
     ($($test:ident),* $(,)?) => {$(
         mod $test {
@@ -45,8 +45,8 @@ use tokio::time::{Instant, sleep};
 use crate::folder::Folder;
 use crate::postgres::{Pooler, Server};
 
-/// Far above what any step takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Database {
     storage: Storage,
@@ -114,7 +114,7 @@ impl Database {
         let storage = self.storage.clone();
         // Time is real here, and a busy machine must not look like a crash.
         let timing = Timing { membership: Timing::lan().membership, ..Timing::test() };
-        TestCluster::builder().timing(timing).configure(move |config| storage.add_to(config).request_timeout(PATIENCE))
+        TestCluster::builder().timing(timing).configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
     }
 
     async fn member(&self, kind: Kind) -> TestCluster {
@@ -125,7 +125,7 @@ impl Database {
 async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let begin = Instant::now();
     while !holds().await {
-        assert!(begin.elapsed() < PATIENCE, "never: {what}");
+        assert!(begin.elapsed() < TIMEOUT, "timed out waiting until: {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }

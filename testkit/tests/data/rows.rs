@@ -12,7 +12,7 @@ use crate::{Database, rejection};
 trait Shelf {
     /// Changes random rows, and compares random ranges with a map.
     async fn shuffle(&mut self, seed: u64, turn: &Turn) -> Result<(), GrainError>;
-    /// Adds a row to the other collection, and fails afterwards if it is named so.
+    /// Adds a row to the second collection, and then fails if the name is "fails".
     async fn label(&mut self, name: String, turn: &Turn) -> Result<(), GrainError>;
     async fn show(&self) -> Result<String, GrainError>;
 }
@@ -78,7 +78,7 @@ async fn failed_and_stale_turns_leave_no_row(database: &Database) {
     assert_eq!(rejection(shelf.label("fails".into()).await).code, ErrorCode::Internal);
     assert_eq!(rejection(shelf.label("x".repeat(1_000)).await).code, ErrorCode::InvalidArgument);
     shelf.label("red".into()).await.unwrap();
-    // As another activation would.
+    // Imitates the write of another activation.
     let (storage, grain) = (database.storage(), shelf.grain().identity());
     let record = storage.load(grain).await.unwrap().unwrap();
     storage.replace(grain, Some(record.version), Some(Record { version: 1, ..record })).await.unwrap();

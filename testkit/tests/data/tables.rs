@@ -13,7 +13,7 @@ const SEATS: &str = "CREATE TABLE seats (seat INT CONSTRAINT one_guest UNIQUE, g
 trait Guest {
     /// Returns how many seats the guest has.
     async fn book(&mut self, seat: i64, turn: &Turn) -> Result<u64, GrainError>;
-    /// Sends Bob to this seat, or else to the next.
+    /// Books this seat for Bob by a durable call, with the next seat as the fallback.
     async fn invite(&mut self, seat: i64, turn: &Turn) -> Result<(), GrainError>;
     /// Books seat 999, and runs this statement.
     async fn execute(&mut self, text: String, turn: &Turn) -> Result<(), GrainError>;
@@ -21,7 +21,7 @@ trait Guest {
     async fn seats(&self, context: &GrainContext) -> Result<u64, GrainError>;
 }
 
-/// Without a `State` the table is all that it has.
+/// Without `HAS_STATE`, the table is the grain's only persistent data.
 #[derive(Default)]
 struct Visitor<const HAS_STATE: bool> {
     seats: u64,
@@ -85,17 +85,17 @@ pub(crate) async fn commit(database: &Database, sql: Sql) -> Result<(), StorageE
 }
 
 on_each_database!(
-    a_violated_constraint_refuses_only_its_call,
-    a_refused_stored_call_sends_its_other,
+    violated_constraint_rejects_only_its_call,
+    rejected_durable_call_sends_its_fallback,
     a_wrong_statement_stores_nothing,
     a_stale_activation_writes_nothing,
-    an_existing_row_moves_in,
-    values_come_back_as_they_were,
-    a_deferred_constraint_refuses_only_its_commit,
-    a_value_of_the_wrong_type_is_no_refusal,
+    state_is_initialized_from_an_existing_row,
+    values_of_each_column_type_round_trip,
+    deferred_constraint_rejects_only_its_commit,
+    type_mismatch_is_not_a_constraint_violation,
 );
 
-async fn a_violated_constraint_refuses_only_its_call(database: &Database) {
+async fn violated_constraint_rejects_only_its_call(database: &Database) {
     let (cluster, [alice, bob]) = start(database).await;
     assert_eq!(bob.book(7).await, Ok(1));
     let (mut answers, _) = tokio::join!(join_all((0..20).map(|seat| alice.book(seat))), async {
@@ -109,12 +109,12 @@ async fn a_violated_constraint_refuses_only_its_call(database: &Database) {
 
     assert_eq!(rejection(alice.once("key").book(7).await), refusal);
     database.run("DELETE FROM seats WHERE seat = 7").await;
-    assert_eq!(rejection(alice.once("key").book(7).await), refusal, "the refusal is the stored answer");
+    assert_eq!(rejection(alice.once("key").book(7).await), refusal, "the rejection is the stored answer");
     assert_eq!(alice.seats().await, Ok(19));
-    assert_eq!(cluster.member(0).context().metrics().unwrap().retries, 0, "the mailbox outlives a refusal");
+    assert_eq!(cluster.member(0).context().metrics().unwrap().retries, 0, "the mailbox survives a rejection");
 }
 
-async fn a_refused_stored_call_sends_its_other(database: &Database) {
+async fn rejected_durable_call_sends_its_fallback(database: &Database) {
     let (cluster, [alice, bob]) = start(database).await;
     for seat in [1, 2] {
         alice.book(seat).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_wrong_statement_stores_nothing(database: &Database) {
 async fn a_stale_activation_writes_nothing(database: &Database) {
     database.run(SEATS).await;
     let storage = database.storage.clone();
-    let configure = move |config| storage.add_to(config).downing(Downing::Off).request_timeout(crate::PATIENCE);
+    let configure = move |config| storage.add_to(config).downing(Downing::Off).request_timeout(crate::TIMEOUT);
     let cluster = TestCluster::builder().configure(configure);
     let cluster = cluster.members(2).kind(Visitor::<false>::kind(Visitor::default)).start().await;
     cluster.partition([0], [1]);
@@ -173,14 +173,14 @@ async fn a_stale_activation_writes_nothing(database: &Database) {
     assert_eq!(other.seats().await, Ok(1));
 }
 
-async fn an_existing_row_moves_in(database: &Database) {
+async fn state_is_initialized_from_an_existing_row(database: &Database) {
     let (_cluster, [alice, _]) = start(database).await;
     database.run("INSERT INTO seats VALUES (1, 'alice')").await;
     assert_eq!(alice.book(2).await, Ok(2));
     assert_eq!(database.number("SELECT sum(seat) FROM seats").await, 3);
 }
 
-async fn values_come_back_as_they_were(database: &Database) {
+async fn values_of_each_column_type_round_trip(database: &Database) {
     if database.is_postgres() {
         database.run("CREATE TYPE mood AS ENUM ('glad')").await;
     }
@@ -204,7 +204,7 @@ async fn values_come_back_as_they_were(database: &Database) {
     assert!(row.get::<u64>("b").is_err() && row.get::<i64>("l").is_err() && row.get::<i64>("z").is_err());
 }
 
-async fn a_deferred_constraint_refuses_only_its_commit(database: &Database) {
+async fn deferred_constraint_rejects_only_its_commit(database: &Database) {
     database.run(SEATS).await;
     database.run("CREATE TABLE coats (seat INT REFERENCES seats (seat) DEFERRABLE INITIALLY DEFERRED)").await;
     database.run("INSERT INTO seats VALUES (0, 'alice')").await;
@@ -218,7 +218,7 @@ async fn a_deferred_constraint_refuses_only_its_commit(database: &Database) {
     assert_eq!(database.number("SELECT count(*) FROM coats").await, 45);
 }
 
-async fn a_value_of_the_wrong_type_is_no_refusal(database: &Database) {
+async fn type_mismatch_is_not_a_constraint_violation(database: &Database) {
     let (_cluster, [alice, _]) = start(database).await;
     database
         .run(&format!("CREATE TABLE coats (seat INT) {}", if database.is_postgres() { "" } else { "STRICT" }))
@@ -255,7 +255,7 @@ async fn sqlite_names_each_kind_of_constraint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storage_without_sql_says_so() {
+async fn backend_without_sql_reports_it() {
     let cluster = TestCluster::builder().kind(Visitor::<true>::kind(Visitor::default)).start().await;
     let error = GuestClient::new(cluster.member(0).context(), "alice").book(1).await.unwrap_err();
     assert!(error.to_string().contains("runs no SQL: use SqliteStorage"), "{error}");

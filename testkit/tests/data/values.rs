@@ -1,4 +1,4 @@
-//! Parameters get their own values, and values come back unchanged or fail.
+//! SQL parameters are bound to the right values, and values round-trip exactly or fail.
 
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use gristmill::{FromSqlValue, Sql, SqlValue, StorageError};
 use crate::Database;
 use crate::tables::commit;
 
-/// One test for all, since each database of PostgreSQL takes time to create.
+/// One test for all cases, because creating a PostgreSQL database is slow.
 async fn values_are_exact_or_refused(database: &Database) {
     parameters(database).await;
     numbers(database).await;

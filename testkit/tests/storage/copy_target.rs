@@ -1,4 +1,4 @@
-//! `copy_storage` makes an exact copy, or says why it cannot.
+//! `copy_storage` makes an exact copy, or reports why it cannot.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -44,7 +44,7 @@ async fn assert_refused(from: &dyn GrainStorage, to: &dyn GrainStorage, reason: 
 }
 
 #[tokio::test]
-async fn the_target_of_a_rehearsal_is_refused() {
+async fn target_with_an_outdated_copy_is_refused() {
     let (alice, call) = (account("alice"), Table::Inbox.key(&account("bob"), &[&1_u64.to_be_bytes()]));
     for reason in ["durable call to account/bob", "a row", "state of account/alice", "reminder pay of account/alice"] {
         let (from, to) = (source().await, MemoryStorage::new());
@@ -64,7 +64,7 @@ async fn the_target_of_a_rehearsal_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_cluster_removed_is_not_copied_again() {
+async fn target_that_a_cluster_has_used_is_refused() {
     let (from, to) = (source().await, MemoryStorage::new());
     copy_storage(&from, &to).await.unwrap();
     cluster(&to).await.shutdown(0).await.unwrap();
@@ -101,7 +101,7 @@ async fn a_storage_is_not_copied_onto_itself() {
 }
 
 #[tokio::test]
-async fn the_status_of_an_index_is_the_sources() {
+async fn index_status_is_copied_from_the_source() {
     for status in [None, Some(record(2, b"building"))] {
         let (from, to) = (source().await, MemoryStorage::new());
         from.replace(&index(), None, status.clone()).await.unwrap();
@@ -112,7 +112,7 @@ async fn the_status_of_an_index_is_the_sources() {
     }
 }
 
-/// A target that has only `load`, `commit` and `scan`. Before each commit it runs a hook with the number of that commit.
+/// A target that has only `load`, `commit` and `scan`. Before each commit it runs a hook with its number.
 fn minimal_target<F>(hook: impl Fn(usize, MemoryStorage) -> F + Send + Sync + 'static) -> FaultyStorage
 where
     F: Future<Output = Result<(), StorageError>> + Send + 'static,
@@ -133,7 +133,7 @@ where
 }
 
 #[tokio::test]
-async fn an_interrupted_copy_is_continued() {
+async fn interrupted_copy_resumes() {
     let from = source().await;
     from.replace(&index(), None, Some(record(1, b"complete"))).await.unwrap();
     for number in 0..250 {
@@ -147,7 +147,7 @@ async fn an_interrupted_copy_is_continued() {
         assert_refused(&from, &to, "lost").await;
         assert_eq!(to.load(&index()).await, Ok(None));
         let from = from.clone();
-        // Programs may spawn it.
+        // Spawning checks that the future is `Send`.
         let (copied, to) = tokio::spawn(async move { (copy_storage(&from, &to).await, to) }).await.unwrap();
         assert_eq!((copied, to.count_rows(b"A".as_slice()..b"Z").await), (Ok(1), Ok(251)));
         assert_eq!(to.load(&index()).await, Ok(Some(record(1, b"complete"))));
@@ -163,7 +163,8 @@ async fn a_copy_fails_if_members_change_the_source() {
     let to = minimal_target(move |number, _| {
         let changed = changed.clone();
         let new = Some(reminder("pay", u64::MAX >> 1));
-        async move { if number == 1 { changed.replace_reminder(&account("alice"), "pay", None, new).await } else { Ok(()) } }
+        let alice = account("alice");
+        async move { if number == 1 { changed.replace_reminder(&alice, "pay", None, new).await } else { Ok(()) } }
     });
     assert_refused(&from, &to, "has changed in the source").await;
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL as it is run: behind a pooler, with few connections, with TLS, while it fails and while others use it.
+//! PostgreSQL in production setups: poolers, connection limits, TLS, outages, and locks held by other programs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,8 +34,8 @@ pub(crate) async fn save(storage: &PostgresStorage, name: impl ToString) -> Resu
     Ok(())
 }
 
-/// Saves new grains until that succeeds, and returns how long it took.
-pub(crate) async fn save_at_last(storage: &PostgresStorage, name: &str) -> Duration {
+/// Saves new grains until one save succeeds, and returns how long that took.
+pub(crate) async fn retry_until_saved(storage: &PostgresStorage, name: &str) -> Duration {
     let began = Instant::now();
     for number in 0.. {
         match save(storage, format!("{name}{number}")).await {
@@ -55,7 +55,7 @@ async fn postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn postgres_that_serializes_transactions() {
+async fn postgres_with_serializable_isolation() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("serial", "SET default_transaction_isolation = 'serializable'").await;
     suite(Arc::new(PostgresStorage::connect(&url).await.unwrap())).await;
@@ -83,7 +83,7 @@ async fn members_share_a_pooler() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_save_waits_for_a_connection() {
     let Some(server) = Server::shared().await else { return };
-    // Together the members would open 60.
+    // Together the members would open 60 connections.
     let url = server.create("few", "CONNECTION LIMIT 12").await;
     // Superusers are not limited.
     server
@@ -109,7 +109,7 @@ async fn a_save_waits_for_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_locked_row_stops_only_its_grain() {
+async fn locked_row_blocks_only_its_grain() {
     let Some(server) = Server::shared().await else { return };
     let storage = PostgresStorage::builder(&server.create("locked", "").await).connections(2).connect().await.unwrap();
     let cluster = start(1, storage).await;
@@ -171,7 +171,7 @@ async fn commits_wait_for_a_locked_row_without_a_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commits_that_wait_together_have_their_own_outcomes() {
+async fn group_commit_reports_each_outcome() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("together", "").await;
     let storage = PostgresStorage::builder(&url).connections(1).connect().await.unwrap();
@@ -193,16 +193,16 @@ async fn commits_that_wait_together_have_their_own_outcomes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_database_of_before_gets_rows_from_its_owner() {
+async fn only_the_owner_upgrades_an_old_database() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("before", "").await;
     let grain = ClusterIdentity::new("account", "alice");
     let storage = PostgresStorage::connect(&url).await.unwrap();
     assert_eq!(storage.replace(&grain, None, Some(record(1, b"x"))).await, Ok(()));
-    let as_before = "DROP FUNCTION gristmill_commit_1; DROP TABLE gristmill_rows; DROP SEQUENCE gristmill_appended;
+    let old_layout = "DROP FUNCTION gristmill_commit_1; DROP TABLE gristmill_rows; DROP SEQUENCE gristmill_appended;
         CREATE ROLE guest LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO guest";
-    server.session("before").await.batch_execute(as_before).await.unwrap();
+    server.session("before").await.batch_execute(old_layout).await.unwrap();
     let guest = PostgresStorage::connect(&url.replace("test@", "guest@")).await.unwrap();
     assert_eq!(guest.replace(&grain, Some(1), Some(record(2, b"y"))).await, Ok(()));
     assert_eq!(guest.commit(&Commit::default()).await, Err(StorageError::NoTurns));
@@ -214,7 +214,7 @@ async fn a_database_of_before_gets_rows_from_its_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_that_was_given_up_ends() {
+async fn timed_out_statement_is_cancelled() {
     let Some(server) = Server::shared().await else { return };
     let storage = PostgresStorage::connect(&server.create("hung", "").await).await.unwrap();
     let other = server.session("hung").await;
@@ -222,7 +222,7 @@ async fn a_statement_that_was_given_up_ends() {
     let grain = ClusterIdentity::new("account", "alice");
     let saved = storage.replace_reminder(&grain, "pay", None, Some(reminder("pay", 1))).await;
     assert!(matches!(saved, Err(StorageError::Failed(_))), "{saved:?}");
-    assert_eq!(storage.load(&grain).await, Ok(None), "another table");
+    assert_eq!(storage.load(&grain).await, Ok(None), "other tables are not blocked");
     let waiting = "SELECT FROM pg_stat_activity WHERE datname = 'hung' AND wait_event_type = 'Lock'";
     let began = Instant::now();
     while !other.query(waiting, &[]).await.unwrap().is_empty() {
@@ -230,10 +230,10 @@ async fn a_statement_that_was_given_up_ends() {
         sleep(Duration::from_millis(10)).await;
     }
     other.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(storage.reminders(&grain).await, Ok(vec![]), "it was cancelled");
+    assert_eq!(storage.reminders(&grain).await, Ok(vec![]), "the statement was cancelled");
 }
 
-/// Passes connections on to a server, until it falls silent on those that it has. New ones work.
+/// A TCP proxy. On a signal it blackholes its existing connections; new ones still work.
 async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (own, (silence, listens)) = (listener.local_addr().unwrap().port(), watch::channel(()));
@@ -255,7 +255,7 @@ async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn saving_continues_when_all_busy_connections_fall_silent() {
+async fn saves_resume_after_busy_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
     let (port, silence) = load_balancer(server.port).await;
     let url = server.create("all_silent", "").await.replace(&server.port.to_string(), &port.to_string());
@@ -276,11 +276,11 @@ async fn saving_continues_when_all_busy_connections_fall_silent() {
     };
     let (one, two, _, ()) = tokio::join!(write("one"), write("two"), storage.reminders(&grain), cut);
     assert!(matches!((&one, &two), (Err(StorageError::Failed(_)), Err(StorageError::Failed(_)))), "{one:?} {two:?}");
-    save_at_last(&storage, "a").await;
+    retry_until_saved(&storage, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn saving_goes_on_after_connections_fall_silent() {
+async fn saves_resume_after_idle_connections_are_blackholed() {
     let Some(server) = Server::shared().await else { return };
     let (port, silence) = load_balancer(server.port).await;
     let url = server.create("balanced", "").await.replace(&server.port.to_string(), &port.to_string());
@@ -288,14 +288,14 @@ async fn saving_goes_on_after_connections_fall_silent() {
     let saves = (0..20).map(|number| save(&storage, number));
     futures_util::future::try_join_all(saves).await.unwrap();
     silence.send(()).unwrap();
-    // All of its connections are silent. The first statement finds out, for the others, too.
-    let took = save_at_last(&storage, "a").await;
+    // All connections are blackholed. The first statement that times out closes the idle ones, too.
+    let took = retry_until_saved(&storage, "a").await;
     println!("saved after {took:?}");
     assert_eq!(save(&storage, "b").await, Ok(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn saving_continues_after_silence_within_a_statement() {
+async fn saves_resume_after_a_partly_sent_statement() {
     const LAST: u8 = 0xfe;
     let Some(server) = Server::shared().await else { return };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -311,7 +311,7 @@ async fn saving_continues_after_silence_within_a_statement() {
                     let cut = buffer[..read].windows(16).position(|bytes| bytes == [LAST; 16]);
                     drop(server.write_all(&buffer[..cut.unwrap_or(read)]).await);
                     if cut.is_some() {
-                        // Nothing more arrives, not even the end of the connection.
+                        // The server receives nothing more, not even the close of the connection.
                         std::future::pending::<()>().await;
                     }
                 }
@@ -322,11 +322,11 @@ async fn saving_continues_after_silence_within_a_statement() {
     let storage = PostgresStorage::builder(&url).connections(2).connect().await.unwrap();
     let saved = storage.replace(&ClusterIdentity::new("account", "cut"), None, Some(record(1, &[LAST; 100]))).await;
     assert!(matches!(saved, Err(StorageError::Failed(_))), "{saved:?}");
-    save_at_last(&storage, "a").await;
+    retry_until_saved(&storage, "a").await;
 }
 
-/// Passes connections on to a server, until it is aborted.
-async fn way_to(server: u16, own: u16) -> JoinHandle<()> {
+/// A TCP proxy that runs until its task is aborted.
+async fn proxy_to(server: u16, own: u16) -> JoinHandle<()> {
     let listener = TcpListener::bind(("127.0.0.1", own)).await.unwrap();
     tokio::spawn(async move {
         let mut connections = JoinSet::new();
@@ -344,22 +344,22 @@ async fn a_save_without_a_caller_outlasts_a_failover() {
     let Some(server) = Server::shared().await else { return };
     let port = free_port();
     let url = server.create("away", "").await.replace(&server.port.to_string(), &port.to_string());
-    let way = way_to(server.port, port).await;
+    let proxy = proxy_to(server.port, port).await;
     let cluster = start(1, PostgresStorage::connect(&url).await.unwrap()).await;
     let account = AccountClient::new(cluster.member(0).context(), "alice").deadline(TIMEOUT);
     assert_eq!(account.deposit(1).await, Ok(1));
-    way.abort();
-    assert!(way.await.unwrap_err().is_cancelled());
-    // Then the member finds out that its connections are closed before it saves.
+    proxy.abort();
+    assert!(proxy.await.unwrap_err().is_cancelled());
+    // A connection that was idle for a second is checked first, so the save is not sent on a closed one.
     sleep(Duration::from_secs(1)).await;
     account.give(1).await.unwrap();
     sleep(Duration::from_secs(4)).await;
-    let _way = way_to(server.port, port).await;
+    let _proxy = proxy_to(server.port, port).await;
     assert_eq!(account.balance().await, Ok(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_host_that_takes_writes_is_found() {
+async fn writable_host_is_found() {
     let (Some(one), Some(other)) = (Server::start("one").await, Server::start("other").await) else { return };
     drop(PostgresStorage::connect(&other.url("postgres")).await.unwrap());
     let url = format!("postgres://test@127.0.0.1:{},127.0.0.1:{}/postgres", one.port, other.port);
@@ -368,16 +368,16 @@ async fn the_host_that_takes_writes_is_found() {
     let become_read_only =
         async |server: &Server, value| server.configure("default_transaction_read_only", value).await;
     become_read_only(&one, "on").await;
-    save_at_last(&storage, "b").await;
+    retry_until_saved(&storage, "b").await;
     become_read_only(&other, "on").await;
     become_read_only(&one, "off").await;
-    save_at_last(&storage, "c").await;
+    retry_until_saved(&storage, "c").await;
     let held = one.session("postgres").await.query("SELECT FROM gristmill_state WHERE identity LIKE 'c%'", &[]).await;
     assert_eq!(held.unwrap().len(), 1);
     // The first host is gone.
     become_read_only(&other, "off").await;
     drop(one);
-    save_at_last(&storage, "d").await;
+    retry_until_saved(&storage, "d").await;
     assert!(PostgresStorage::connect(&url).await.is_ok());
 }
 

@@ -1,4 +1,4 @@
-//! A process that is killed while it saves: what was acknowledged is there.
+//! Crash recovery: every acknowledged write survives when its process is killed.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::{Folder, record};
 
 const GRAINS: u64 = 8;
 
-/// The names of files tell which storage they have.
+/// The extension selects the backend.
 const FILES: [&str; 2] = ["state.redb", "state.sqlite"];
 
 fn is_redb(path: &Path) -> bool {
@@ -35,7 +35,7 @@ fn grain(number: u64) -> ClusterIdentity {
     ClusterIdentity::new("counter", number.to_string())
 }
 
-/// Replaces the version `old` by the next one. A storage with commits gets a row with this version, too.
+/// Increments the version. If the backend supports transactions, the same commit writes that version to a row.
 async fn count(storage: &dyn GrainStorage, grain: &ClusterIdentity, old: Option<u64>) -> Result<u64, StorageError> {
     let next = old.map_or(1, |version| version + 1);
     let new = NewState::Record(record(next, b"x"));
@@ -55,7 +55,7 @@ async fn count(storage: &dyn GrainStorage, grain: &ClusterIdentity, old: Option<
     }
 }
 
-/// The version that is stored, and checked against the row.
+/// Returns the stored version, after checking that the row agrees.
 async fn counted(storage: &dyn GrainStorage, grain: &ClusterIdentity) -> Option<u64> {
     let version = storage.load(grain).await.unwrap().map(|record| record.version);
     let key = grain.to_string();
@@ -65,9 +65,9 @@ async fn counted(storage: &dyn GrainStorage, grain: &ClusterIdentity) -> Option<
     version
 }
 
-/// The other process: counts each grain up for ever, and prints `grain count` after each write.
+/// The child process: increments each grain forever, and prints `saved <grain> <version>` after each write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_until_it_is_killed() {
+async fn child_writes_until_killed() {
     let Some(path) = std::env::var_os("STATE_FILE") else { return };
     let first: u64 = std::env::var("FIRST_GRAIN").unwrap().parse().unwrap();
     let storage = open(Path::new(&path)).unwrap();
@@ -88,10 +88,10 @@ async fn writes_until_it_is_killed() {
     writers.join_all().await;
 }
 
-/// It counts [`GRAINS`] from this one on.
-fn start_other(path: &Path, first: u64) -> Child {
+/// Starts a child that increments [`GRAINS`] grains, beginning with `first`.
+fn start_child(path: &Path, first: u64) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["killed::writes_until_it_is_killed", "--exact", "--nocapture"])
+        .args(["killed::child_writes_until_killed", "--exact", "--nocapture"])
         .env("STATE_FILE", path)
         .env("FIRST_GRAIN", first.to_string())
         .stdout(Stdio::piped())
@@ -99,45 +99,45 @@ fn start_other(path: &Path, first: u64) -> Child {
         .unwrap()
 }
 
-fn kill_soon(other: &mut Child) {
+fn kill_soon(child: &mut Child) {
     let (began, pause) = (Instant::now(), Duration::from_micros(rand::random_range(0..5_000)));
     while began.elapsed() < pause {}
-    other.kill().unwrap();
+    child.kill().unwrap();
 }
 
-/// What a line of the other process says: which grain it has saved, and with which version.
+/// Parses the grain and version from a line of the child's output.
 fn saved(line: std::io::Result<String>) -> Option<(usize, u64)> {
-    // The first line begins with what the test harness says.
+    // The first line begins with output of the test harness.
     let (_, numbers) = line.as_ref().unwrap().split_once("saved ")?;
     let (number, version) = numbers.split_once(' ').unwrap();
     Some((number.parse().unwrap(), version.parse().unwrap()))
 }
 
 async fn kill_after(storage: &dyn GrainStorage, path: &Path, writes: usize) {
-    let mut other = start_other(path, 0);
+    let mut child = start_child(path, 0);
     let mut last = [0; GRAINS as usize];
     let mut seen = 0;
-    for (number, version) in BufReader::new(other.stdout.take().unwrap()).lines().filter_map(saved) {
+    for (number, version) in BufReader::new(child.stdout.take().unwrap()).lines().filter_map(saved) {
         last[number] = version;
         seen += 1;
         if seen == writes {
-            // It goes on writing until then, and ends anywhere in a write. Its last lines are read after that.
-            kill_soon(&mut other);
+            // The child keeps writing, so the kill hits any point of a write. The loop then reads its remaining output.
+            kill_soon(&mut child);
         }
     }
-    other.wait().unwrap();
-    assert!(seen >= writes, "it ended by itself");
+    child.wait().unwrap();
+    assert!(seen >= writes, "the child exited by itself");
     for (number, saved) in (0..).zip(last).filter(|(_, saved)| *saved > 0) {
         let stored = counted(storage, &grain(number)).await.unwrap_or_default();
-        // One write may have been done and not yet told.
-        assert!(stored == saved || stored == saved + 1, "grain {number}: {saved} was saved, {stored} is there");
+        // One write may be stored but not yet printed.
+        assert!(stored == saved || stored == saved + 1, "grain {number}: {saved} was saved, {stored} is stored");
         let next = count(storage, &grain(number), Some(stored)).await;
         assert_eq!(next, Ok(stored + 1), "grain {number}: what was loaded is not what is stored");
     }
 }
 
 #[tokio::test]
-async fn a_killed_process_loses_nothing_that_it_has_saved() {
+async fn killed_process_loses_no_acknowledged_write() {
     for file in FILES {
         let folder = Folder::new("killed");
         let path = folder.0.join(file);
@@ -149,13 +149,13 @@ async fn a_killed_process_loses_nothing_that_it_has_saved() {
 }
 
 #[tokio::test]
-async fn a_process_that_is_killed_harms_no_other() {
+async fn killed_process_does_not_affect_other_writers() {
     for file in FILES {
-        let folder = Folder::new("beside");
+        let folder = Folder::new("survivor");
         let path = folder.0.join(file);
         let storage = open(&path).unwrap();
-        let mut beside = start_other(&path, GRAINS);
-        let lines = BufReader::new(beside.stdout.take().unwrap()).lines().filter_map(saved);
+        let mut survivor = start_child(&path, GRAINS);
+        let lines = BufReader::new(survivor.stdout.take().unwrap()).lines().filter_map(saved);
         let last = std::thread::spawn(move || {
             lines.fold([0; GRAINS as usize], |mut last, (number, version)| {
                 last[number] = version;
@@ -165,9 +165,9 @@ async fn a_process_that_is_killed_harms_no_other() {
         for writes in 20..30 {
             kill_after(&*storage, &path, writes).await;
         }
-        assert_eq!(beside.try_wait().unwrap(), None, "it ended by itself");
-        kill_soon(&mut beside);
-        beside.wait().unwrap();
+        assert_eq!(survivor.try_wait().unwrap(), None, "the child exited by itself");
+        kill_soon(&mut survivor);
+        survivor.wait().unwrap();
         for (number, saved) in (GRAINS..).zip(last.join().unwrap()) {
             let stored = counted(&*storage, &grain(number)).await.unwrap_or_default();
             assert!(saved > 0 && (stored == saved || stored == saved + 1), "{number}: {saved} was saved, not {stored}");
@@ -176,43 +176,43 @@ async fn a_process_that_is_killed_harms_no_other() {
 }
 
 #[tokio::test]
-async fn a_killed_first_start_leaves_no_half_of_a_file() {
+async fn kill_during_creation_leaves_no_partial_file() {
     let folder = Folder::new("created");
     for number in 0..100 {
         let place = folder.0.join(number.to_string());
         std::fs::create_dir(&place).unwrap();
         let path = place.join(FILES[number % 2]);
-        let mut other = start_other(&path, 0);
+        let mut child = start_child(&path, 0);
         while std::fs::read_dir(&place).unwrap().next().is_none() {
-            assert_eq!(other.try_wait().unwrap(), None, "it ended by itself");
+            assert_eq!(child.try_wait().unwrap(), None, "the child exited by itself");
         }
-        kill_soon(&mut other);
-        other.wait().unwrap();
+        kill_soon(&mut child);
+        child.wait().unwrap();
         open(&path).unwrap();
     }
 }
 
-/// Waits until the other process has saved each grain, and returns the versions.
-fn saved_by(other: &mut Child) -> [u64; GRAINS as usize] {
+/// Waits until the child has saved each grain, and returns the versions.
+fn saved_by(child: &mut Child) -> [u64; GRAINS as usize] {
     let mut last = [0; GRAINS as usize];
-    let mut lines = BufReader::new(other.stdout.take().unwrap()).lines();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     while last.contains(&0) {
         if let Some((number, version)) = saved(lines.next().unwrap()) {
             last[number] = version;
         }
     }
-    // It goes on writing, and prints that.
+    // Drains the output, so that the child keeps writing.
     std::thread::spawn(move || lines.for_each(drop));
     last
 }
 
 #[tokio::test]
-async fn a_backup_is_whole_while_members_write() {
+async fn backup_is_consistent_while_members_write() {
     for file in FILES {
         let folder = Folder::new("backup");
         let path = folder.0.join(file);
-        let mut other = start_other(&path, 0);
-        let saved = saved_by(&mut other);
+        let mut child = start_child(&path, 0);
+        let saved = saved_by(&mut child);
         for number in 0..5 {
             let copy = folder.0.join(format!("{number}-{file}"));
             backup(&path, &copy).await.unwrap();
@@ -222,12 +222,12 @@ async fn a_backup_is_whole_while_members_write() {
                 assert!(counted(&*copy, &grain(number)).await.unwrap() >= saved);
             }
         }
-        other.kill().unwrap();
-        other.wait().unwrap();
+        child.kill().unwrap();
+        child.wait().unwrap();
     }
 }
 
-/// Damages what is stored of each grain, and leaves the file in its place, as `cp` does that restores a bad backup.
+/// Corrupts the data of each grain in place, as restoring a bad backup with `cp` does.
 fn damage(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     let names: Vec<_> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"counter")).collect();
@@ -237,19 +237,19 @@ fn damage(path: &Path) {
 }
 
 #[tokio::test]
-async fn a_damaged_copy_in_the_old_place_is_refused() {
+async fn corrupt_file_restored_in_place_is_refused() {
     let folder = Folder::new("restored");
     let path = folder.0.join(FILES[0]);
-    let mut other = start_other(&path, 0);
-    saved_by(&mut other);
-    other.kill().unwrap();
-    other.wait().unwrap();
+    let mut child = start_child(&path, 0);
+    saved_by(&mut child);
+    child.kill().unwrap();
+    child.wait().unwrap();
     damage(&path);
     let error = RedbStorage::open(&path).unwrap_err().to_string();
     assert!(error.contains("RedbStorage::backup"), "{error}");
 }
 
-/// To check it would hold up the members that save.
+/// The integrity check would block the members that are writing.
 #[tokio::test]
 async fn a_file_in_use_is_not_checked() {
     let folder = Folder::new("in-use");
@@ -260,9 +260,9 @@ async fn a_file_in_use_is_not_checked() {
     assert!(RedbStorage::open(&path).is_ok());
 }
 
-/// What `cp` does while members save: it copies one part of the file after the other.
+/// Imitates `cp` during writes: each part of the file is copied at a different time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_in_the_middle_of_changes_is_refused() {
+async fn torn_file_copy_is_refused() {
     let folder = Folder::new("copied");
     let path = folder.0.join(FILES[0]);
     let storage = RedbStorage::open(&path).unwrap();
@@ -294,5 +294,5 @@ async fn a_copy_in_the_middle_of_changes_is_refused() {
             assert!(stored.is_some_and(|stored| *stored.data == vec![number as u8; 4_000]));
         }
     }
-    assert!(refused > 0, "all copies were whole by chance");
+    assert!(refused > 0, "all copies were consistent by chance");
 }

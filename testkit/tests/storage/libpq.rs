@@ -15,7 +15,7 @@ use tokio::net::TcpSocket;
 use crate::Folder;
 use crate::postgres::{Pooler, Server};
 
-/// Part of every password, and so of no message.
+/// Every password contains this, so no message may.
 const SECRET: &str = "hush";
 
 const RULES: &str = "local all all trust
@@ -92,9 +92,9 @@ async fn addresses_reach_what_psql_reaches() {
     assert!(failures.is_empty(), "{} of {count} cases fail:\n{}", failures.len(), failures.join("\n"));
 }
 
-/// The other process: a program that connects in the environment of a case.
+/// The child process: connects in the environment of a case.
 #[tokio::test]
-async fn connects_as_a_case_says() {
+async fn child_connects_for_one_case() {
     let (Ok(address), Ok(query)) = (std::env::var("CASE_ADDRESS"), std::env::var("CASE_QUERY")) else { return };
     tracing_subscriber::fmt().init();
     let builder = PostgresStorage::builder(&address);
@@ -171,7 +171,7 @@ impl Clients {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let mut program = Command::new(std::env::current_exe().unwrap());
-        let (_, log) = self.run(case, program.args(["libpq::connects_as_a_case_says", "--exact", "--nocapture"]));
+        let (_, log) = self.run(case, program.args(["libpq::child_connects_for_one_case", "--exact", "--nocapture"]));
         let after = |prefix| log.lines().find_map(|line| line.strip_prefix(prefix));
         let reaches = after("reached: ") == Some(case.expected.as_str());
         let refuses = after("refused: ").is_some_and(|error| error.contains(&case.expected));

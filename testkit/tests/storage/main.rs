@@ -1,23 +1,23 @@
-//! State that outlives activations, members and processes. Each storage passes the same suite.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
+//! Persistence across activations, members and processes. Every backend passes the same contract suite.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
-mod claim;
 mod contract;
-mod copied;
 mod copy_target;
 mod databases;
 mod files;
 mod folder;
 mod killed;
 mod libpq;
+mod migration;
+mod ownership;
 mod postgres;
+mod reminders;
 mod replication;
 mod schemas;
 mod script;
 mod sessions;
 mod sqlite;
 mod state;
-mod time;
 
 use std::process::Command;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ async fn redb() {
     assert!(matches!(RedbStorage::open(folder.0.join("text")), Err(StorageError::Failed(_))));
 }
 
-/// A folder on a disk of 16 MiB, if this machine allows to make one.
+/// A directory on a 16 MiB file system, if this process may mount one.
 fn small_disk(name: &str) -> Option<Folder> {
     let folder = Folder::new(name);
     let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=16m", "tmpfs"]).arg(&folder.0).output();
@@ -72,8 +72,8 @@ fn small_disk(name: &str) -> Option<Folder> {
     Some(folder)
 }
 
-/// Returns the error that told it.
-async fn goes_on_after_the_disk_was_full(folder: &Folder, open: impl Fn() -> Arc<dyn GrainStorage>) -> StorageError {
+/// Returns the error that reported the full disk.
+async fn recovers_from_a_full_disk(folder: &Folder, open: impl Fn() -> Arc<dyn GrainStorage>) -> StorageError {
     std::fs::write(folder.0.join("ballast"), vec![1; 8 << 20]).unwrap();
     let storage = open();
     let save = async |number: u64| {
@@ -101,7 +101,7 @@ async fn goes_on_after_the_disk_was_full(folder: &Folder, open: impl Fn() -> Arc
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redb_goes_on_after_the_disk_was_full() {
+async fn redb_recovers_from_a_full_disk() {
     let Some(folder) = small_disk("full-redb") else { return };
-    goes_on_after_the_disk_was_full(&folder, || Arc::new(RedbStorage::open(folder.0.join("state")).unwrap())).await;
+    recovers_from_a_full_disk(&folder, || Arc::new(RedbStorage::open(folder.0.join("state")).unwrap())).await;
 }

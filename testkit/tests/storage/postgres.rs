@@ -1,4 +1,4 @@
-//! A PostgreSQL server and a pooler for the tests, from the packages of the system.
+//! A PostgreSQL server and a connection pooler for tests, from the system's packages.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -84,8 +84,8 @@ pub(crate) fn free_port() -> u16 {
     PORTS.map(next).find(is_free).expect("no port is free")
 }
 
-/// Ends it in order: PostgreSQL ends the processes of its connections, too.
-fn end(process: &mut Child) {
+/// Shuts a server down gracefully, so that PostgreSQL also stops its backend processes.
+fn shut_down(process: &mut Child) {
     if matches!(process.try_wait(), Ok(None)) {
         drop(Command::new("kill").args(["-INT", &process.id().to_string()]).status());
     }
@@ -93,7 +93,7 @@ fn end(process: &mut Child) {
 }
 
 impl Server {
-    /// The one of all tests that run at the moment. None, with a reason in the output, where it is not installed.
+    /// The server that all running tests share. If PostgreSQL is not installed, prints that and returns `None`.
     pub(crate) async fn shared() -> Option<Arc<Self>> {
         static SHARED: Mutex<Weak<Server>> = Mutex::const_new(Weak::new());
         let mut shared = SHARED.lock().await;
@@ -175,10 +175,10 @@ impl Server {
     }
 
     pub(crate) fn stop(&mut self) {
-        end(&mut self.process);
+        shut_down(&mut self.process);
     }
 
-    /// Starts it again after [`stop`](Self::stop).
+    /// Restarts the server after [`stop`](Self::stop).
     pub(crate) async fn restart(&mut self) {
         self.process = Self::spawn(&self.folder, self.port, "fsync=off");
         self.wait_until_up().await;
@@ -221,11 +221,11 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        end(&mut self.process);
+        shut_down(&mut self.process);
     }
 }
 
-/// pgbouncer, with so many connections to each database. Each transaction gets any of them.
+/// pgbouncer, with a fixed pool size per database. The default is transaction pooling.
 pub(crate) struct Pooler {
     process: Child,
     pub(crate) port: u16,
@@ -267,6 +267,6 @@ impl Pooler {
 
 impl Drop for Pooler {
     fn drop(&mut self) {
-        end(&mut self.process);
+        shut_down(&mut self.process);
     }
 }

@@ -1,4 +1,4 @@
-//! A real primary with a standby: what a failover keeps, the warnings, and commits that wait for the standby.
+//! A real primary with a standby: data loss in a failover, warnings, and commits that wait for the standby.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use gristmill::{
 };
 use tokio::time::sleep;
 
-use crate::databases::{save, save_at_last};
+use crate::databases::{retry_until_saved, save};
 use crate::postgres::{Pooler, Server};
 use crate::record;
 use crate::state::{AccountClient, start};
@@ -25,7 +25,7 @@ async fn count(session: &Client, rows: &str) -> i64 {
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "never: {what}");
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -106,7 +106,7 @@ async fn an_asynchronous_standby_loses_commits_and_is_reported() {
     primary.stop();
     standby.restart().await;
     promote(&standby).await;
-    save_at_last(&storage, "later").await;
+    retry_until_saved(&storage, "later").await;
     assert_eq!(storage.load(&ClusterIdentity::new("account", "confirmed")).await, Ok(None));
 }
 
@@ -161,11 +161,11 @@ async fn the_new_primary_is_found_while_commits_wait_on_the_old() {
     // The connection of this read leads to the old primary.
     assert_eq!(storage.load(&ClusterIdentity::new("account", "waits")).await, Ok(None));
     primary.configure("default_transaction_read_only", "on").await;
-    save_at_last(&storage, "later").await;
+    retry_until_saved(&storage, "later").await;
 }
 
-/// Writes in each way that there is, until the future is dropped. Without the standby no write may succeed.
-async fn write_in_vain(storage: &PostgresStorage, writer: usize) {
+/// Repeats one of four kinds of write until the future is dropped. Without the standby, none may succeed.
+async fn write_expecting_failure(storage: &PostgresStorage, writer: usize) {
     for number in 0.. {
         let name = format!("{writer} {number}");
         let mut commit = Commit::new(None, vec![(name.clone().into(), RowChange::Set("x".into()))]);
@@ -176,7 +176,7 @@ async fn write_in_vain(storage: &PostgresStorage, writer: usize) {
                 commit.sql.push(Sql::new("SELECT 1"));
                 storage.commit(&commit).await
             }
-            // It locks the row, which is a write.
+            // `load_many` locks the row, which counts as a write.
             _ => storage.load_many("account", &["before".into()]).await.map(drop),
         };
         assert!(matches!(written, Err(StorageError::Failed(_) | StorageError::Unavailable(_))), "{written:?}");
@@ -184,7 +184,7 @@ async fn write_in_vain(storage: &PostgresStorage, writer: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_connection_limit_holds_while_the_standby_is_away() {
+async fn connection_limit_holds_while_the_standby_is_down() {
     const LIMIT: usize = 4;
     let Some(primary) = Server::start("away").await else { return };
     let (own, pool) = (primary.create("own", "").await, primary.create("pool", "").await);
@@ -203,7 +203,8 @@ async fn the_connection_limit_holds_while_the_standby_is_away() {
     }
 
     standby.stop();
-    let writers = storages.iter().flat_map(|(_, storage)| (0..20).map(|writer| write_in_vain(storage, writer)));
+    let writers =
+        storages.iter().flat_map(|(_, storage)| (0..20).map(|writer| write_expecting_failure(storage, writer)));
     // A commit is abandoned after 3 s, so the oldest have been replaced twice if they ever are.
     let oldest = "pg_stat_activity WHERE wait_event = 'SyncRep' AND now() - query_start > '8 s'";
     let observed = until("commits have waited for long", async || {
@@ -230,6 +231,6 @@ async fn the_connection_limit_holds_while_the_standby_is_away() {
 
     standby.restart().await;
     for (_, storage) in &storages {
-        save_at_last(storage, "after").await;
+        retry_until_saved(storage, "after").await;
     }
 }

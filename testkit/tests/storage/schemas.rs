@@ -1,4 +1,4 @@
-//! Which tables a storage uses in PostgreSQL, and the privileges that it needs on them.
+//! Schema selection in PostgreSQL, and the privileges that the backend needs.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ async fn refusal(url: &str) -> String {
 }
 
 #[tokio::test]
-async fn tables_of_a_later_schema_are_another_clusters() {
+async fn tables_later_in_the_search_path_are_not_used() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("two_clusters", "").await;
     let production = PostgresStorage::connect(&url).await.unwrap();
@@ -95,7 +95,7 @@ async fn a_schema_without_usage_is_not_skipped() {
 }
 
 #[tokio::test]
-async fn tables_that_were_moved_in_part_are_refused() {
+async fn partly_moved_tables_are_refused() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("half_moved", "").await;
     let script = "CREATE SCHEMA shop; ALTER TABLE gristmill_state SET SCHEMA shop";
@@ -120,7 +120,7 @@ async fn tables_of_an_earlier_version_are_not_hidden() {
 }
 
 #[tokio::test]
-async fn rows_of_a_later_schema_are_not_used() {
+async fn rows_later_in_the_search_path_are_not_used() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("half", "").await;
     PostgresStorage::connect(&url).await.unwrap().execute_batch("CREATE SCHEMA old").await.unwrap();

@@ -1,4 +1,4 @@
-//! `execute_batch` on SQLite: a script takes effect as a whole, or is refused.
+//! `execute_batch` on SQLite: a script is applied atomically, or rejected.
 
 use gristmill::{Commit, GrainStorage, Sql, SqliteStorage, StorageError};
 use rusqlite::Connection;

@@ -11,7 +11,7 @@ use crate::databases::save;
 use crate::postgres::{Pooler, Server, programs};
 use crate::suite;
 
-/// Everything of a session that the scripts below change.
+/// Selects all session state that the scripts below change.
 const SESSION: &str = "SELECT concat_ws(' ', current_user, session_user, current_setting('search_path'),
     current_setting('TimeZone'), current_setting('default_transaction_read_only'), to_regclass('pg_temp.scratch'),
     nullif(current_setting('app.tenant', true), ''), (SELECT count(*) FROM pg_listening_channels()),
@@ -82,7 +82,7 @@ async fn sql_leaves_the_connections_of_a_pooler_unchanged() {
 }
 
 #[tokio::test]
-async fn sql_leaves_what_the_hook_of_a_pool_has_set() {
+async fn sql_preserves_the_settings_of_a_pool_hook() {
     let Some(server) = Server::shared().await else { return };
     let url = server.create("session_pool", "").await;
     let hook = Hook::async_fn(|client, _| {

@@ -1,4 +1,4 @@
-//! SQLite: a file that other programs use, too, or that cannot be used.
+//! SQLite: files that are shared with other programs, or unusable.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use gristmill_testkit::storage::check_commits;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::{Folder, goes_on_after_the_disk_was_full, record, small_disk, suite};
+use crate::{Folder, record, recovers_from_a_full_disk, small_disk, suite};
 
 fn open(path: &Path) -> Arc<dyn GrainStorage> {
     Arc::new(SqliteStorage::open(path).unwrap())
@@ -26,14 +26,14 @@ async fn sqlite() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sqlite_goes_on_after_the_disk_was_full() {
+async fn sqlite_recovers_from_a_full_disk() {
     let Some(folder) = small_disk("full-sqlite") else { return };
-    let error = goes_on_after_the_disk_was_full(&folder, || open(&folder.0.join("state"))).await.to_string();
+    let error = recovers_from_a_full_disk(&folder, || open(&folder.0.join("state"))).await.to_string();
     assert!(error.contains("free some space"), "{error}");
 }
 
 #[test]
-fn members_create_a_file_together() {
+fn members_create_a_file_concurrently() {
     let folder = Folder::new("together");
     for number in 0..100 {
         let (path, start) = (folder.0.join(number.to_string()), Arc::new(Barrier::new(5)));
@@ -63,24 +63,24 @@ async fn a_save_waits_while_another_program_writes() {
     assert_eq!(storage.load(&grain).await, Ok(None), "loading does not wait");
     assert!(SqliteStorage::open(&path).is_ok());
     let mut saved = storage.replace(&grain, None, Some(record(1, b"a")));
-    assert!(timeout(Duration::from_millis(200), &mut saved).await.is_err(), "it does not wait");
+    assert!(timeout(Duration::from_millis(200), &mut saved).await.is_err(), "the save must wait for the lock");
     other.execute_batch("COMMIT").unwrap();
     assert_eq!(saved.await, Ok(()));
 }
 
-/// Other programs copy only the file that they know.
+/// A backup tool may copy the main file without the write-ahead log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_file_alone_has_all_states_after_a_while() {
+async fn wal_is_checkpointed_when_idle_or_closed() {
     let folder = Folder::new("alone");
     let (path, grain) = (folder.0.join("state"), ClusterIdentity::new("account", "alice"));
-    for (version, ends) in [(1, true), (2, false)] {
+    for (version, closes) in [(1, true), (2, false)] {
         let storage = open(&path);
         let old = Some(version - 1).filter(|old| *old > 0);
         assert_eq!(storage.replace(&grain, old, Some(record(version, b"a"))).await, Ok(()));
-        let running = (!ends).then_some(storage);
+        let running = (!closes).then_some(storage);
         let changes = folder.0.join("state-wal");
-        while changes.exists() && (ends || changes.metadata().unwrap().len() > 0) {
-            assert!(!ends, "it has not closed the file");
+        while changes.exists() && (closes || changes.metadata().unwrap().len() > 0) {
+            assert!(!closes, "closing must remove the write-ahead log");
             sleep(Duration::from_millis(10)).await;
         }
         let copy = folder.0.join(format!("copy{version}"));

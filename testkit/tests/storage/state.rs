@@ -1,4 +1,4 @@
-//! Grains with state, while their members end and their storage fails.
+//! Grain state under deactivations, member crashes and storage failures.
 
 use std::future::{pending, ready};
 use std::time::Duration;
@@ -21,7 +21,7 @@ struct Balance {
 #[gristmill::grain]
 pub(crate) trait Account {
     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-    /// Waits only for a short time. Returns whether that was enough.
+    /// Abandons the save after 100 ms. Returns whether it finished in time.
     async fn try_deposit(&mut self, cents: i64) -> Result<bool, GrainError>;
     #[call(one_way)]
     async fn give(&mut self, cents: i64);
@@ -70,7 +70,7 @@ pub(crate) async fn start(members: usize, storage: impl GrainStorage + Clone) ->
 }
 
 #[tokio::test(start_paused = true)]
-async fn state_survives_every_end_of_a_grain() {
+async fn state_survives_deactivation_crash_and_shutdown() {
     let mut cluster = start(3, MemoryStorage::new()).await;
     let names: [_; 2] = [1, 2].map(|owner| cluster.owned_by(owner, "account").next().unwrap().identity);
     let context = cluster.member(0).context().clone();
@@ -81,7 +81,7 @@ async fn state_survives_every_end_of_a_grain() {
         assert_eq!(account.deposit(1).await, Ok(101));
         if member == 1 {
             cluster.crash(member).await;
-            cluster.eventually("the others know", TestCluster::all_agree).await;
+            cluster.eventually("the crash is detected", TestCluster::all_agree).await;
         } else {
             cluster.shutdown(member).await.unwrap();
         }
@@ -92,8 +92,8 @@ async fn state_survives_every_end_of_a_grain() {
     }
 }
 
-/// Two members that both go on after a partition.
-async fn start_both_sides() -> TestCluster {
+/// Starts a split brain: two members that both continue after a partition.
+async fn start_split_brain() -> TestCluster {
     let configure = |builder: gristmill::ClusterConfigBuilder| builder.downing(Downing::Off);
     let kind = Ledger::<1>::kind(Ledger::default);
     let cluster = TestCluster::builder().members(2).kind(kind).configure(configure).start().await;
@@ -105,14 +105,14 @@ async fn start_both_sides() -> TestCluster {
 
 #[tokio::test(start_paused = true)]
 async fn overlapping_activations_lose_no_write() {
-    let cluster = start_both_sides().await;
+    let cluster = start_split_brain().await;
     let [one, other] = [0, 1].map(|member| AccountClient::new(cluster.member(member).context(), "alice"));
     for round in 0..10 {
         for (number, account) in [(1, &one), (2, &other)] {
             let mut deposited = account.deposit(1).await;
             if let Err(RequestError::Rejected(error)) = &deposited {
                 assert_eq!(error.code, ErrorCode::Aborted, "{error}");
-                // Nothing was saved, and the next activation knows what the other cluster has done.
+                // Nothing was saved, and the next activation loads the other side's write.
                 deposited = account.deposit(1).await;
             }
             assert_eq!(deposited, Ok(2 * round + number));
@@ -120,40 +120,40 @@ async fn overlapping_activations_lose_no_write() {
     }
 }
 
-// proves VA-4.1, VA-4.3: as far as an activation ends because of its state
+// proves VA-4.1, VA-4.3: for a deactivation that stale state causes
 #[tokio::test(start_paused = true)]
-async fn the_end_of_a_stale_activation_is_told_and_counted() {
-    let cluster = start_both_sides().await;
+async fn stale_deactivation_is_reported_and_counted() {
+    let cluster = start_split_brain().await;
     let [old, new] = [0, 1].map(|member| AccountClient::new(cluster.member(member).context(), "alice"));
     old.deposit(1).await.unwrap();
     new.deposit(1).await.unwrap();
     let active = |member| cluster.member(member).context().metrics().unwrap().activations;
     assert_eq!([0, 1].map(active), [1, 1]);
     old.deposit(1).await.unwrap_err();
-    cluster.eventually("it ends", |_| active(0) == 0).await;
-    let told = cluster.member(0).events().into_iter().filter_map(|event| match event {
+    cluster.eventually("the grain is deactivated", |_| active(0) == 0).await;
+    let events = cluster.member(0).events().into_iter().filter_map(|event| match event {
         ClusterEvent::ActivationStarted { identity, .. } => Some((identity.identity.clone(), None)),
         ClusterEvent::ActivationTerminated { identity, reason, .. } => Some((identity.identity.clone(), Some(reason))),
         _ => None,
     });
     let alice = || String::from("alice");
-    assert_eq!(told.collect::<Vec<_>>(), [(alice(), None), (alice(), Some(DeactivationReason::Stopped))]);
+    assert_eq!(events.collect::<Vec<_>>(), [(alice(), None), (alice(), Some(DeactivationReason::Stopped))]);
     assert_eq!(active(1), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_with_different_storages_are_told() {
+async fn members_report_different_storages() {
     let differs = |event: &ClusterEvent| matches!(event, ClusterEvent::OtherStorage { .. });
     let cluster = start(2, MemoryStorage::new()).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(!cluster.running().any(|member| member.saw(differs)));
     let configure = |builder: gristmill::ClusterConfigBuilder| builder.storage(MemoryStorage::new());
     let cluster = TestCluster::builder().members(2).configure(configure).start().await;
-    cluster.eventually("both are told", |cluster| cluster.running().all(|member| member.saw(differs))).await;
+    cluster.eventually("both report it", |cluster| cluster.running().all(|member| member.saw(differs))).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_program_does_not_damage_new_state() {
+async fn old_version_does_not_overwrite_a_newer_schema() {
     let storage = MemoryStorage::new();
     let mut cluster = start(1, storage).await;
     let context = cluster.member(0).context().clone();
@@ -186,7 +186,7 @@ fn on_write(error: Option<StorageError>) -> impl Fn(Operation) -> StorageFuture<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grain_goes_on_after_its_storage_has_failed() {
+async fn grain_recovers_from_storage_failures() {
     let storage = FaultyStorage::new(StateOnly::default());
     let cluster = start(1, storage.clone()).await;
     let alice = AccountClient::new(cluster.member(0).context(), "alice").deadline(Duration::from_secs(1));
@@ -194,13 +194,13 @@ async fn a_grain_goes_on_after_its_storage_has_failed() {
     let (failed, unavailable) = (StorageError::Failed("injected".into()), StorageError::Unavailable("injected".into()));
     for (fault, code) in [(failed.clone(), ErrorCode::Unknown), (unavailable, ErrorCode::Aborted)] {
         storage.before(on_write(Some(fault)));
-        let Err(RequestError::Rejected(error)) = alice.deposit(1).await else { panic!("it was told to fail") };
+        let Err(RequestError::Rejected(error)) = alice.deposit(1).await else { panic!("the save must fail") };
         assert_eq!(error.code, code, "{error}");
-        assert_eq!(alice.balance().await, Ok(1), "it has what is stored");
+        assert_eq!(alice.balance().await, Ok(1), "the state is reloaded");
     }
     storage.heal();
     storage.after(on_write(Some(failed)));
-    assert_eq!(alice.deposit(1).await, Ok(2), "it finds what it has saved");
+    assert_eq!(alice.deposit(1).await, Ok(2), "the reload finds the write");
     storage.before(on_write(None));
     assert!(alice.deposit(1).await.is_err_and(|error| error.may_have_run()));
     storage.heal();
@@ -209,14 +209,14 @@ async fn a_grain_goes_on_after_its_storage_has_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_save_ends_the_activation() {
+async fn cancelled_save_deactivates_the_grain() {
     let storage = FaultyStorage::new(StateOnly::default());
     let cluster = start(1, storage.clone()).await;
     let alice = AccountClient::new(cluster.member(0).context(), "alice");
     storage.before(on_write(None));
     assert_eq!(alice.try_deposit(1).await, Ok(false));
     let ended = |event: &ClusterEvent| matches!(event, ClusterEvent::ActivationTerminated { .. });
-    cluster.eventually("it ends", |cluster| cluster.member(0).saw(ended)).await;
+    cluster.eventually("the grain is deactivated", |cluster| cluster.member(0).saw(ended)).await;
     storage.heal();
     assert_eq!(alice.try_deposit(1).await, Ok(true));
     assert_eq!(alice.balance().await, Ok(1));

@@ -1,4 +1,4 @@
-//! A turn waits while too much waits for a commit.
+//! Backpressure: a turn waits while too much data is uncommitted.
 
 use gristmill::{GrainError, Turn};
 use tokio::time::Instant;
@@ -8,7 +8,7 @@ use crate::scripted::Scripted;
 
 #[gristmill::grain]
 trait Mailer {
-    /// Sends more than may wait for a commit.
+    /// Sends more than the limit on uncommitted data.
     async fn flood(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn read(&mut self, text: String) -> Result<(), GrainError>;
 }
@@ -28,7 +28,7 @@ impl Mailer for Office {
 }
 
 #[tokio::test(start_paused = true)]
-async fn caller_behind_a_large_commit_is_told_at_its_deadline() {
+async fn call_behind_a_large_commit_times_out_at_its_deadline() {
     let storage = Scripted::new();
     let cluster = storage.start(Office::kind(|| Office)).await;
     let office = MailerClient::new(cluster.member(0).context(), "office").deadline(SECOND / 10);

@@ -26,12 +26,12 @@ impl Payment {
 
 #[gristmill::grain]
 pub(crate) trait Account {
-    /// Refused above 10,000 euro.
+    /// Rejected if the balance would exceed 10,000 euros.
     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
     async fn pay(&mut self, payment: Payment, turn: &Turn) -> Result<i64, GrainError>;
-    /// Pays without a way back.
+    /// Sends a deposit without a fallback, and without debiting this account.
     async fn give(&mut self, payment: Payment, turn: &Turn) -> Result<(), GrainError>;
-    /// Pays in 10 s. The same payment again waits for another 10 s.
+    /// Pays in 10 s. Repeating the same payment reschedules it.
     async fn pay_later(&mut self, payment: Payment, turn: &Turn) -> Result<(), GrainError>;
     async fn cancel(&mut self, payment: Payment, turn: &Turn) -> Result<(), GrainError>;
     async fn balance(&self) -> Result<i64, GrainError>;

@@ -1,4 +1,4 @@
-//! Turns at their limits.
+//! Edge cases and limits of transactional turns.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::folder::Folder;
 use crate::{accounts, has, start};
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_key_is_a_key() {
+async fn empty_idempotency_key_is_valid() {
     let cluster = start(1).await;
     let [alice] = accounts(&cluster, ["alice"]);
     assert_eq!(alice.once("").deposit(1).await, Ok(1));
@@ -56,7 +56,7 @@ async fn a_member_that_crashes_loses_no_call() {
 }
 
 #[tokio::test]
-async fn a_storage_without_turns_says_so() {
+async fn backend_without_transactions_fails_fast() {
     // The limit is a second per round, but on average, so that one stall of a busy machine does not exceed it.
     const TIMEOUT: Duration = Duration::from_secs(30);
     let folder = Folder::new("no-transactions");
@@ -126,10 +126,10 @@ impl Mail for Letters {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_of_a_stored_call_has_a_limit() {
+async fn durable_call_has_a_size_limit() {
     let cluster = TestCluster::builder().members(2).kind(Letters::kind(Letters::default)).start().await;
     let mail = MailClient::new(cluster.member(0).context(), "alice");
-    // The name of the field, and the length.
+    // The field tag and the length take four bytes.
     assert_eq!(mail.post(64 * 1024 - 4).await, Ok(()));
     let refused = mail.post(64 * 1024 - 3).await;
     let Err(RequestError::Rejected(error)) = refused else { panic!("{refused:?}") };
@@ -137,7 +137,7 @@ async fn a_message_of_a_stored_call_has_a_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_queue_of_many_calls_is_handled() {
+async fn large_inbox_is_drained_after_a_crash() {
     let storage = MemoryStorage::new();
     let used = storage.clone();
     let configure = move |builder: ClusterConfigBuilder| builder.storage(used.clone());

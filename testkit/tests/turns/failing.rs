@@ -2,7 +2,7 @@
 
 use tokio::time::sleep;
 
-use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, SECOND, Trouble, poll};
+use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND, poll};
 
 /// The fallback gets the number after a day, and not before. The longest backoff is ten minutes.
 async fn falls_back_after_a_day(fixture: &Fixture) {
@@ -15,32 +15,32 @@ async fn falls_back_after_a_day(fixture: &Fixture) {
     assert_eq!(numbers, [0], "after a day");
 
     // The original call must not run as well.
-    fixture.controls().trouble = None;
+    fixture.controls().failure = None;
     let left = poll(MINUTE, async || fixture.storage.keys(b"QS").await, Vec::is_empty).await;
     assert_eq!((left, fixture.numbers("bob").await), (vec![], vec![]));
     assert_eq!(fixture.numbers("fallback").await, [0]);
 }
 
-async fn send_to_broken_grain(trouble: Trouble) {
+async fn send_to_broken_grain(failure: Failure) {
     let fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", trouble));
+    fixture.controls().failure = Some(("bob", failure));
     fixture.journal("alice").post(Batch::new("bob", 0..1).or("fallback")).await.unwrap();
     falls_back_after_a_day(&fixture).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn call_is_given_up_if_method_fails() {
-    send_to_broken_grain(Trouble::AppendFails).await;
+    send_to_broken_grain(Failure::AppendFails).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn call_is_given_up_if_activation_fails() {
-    send_to_broken_grain(Trouble::ActivationFails).await;
+    send_to_broken_grain(Failure::ActivationFails).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn call_is_given_up_if_activation_panics() {
-    send_to_broken_grain(Trouble::ActivationPanics).await;
+    send_to_broken_grain(Failure::ActivationPanics).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +55,7 @@ async fn scheduled_call_is_given_up_if_activation_fails() {
     let fixture = Fixture::start().await;
     let bob = fixture.journal("bob");
     bob.post(Batch::new("bob", 0..1).at(fixture.now() + 5 * SECOND).or("fallback")).await.unwrap();
-    fixture.controls().trouble = Some(("bob", Trouble::ActivationFails));
+    fixture.controls().failure = Some(("bob", Failure::ActivationFails));
     bob.grain().deactivate().await.unwrap();
     falls_back_after_a_day(&fixture).await;
 }
@@ -65,7 +65,7 @@ async fn scheduled_call_outlives_a_sender_that_cannot_activate() {
     let fixture = Fixture::start().await;
     let alice = fixture.journal("alice");
     alice.post(Batch::new("bob", 0..1).at(fixture.now() + 5 * SECOND).or("fallback")).await.unwrap();
-    fixture.controls().trouble = Some(("alice", Trouble::ActivationFails));
+    fixture.controls().failure = Some(("alice", Failure::ActivationFails));
     alice.grain().deactivate().await.unwrap();
     sleep(10 * SECOND).await;
     fixture.cluster.jump(DAY);
@@ -76,7 +76,7 @@ async fn scheduled_call_outlives_a_sender_that_cannot_activate() {
 #[tokio::test(start_paused = true)]
 async fn failing_call_waits_since_its_first_send() {
     let fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     fixture.journal("alice").post(Batch::new("bob", 0..1)).await.unwrap();
     sleep(10 * SECOND).await;
     fixture.cluster.jump(7 * DAY);
@@ -88,7 +88,7 @@ async fn failing_call_waits_since_its_first_send() {
         sleep(SECOND).await;
     }
 
-    fixture.controls().trouble = None;
+    fixture.controls().failure = None;
     fixture.cluster.jump(10 * MINUTE);
     assert_eq!(fixture.received("bob", 1).await, [0]);
     let wait = poll(MINUTE, async || fixture.stored_calls_wait(), |wait| *wait < SECOND).await;

@@ -1,5 +1,5 @@
-//! Payments while everything fails that can: the storage before, in and after a commit, members, and the network, so
-//! that two activations of an account overlap. In the end each payment was made once, or not at all.
+//! Payments under storage faults before, during and after a commit, member crashes, and partitions that make two
+//! activations of an account overlap. Each payment must be applied exactly once, or not at all.
 
 use std::collections::HashMap;
 use std::future::ready;
@@ -24,7 +24,7 @@ use crate::bank::{Account as _, AccountClient, Ledger, Payment};
 
 const OPENING: i64 = 1_000;
 
-/// Accounts that pay each other. The last one is full, and refuses money.
+/// The number of accounts. The last one is full, and rejects deposits.
 const ACCOUNTS: usize = 5;
 
 /// A violation of the storage contract. The test has to detect each.
@@ -172,7 +172,7 @@ fn name(account: usize) -> String {
     if account == ACCOUNTS - 1 { String::from("full") } else { format!("account {account}") }
 }
 
-/// Sends a call with a key until there is an answer. Returns whether the money was paid.
+/// Retries a call with an idempotency key until it is answered. Returns whether the money was paid.
 async fn pay(cluster: gristmill::ClusterContext, from: usize, key: u64, payment: Payment) -> bool {
     let account = AccountClient::new(&cluster, name(from)).once(key.to_string()).deadline(Duration::from_secs(2));
     loop {
@@ -186,7 +186,7 @@ async fn pay(cluster: gristmill::ClusterContext, from: usize, key: u64, payment:
     }
 }
 
-/// Returns what is wrong in the end.
+/// Runs one random history, and returns the violation in its final state, if any.
 async fn history(seed: u64, defect: Defect) -> Result<(), String> {
     let (storage, mut random) = (Chaos::new(seed, defect), StdRng::seed_from_u64(seed));
     let used = storage.faulty();
@@ -210,7 +210,7 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
         let through = cluster.member(random.random_range(0..2)).context().clone();
         payments.spawn(async move { (from, to, cents, pay(through, from, key, Payment::new(&name(to), cents)).await) });
         if key == cut {
-            // Long enough for each side to start the accounts of the other.
+            // The partition lasts long enough for each side to activate the accounts of the other.
             cluster.partition([0], [1, 2]);
         } else if key == cut + 60 {
             cluster.heal();
@@ -230,7 +230,7 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
         }
     }
     let begin = Instant::now();
-    // What was sent, and what waits for another try.
+    // Waits for the calls in inboxes, and for those that are scheduled for a retry.
     while !storage.storage.scan(b"Q"..b"R", Order::Ascending, 1).await.unwrap().is_empty()
         || !storage.storage.scan(b"D"..b"E", Order::Ascending, 1).await.unwrap().is_empty()
     {
@@ -250,7 +250,7 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
     Ok(())
 }
 
-/// `SEEDS=100` runs as many histories.
+/// `SEEDS=100` runs 100 histories.
 pub(crate) fn seeds(default: u64) -> Range<u64> {
     0..std::env::var("SEEDS").map_or(default, |seeds| seeds.parse().unwrap())
 }
@@ -263,7 +263,7 @@ async fn each_payment_is_made_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_defect_is_found() {
+async fn each_defect_is_detected() {
     use Defect::{AnyVersion, Early, Half, KeepsCalls, LosesAnswers, LosesCalls};
     for defect in [AnyVersion, KeepsCalls, LosesCalls, LosesAnswers, Half, Early] {
         let mut found = false;

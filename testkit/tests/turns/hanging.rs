@@ -1,4 +1,4 @@
-//! A storage that does not answer.
+//! Deadlines hold while commits hang.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::bank::{AccountClient, Payment};
 use crate::edges::start_on;
 
 #[tokio::test(start_paused = true)]
-async fn callers_are_told_in_time_while_the_storage_hangs() {
+async fn calls_time_out_while_the_storage_hangs() {
     let (storage, (hangs, observed)) = (FaultyStorage::new(MemoryStorage::new()), watch::channel(false));
     storage.before(move |operation| {
         let mut hangs = observed.clone();
@@ -24,8 +24,8 @@ async fn callers_are_told_in_time_while_the_storage_hangs() {
     });
     let cluster = start_on(2, storage.clone()).await;
     for member in [0, 1] {
-        for ends in [false, true] {
-            let name = cluster.owned_by(member, "account").nth(usize::from(ends)).unwrap().identity;
+        for deactivates in [false, true] {
+            let name = cluster.owned_by(member, "account").nth(usize::from(deactivates)).unwrap().identity;
             let account = AccountClient::new(cluster.member(0).context(), &name);
             assert_eq!(account.deposit(100).await, Ok(100));
             hangs.send_replace(true);
@@ -33,12 +33,15 @@ async fn callers_are_told_in_time_while_the_storage_hangs() {
             let waits = account.clone().deadline(Duration::from_secs(20));
             let paid = tokio::spawn(async move { waits.pay(Payment::new("bob", 1)).await });
             sleep(Duration::from_millis(100)).await;
-            if ends {
+            if deactivates {
                 account.grain().deactivate().await.unwrap();
             }
             let paid = timeout(Duration::from_secs(60), paid).await;
-            assert!(paid.as_ref().is_ok_and(|paid| paid.as_ref().unwrap().is_err()), "{member} {ends}: {paid:?}");
-            assert!(begin.elapsed() < Duration::from_secs(21), "{member} {ends}: {:?}", begin.elapsed());
+            assert!(
+                paid.as_ref().is_ok_and(|paid| paid.as_ref().unwrap().is_err()),
+                "{member} {deactivates}: {paid:?}"
+            );
+            assert!(begin.elapsed() < Duration::from_secs(21), "{member} {deactivates}: {:?}", begin.elapsed());
             hangs.send_replace(false);
         }
     }

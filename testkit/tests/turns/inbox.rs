@@ -8,7 +8,7 @@ use gristmill::{ClusterContext, DurableCallStatus, GrainContext, GrainError, Row
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
-use crate::journal::{Batch, Fixture, SECOND, Trouble, becomes};
+use crate::journal::{Batch, Failure, Fixture, SECOND, becomes};
 use crate::order::Numbers;
 use crate::scripted::Scripted;
 
@@ -73,7 +73,7 @@ async fn attempts(context: &ClusterContext, status: DurableCallStatus) -> Vec<u3
 }
 
 #[tokio::test(start_paused = true)]
-async fn live_call_passes_a_backlog_of_its_grain() {
+async fn live_call_overtakes_a_backlog_of_its_grain() {
     let (_cluster, [alice, bob], begun) = start(&Scripted::new()).await;
     alice.assign(300).await.unwrap();
     // Calls are read in pages that grow, so each size gets a live call.
@@ -101,9 +101,9 @@ async fn failed_read_costs_no_attempt_or_position() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_running_call_is_charged_a_death() {
+async fn crash_counts_only_against_the_running_call() {
     let mut fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendHangs));
+    fixture.controls().failure = Some(("bob", Failure::AppendHangs));
     // The direct call begins while the inbox is read, and the durable call is old enough to be a suspect by then.
     fixture.storage.delay_scans(|key| if key.ends_with(b"bob\0") { 2 * SECOND } else { Duration::ZERO });
     fixture.journal("alice").post(Batch::new("bob", 0..1)).await.unwrap();
@@ -113,10 +113,10 @@ async fn only_the_running_call_is_charged_a_death() {
     sleep(3 * SECOND).await;
     assert!(!direct.is_finished() && fixture.controls().attempts == 1);
 
-    for (begun, status, deaths) in [(2, DurableCallStatus::Waiting, 0), (3, DurableCallStatus::Failing, 1)] {
+    for (begun, status, crashes) in [(2, DurableCallStatus::Waiting, 0), (3, DurableCallStatus::Failing, 1)] {
         fixture.cluster.crash(0).await;
         fixture.cluster.restart(0).await;
         becomes("the durable call begins", begun, async || fixture.controls().attempts).await;
-        assert_eq!(attempts(fixture.context(), status).await, [deaths]);
+        assert_eq!(attempts(fixture.context(), status).await, [crashes]);
     }
 }

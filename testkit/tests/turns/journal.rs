@@ -67,7 +67,7 @@ pub(crate) trait Journal {
 
 /// How a journal misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum Failure {
     ActivationFails,
     ActivationPanics,
     AppendFails,
@@ -79,8 +79,8 @@ pub(crate) enum Trouble {
 #[derive(Default)]
 pub(crate) struct Controls {
     /// The name of the journal that misbehaves, and how.
-    pub(crate) trouble: Option<(&'static str, Trouble)>,
-    /// How often `append` has begun.
+    pub(crate) failure: Option<(&'static str, Failure)>,
+    /// The number of times that `append` has begun.
     pub(crate) attempts: usize,
 }
 
@@ -91,18 +91,18 @@ struct Notebook {
 }
 
 impl Notebook {
-    fn trouble(&self) -> Option<Trouble> {
-        self.controls.lock().unwrap().trouble.filter(|(name, _)| *name == self.name).map(|(_, trouble)| trouble)
+    fn failure(&self) -> Option<Failure> {
+        self.controls.lock().unwrap().failure.filter(|(name, _)| *name == self.name).map(|(_, failure)| failure)
     }
 }
 
 impl Journal for Notebook {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         self.name.clone_from(&context.identity().identity);
-        match self.trouble() {
-            Some(Trouble::ActivationFails) => return Err(GrainError::new(ErrorCode::NotFound, "no such journal")),
+        match self.failure() {
+            Some(Failure::ActivationFails) => return Err(GrainError::new(ErrorCode::NotFound, "no such journal")),
             // Skips the panic hook, which would print each of many attempts.
-            Some(Trouble::ActivationPanics) => std::panic::resume_unwind(Box::new("on purpose")),
+            Some(Failure::ActivationPanics) => std::panic::resume_unwind(Box::new("on purpose")),
             _ => self.numbers = State::load(context).await?,
         }
         Ok(())
@@ -110,10 +110,10 @@ impl Journal for Notebook {
 
     async fn append(&mut self, number: u64) -> Result<u64, GrainError> {
         self.controls.lock().unwrap().attempts += 1;
-        match self.trouble() {
-            Some(Trouble::AppendFails) => return Err(GrainError::internal("on purpose")),
-            Some(Trouble::AppendRejects) => return Err(GrainError::new(ErrorCode::NotFound, "no such page")),
-            Some(Trouble::AppendHangs) => std::future::pending().await,
+        match self.failure() {
+            Some(Failure::AppendFails) => return Err(GrainError::internal("on purpose")),
+            Some(Failure::AppendRejects) => return Err(GrainError::new(ErrorCode::NotFound, "no such page")),
+            Some(Failure::AppendHangs) => std::future::pending().await,
             _ => self.numbers.save(|numbers| numbers.all.push(number)).await?,
         }
         Ok(self.numbers.all.len() as u64)
@@ -184,7 +184,7 @@ impl Fixture {
         time_of_day(&self.cluster)
     }
 
-    /// The numbers of a journal. Errors are retried, since its activation may be ending.
+    /// The numbers of a journal. Errors are retried, since the grain may be deactivating.
     pub(crate) async fn numbers(&self, name: &str) -> Vec<u64> {
         let journal = self.journal(name);
         poll(MINUTE, async || journal.numbers().await, Result::is_ok).await.unwrap().all

@@ -4,7 +4,7 @@ use gristmill::DurableCallStatus::{self, Failing, Refused, Scheduled, Waiting};
 use gristmill::{DurableCall, StorageError};
 use prost::Message as _;
 
-use crate::journal::{Batch, DAY, Fixture, HOUR, MINUTE, SECOND, Trouble, becomes, poll};
+use crate::journal::{Batch, DAY, Failure, Fixture, HOUR, MINUTE, SECOND, becomes, poll};
 
 async fn list(fixture: &Fixture, status: DurableCallStatus) -> Vec<DurableCall> {
     fixture.context().durable_calls(status).page(usize::MAX).await.unwrap().calls
@@ -30,10 +30,10 @@ fn number(call: &DurableCall) -> u64 {
 async fn each_status_lists_its_calls_with_details() {
     let fixture = Fixture::start().await;
     let begin = fixture.now();
-    fixture.controls().trouble = Some(("carol", Trouble::AppendRejects));
+    fixture.controls().failure = Some(("carol", Failure::AppendRejects));
     post(&fixture, Batch::new("carol", 1..2)).await;
     only(&fixture, Refused, 1).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 2..3)).await;
     post(&fixture, Batch::new("dave", 3..4).at(begin + HOUR)).await;
     post(&fixture, Batch::new("log", 4..5).unhosted()).await;
@@ -66,7 +66,7 @@ async fn pages_have_each_call_once() {
     post(&fixture, Batch::new("bob", 0..600).at(later)).await;
     post(&fixture, Batch::new("carol", 600..1_100).at(later)).await;
     post(&fixture, Batch::new("log", 0..5).unhosted()).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 0..7)).await;
     becomes("failing calls", 7, async || list(&fixture, Failing).await.len()).await;
 
@@ -91,14 +91,14 @@ async fn pages_have_each_call_once() {
 async fn retry_runs_a_call_now_and_once() {
     let fixture = Fixture::start().await;
     post(&fixture, Batch::new("bob", 0..1).at(fixture.now() + DAY)).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendRejects));
+    fixture.controls().failure = Some(("bob", Failure::AppendRejects));
     post(&fixture, Batch::new("bob", 1..2)).await;
     let refused = only(&fixture, Refused, 1).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 2..3)).await;
     // Its next attempt is 16 s away.
     let failing = only(&fixture, Failing, 5).await;
-    fixture.controls().trouble = None;
+    fixture.controls().failure = None;
 
     for (call, numbers) in [(failing, &[2][..]), (refused, &[2, 1]), (only(&fixture, Scheduled, 0).await, &[2, 1, 0])] {
         call.run_now().await.unwrap();
@@ -112,10 +112,10 @@ async fn retry_runs_a_call_now_and_once() {
 #[tokio::test(start_paused = true)]
 async fn remove_discards_a_call_and_its_fallback() {
     let fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendRejects));
+    fixture.controls().failure = Some(("bob", Failure::AppendRejects));
     post(&fixture, Batch::new("bob", 0..1)).await;
     only(&fixture, Refused, 1).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 1..2).or("carol")).await;
     post(&fixture, Batch::new("bob", 2..3).at(fixture.now() + HOUR).or("carol")).await;
     post(&fixture, Batch::new("log", 3..4).unhosted().or("carol")).await;
@@ -130,7 +130,7 @@ async fn remove_discards_a_call_and_its_fallback() {
 #[tokio::test(start_paused = true)]
 async fn outdated_listing_changes_nothing() {
     let fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 0..1)).await;
     let failed_once = only(&fixture, Failing, 1).await;
     only(&fixture, Failing, 2).await;
@@ -168,10 +168,10 @@ fn gauges(fixture: &Fixture) -> Vec<[u64; 4]> {
 async fn gauges_of_all_members_add_up() {
     let mut fixture = Fixture::start().await;
     let sums = |fixture: &Fixture| [0, 1, 2, 3].map(|gauge| gauges(fixture).iter().map(|it| it[gauge]).sum::<u64>());
-    fixture.controls().trouble = Some(("carol", Trouble::AppendRejects));
+    fixture.controls().failure = Some(("carol", Failure::AppendRejects));
     post(&fixture, Batch::new("carol", 0..2)).await;
     becomes("dead letters", 2, async || list(&fixture, Refused).await.len()).await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendFails));
+    fixture.controls().failure = Some(("bob", Failure::AppendFails));
     post(&fixture, Batch::new("bob", 0..3)).await;
     post(&fixture, Batch::new("log", 0..4).unhosted()).await;
     for sender in 0..30 {
@@ -187,7 +187,7 @@ async fn gauges_of_all_members_add_up() {
     fixture.cluster.shutdown(1).await.unwrap();
     becomes("two members", [4, 3, 30, 2], async || sums(&fixture)).await;
 
-    fixture.controls().trouble = None;
+    fixture.controls().failure = None;
     for status in [Waiting, Scheduled, Refused] {
         for call in list(&fixture, status).await {
             call.remove().await.unwrap();

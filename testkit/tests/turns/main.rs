@@ -1,11 +1,11 @@
-//! Turns: what a method changes and sends happens once.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test may fail where it stands
+//! Transactional turns: the changes and durable calls of a method take effect exactly once.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod backlog;
 mod backpressure;
 mod bad_rows;
 mod bank;
-mod deadly;
+mod crash_loop;
 mod edges;
 mod failing;
 mod faults;
@@ -42,7 +42,7 @@ async fn start(members: usize) -> TestCluster {
     TestCluster::builder().members(members).kind(Ledger::kind(Ledger::default)).start().await
 }
 
-/// An account on each member, and one in front.
+/// Clients for these accounts, which call through member 0.
 fn accounts<const N: usize>(cluster: &TestCluster, names: [&str; N]) -> [AccountClient; N] {
     names.map(|name| AccountClient::new(cluster.member(0).context(), name))
 }
@@ -59,7 +59,7 @@ async fn has(account: &AccountClient, cents: i64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payment_arrives_and_a_refused_one_comes_back() {
+async fn payment_arrives_and_a_rejected_one_is_refunded() {
     let cluster = start(3).await;
     let [alice, bob, full] = accounts(&cluster, ["alice", "bob", "full"]);
     assert_eq!(alice.deposit(100).await, Ok(100));
@@ -88,7 +88,7 @@ async fn a_turn_that_fails_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_with_a_key_runs_once() {
+async fn call_with_an_idempotency_key_runs_once() {
     let cluster = start(2).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(100).await, Ok(100));
@@ -101,7 +101,7 @@ async fn a_call_with_a_key_runs_once() {
     has(&bob, 30).await;
     assert_eq!(alice.balance().await, Ok(70));
 
-    // A refusal stays one, also when there is money again.
+    // A rejection is replayed, even if the balance would now suffice.
     let refused = alice.once("order-18").pay(Payment::new("bob", 80)).await;
     assert!(matches!(&refused, Err(RequestError::Rejected(_))), "{refused:?}");
     assert_eq!(alice.deposit(100).await, Ok(170));
@@ -115,7 +115,7 @@ async fn a_call_with_a_key_runs_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_for_later_waits_once_and_can_be_cancelled() {
+async fn scheduled_call_can_be_rescheduled_and_cancelled() {
     let cluster = start(2).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(100).await, Ok(100));
@@ -132,7 +132,7 @@ async fn a_call_for_later_waits_once_and_can_be_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_call_is_kept() {
+async fn rejected_call_is_dead_lettered() {
     let cluster = start(2).await;
     let [alice, full] = accounts(&cluster, ["alice", "full"]);
     assert_eq!(full.deposit(1_000_000).await, Ok(1_000_000));
@@ -157,7 +157,7 @@ async fn a_refused_call_is_kept() {
     assert!(context.refused_calls().await.unwrap().is_empty());
 }
 
-/// An ordinary save and the commit of a call that is due have to take turns.
+/// A plain save and the commit of a due call must be serialized.
 #[tokio::test(start_paused = true)]
 async fn a_save_succeeds_while_calls_are_due() {
     let storage = Chaos::new(1, Defect::Slow).faulty();
@@ -179,7 +179,7 @@ async fn a_save_succeeds_while_calls_are_due() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_cancelled_in_time_never_comes() {
+async fn call_cancelled_in_time_never_runs() {
     let storage = Chaos::new(2, Defect::Slow).faulty();
     let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
     let kind = Ledger::kind(Ledger::default);
@@ -189,7 +189,7 @@ async fn a_call_that_is_cancelled_in_time_never_comes() {
     let mut expected = 0;
     for cents in 1..=20 {
         alice.pay_later(Payment::new("bob", cents)).await.unwrap();
-        // Around the time when it is due.
+        // The cancellations are spread around the due time.
         sleep(Duration::from_millis(9_500 + 80 * u64::try_from(cents).unwrap())).await;
         let paid = 1_000 - expected - alice.balance().await.unwrap();
         alice.cancel(Payment::new("bob", cents)).await.unwrap();

@@ -88,7 +88,7 @@ fn misses(cluster: &TestCluster) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn named_call_replaces_only_its_namesake() {
+async fn named_call_replaces_only_the_same_name() {
     let (_cluster, storage, [alice, bob]) = start().await;
     for (name, number) in [("wake", 5), ("wake", 30), ("tea", 10), ("", 12)] {
         alice.set(setting(name, number)).await.unwrap();

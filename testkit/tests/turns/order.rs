@@ -1,4 +1,4 @@
-//! Numbers that one grain sends to another: each arrives once, in its order.
+//! Durable calls from one grain to another arrive exactly once and in order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,8 +31,8 @@ pub(crate) trait Log {
 #[derive(Default)]
 pub(crate) struct Page {
     numbers: State<Numbers>,
-    /// It fails in all ways.
-    is_unruly: Arc<AtomicBool>,
+    /// Makes `append` fail at random, in every possible way.
+    is_flaky: Arc<AtomicBool>,
 }
 
 impl Log for Page {
@@ -43,7 +43,7 @@ impl Log for Page {
 
     async fn append(&mut self, number: u64, context: &GrainContext) -> Result<(), GrainError> {
         self.numbers.save(|numbers| numbers.all.push(number)).await?;
-        if self.is_unruly.load(Ordering::Relaxed) {
+        if self.is_flaky.load(Ordering::Relaxed) {
             match rand::random_range(0..10) {
                 0 => panic!("on purpose"),
                 1 => sleep(Duration::from_secs(30)).await,
@@ -70,7 +70,7 @@ pub(crate) struct Entry {
     number: u64,
 }
 
-/// Passes numbers on, and has no state.
+/// Forwards numbers, and has no state.
 #[gristmill::grain]
 pub(crate) trait Relay {
     async fn pass(&mut self, entry: Entry, turn: &Turn) -> Result<(), GrainError>;
@@ -89,11 +89,11 @@ impl Relay for Wire {
 pub(crate) trait Source {
     /// Sends the next number to a log.
     async fn emit(&mut self, log: String, turn: &Turn) -> Result<u64, GrainError>;
-    /// Sends the next numbers to a log, each 10 ms later than the one before, from in 5 s on.
+    /// Schedules numbers for one log, 10 ms apart, starting in 5 s.
     async fn plan(&mut self, count: u64, turn: &Turn) -> Result<(), GrainError>;
-    /// Sends numbers to logs of their own in 5 s.
+    /// Schedules each number for a separate log, in 5 s.
     async fn spread(&mut self, count: u64, turn: &Turn) -> Result<(), GrainError>;
-    /// Comes again each second, and sends the second to the log.
+    /// Recurs every second, and sends its due time to the log.
     async fn tick(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn end(&mut self, turn: &Turn) -> Result<(), GrainError>;
 }
@@ -158,22 +158,22 @@ impl Source for Spring {
     }
 }
 
-fn kinds(is_unruly: &Arc<AtomicBool>) -> [Kind; 3] {
-    let is_unruly = Arc::clone(is_unruly);
-    let log = Page::kind(move || Page { is_unruly: Arc::clone(&is_unruly), ..Page::default() });
+fn kinds(is_flaky: &Arc<AtomicBool>) -> [Kind; 3] {
+    let is_flaky = Arc::clone(is_flaky);
+    let log = Page::kind(move || Page { is_flaky: Arc::clone(&is_flaky), ..Page::default() });
     [log.turn_timeout(Duration::from_secs(1)), Spring::kind(Spring::default), Wire::kind(|| Wire)]
 }
 
-async fn start(members: usize, storage: &Chaos, is_unruly: &Arc<AtomicBool>) -> TestCluster {
+async fn start(members: usize, storage: &Chaos, is_flaky: &Arc<AtomicBool>) -> TestCluster {
     let storage = storage.faulty();
     let configure = move |builder: ClusterConfigBuilder| {
         builder.storage(storage.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
     };
     let builder = TestCluster::builder().members(members).configure(configure);
-    kinds(is_unruly).into_iter().fold(builder, |builder, kind| builder.kind(kind)).start().await
+    kinds(is_flaky).into_iter().fold(builder, |builder, kind| builder.kind(kind)).start().await
 }
 
-/// Waits until no stored call is left.
+/// Waits until no durable call is pending.
 async fn empty(storage: &Chaos) {
     let begin = Instant::now();
     loop {
@@ -209,11 +209,11 @@ async fn disturb(cluster: &mut TestCluster, random: &mut StdRng) {
     sleep(Duration::from_millis(random.random_range(0..100))).await;
 }
 
-/// What two logs have in the end, and how many numbers were sent.
-async fn history(seed: u64, is_unruly: bool, through: &str) -> (Vec<Vec<u64>>, u64) {
-    let is_unruly = Arc::new(AtomicBool::new(is_unruly));
+/// Returns the final contents of two logs, and how many numbers were sent.
+async fn history(seed: u64, is_flaky: bool, through: &str) -> (Vec<Vec<u64>>, u64) {
+    let is_flaky = Arc::new(AtomicBool::new(is_flaky));
     let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
-    let mut cluster = start(3, &storage, &is_unruly).await;
+    let mut cluster = start(3, &storage, &is_flaky).await;
     let mut sent = JoinSet::new();
     for key in 0..100 {
         let source = SourceClient::new(cluster.member(random.random_range(0..2)).context(), "source");
@@ -229,7 +229,7 @@ async fn history(seed: u64, is_unruly: bool, through: &str) -> (Vec<Vec<u64>>, u
     cluster.heal();
     storage.is_healed.store(true, Ordering::Relaxed);
     while sent.join_next().await.is_some() {}
-    is_unruly.store(false, Ordering::Relaxed);
+    is_flaky.store(false, Ordering::Relaxed);
     empty(&storage).await;
     let mut logs = Vec::new();
     for log in ["log 0", "log 1"] {
@@ -250,7 +250,7 @@ async fn calls_keep_their_order_under_faults() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_come_once_to_a_grain_that_fails() {
+async fn calls_apply_once_to_a_failing_grain() {
     for seed in seeds(2) {
         let (logs, sent) = history(seed, true, "").await;
         let mut all = logs.concat();
@@ -260,7 +260,7 @@ async fn calls_come_once_to_a_grain_that_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_come_once_through_a_grain_without_state() {
+async fn calls_apply_once_through_a_stateless_grain() {
     for seed in seeds(2) {
         let (logs, sent) = history(seed, false, "relay ").await;
         let mut all = logs.concat();
@@ -270,7 +270,7 @@ async fn calls_come_once_through_a_grain_without_state() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_for_later_come_in_the_order_of_their_times() {
+async fn scheduled_calls_run_in_time_order() {
     let storage = Chaos::new(1, Defect::Slow);
     let cluster = start(1, &storage, &Arc::default()).await;
     SourceClient::new(cluster.member(0).context(), "source").plan(50).await.unwrap();
@@ -280,7 +280,7 @@ async fn calls_for_later_come_in_the_order_of_their_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_repeats_itself_comes_once_each_time() {
+async fn recurring_call_runs_once_per_period() {
     for seed in seeds(1) {
         let (storage, mut random) = (Chaos::new(seed, Defect::None), StdRng::seed_from_u64(seed));
         let mut cluster = start(3, &storage, &Arc::default()).await;
@@ -304,9 +304,9 @@ async fn a_call_that_repeats_itself_comes_once_each_time() {
     }
 }
 
-/// What an activation still has to do with calls for later does not disturb the next activation.
+/// An activation's pending work on scheduled calls does not disturb the next activation.
 #[tokio::test(start_paused = true)]
-async fn calls_succeed_while_a_grain_with_due_calls_starts_anew() {
+async fn calls_succeed_while_a_grain_with_due_calls_reactivates() {
     let storage = Chaos::new(1, Defect::Slow);
     let cluster = start(2, &storage, &Arc::default()).await;
     let source = SourceClient::new(cluster.member(0).context(), "source");

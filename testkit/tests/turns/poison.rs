@@ -6,7 +6,7 @@ use gristmill::DurableCallStatus;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::journal::{Batch, Fixture, MINUTE, SECOND, Trouble, becomes, poll};
+use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND, becomes, poll};
 use crate::scripted::{Fault, saves};
 use crate::stored::Call;
 
@@ -73,7 +73,7 @@ async fn deactivation_does_not_count_as_a_crash() {
 #[tokio::test(start_paused = true)]
 async fn call_cut_off_by_shutdown_does_not_count_as_a_crash() {
     let mut fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendHangs));
+    fixture.controls().failure = Some(("bob", Failure::AppendHangs));
     fixture.storage.insert([Call::append("bob", 0, fixture.now() - MINUTE).queued()]).await;
     becomes("attempts", 1, async || fixture.controls().attempts).await;
     fixture.cluster.shutdown(0).await.unwrap_err();

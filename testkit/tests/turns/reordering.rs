@@ -5,19 +5,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use crate::journal::{Batch, Fixture, MINUTE, SECOND, Trouble, poll};
+use crate::journal::{Batch, Failure, Fixture, MINUTE, SECOND, poll};
 use crate::scripted::{Fault, saves};
 
 #[tokio::test(start_paused = true)]
 async fn durable_calls_keep_order_across_two_crashes() {
     let mut fixture = Fixture::start().await;
-    fixture.controls().trouble = Some(("bob", Trouble::AppendHangs));
+    fixture.controls().failure = Some(("bob", Failure::AppendHangs));
     fixture.journal("alice").post(Batch::new("bob", 0..5)).await.unwrap();
     for crash in 1..=2 {
         assert_eq!(poll(MINUTE, async || fixture.controls().attempts, |attempts| *attempts >= crash).await, crash);
         fixture.cluster.crash(0).await;
         if crash == 2 {
-            fixture.controls().trouble = None;
+            fixture.controls().failure = None;
         }
         // The calls are overdue when the member returns.
         fixture.cluster.jump(2 * SECOND);

@@ -12,7 +12,7 @@ use crate::journal::{Batch, Fixture, MINUTE, SECOND, becomes, poll, time_of_day}
 use crate::stored::Call;
 
 #[tokio::test(start_paused = true)]
-async fn call_scheduled_again_after_cancellation_comes() {
+async fn call_rescheduled_after_cancellation_runs() {
     const GRAINS: u32 = 40;
     let fixture = Fixture::start().await;
     // Widens the gap between reading a schedule and cleaning it up.

@@ -64,7 +64,7 @@ async fn oversized_save_fails_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_save_fails_its_whole_turn() {
+async fn oversized_save_fails_its_transaction() {
     let (cluster, blob) = start(&MemoryStorage::new(), 50).await;
     blob.resize(40).await.unwrap();
     let answer = blob.resize_in_turn(51).await;

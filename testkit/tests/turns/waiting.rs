@@ -1,4 +1,4 @@
-//! Many calls that wait.
+//! Large numbers of pending calls.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Stuck for Mud {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grains_that_cannot_start_delay_no_others() {
+async fn grains_that_cannot_activate_delay_no_others() {
     let (ledger, stuck) = (Ledger::kind(Ledger::default), Mud::kind(|| Mud));
     let cluster = TestCluster::builder().kind(ledger).kind(stuck).start().await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
@@ -58,7 +58,7 @@ async fn grains_that_cannot_start_delay_no_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_for_later_that_are_sent_again_leave_nothing_behind() {
+async fn rescheduling_leaves_no_stale_rows() {
     let storage = MemoryStorage::new();
     let cluster = start_on(1, storage.clone()).await;
     let [alice] = accounts(&cluster, ["alice"]);

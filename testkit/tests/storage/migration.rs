@@ -1,4 +1,4 @@
-//! What was stored in one storage, and is copied to another.
+//! Migration between backends with `copy_storage`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use gristmill::{
 use crate::postgres::Server;
 use crate::{Folder, record};
 
-/// More than are copied at the same time.
+/// More than one batch of the copy.
 const GRAINS: u64 = 450;
 
 fn grain(number: u64) -> ClusterIdentity {
@@ -55,7 +55,7 @@ async fn assert_filled(storage: &dyn GrainStorage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storage_is_copied_to_each_other_one() {
+async fn data_is_copied_between_all_backends() {
     let folder = Folder::new("copied-storage");
     let file = |name: &str| folder.0.join(name);
     let first = RedbStorage::open(file("redb")).unwrap();
@@ -71,7 +71,7 @@ async fn a_storage_is_copied_to_each_other_one() {
     for pair in all.windows(2) {
         assert_eq!(copy_storage(&*pair[0], &*pair[1]).await, Ok(GRAINS));
         assert_filled(&*pair[1]).await;
-        // As after a failure.
+        // A retry, as after a failure.
         assert_eq!(copy_storage(&*pair[0], &*pair[1]).await, Ok(GRAINS));
     }
     let (old, new) = (&all[0], &all[1]);
@@ -81,7 +81,7 @@ async fn a_storage_is_copied_to_each_other_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copied_rows_stand_before_new_ones() {
+async fn copied_rows_sort_before_new_ones() {
     let folder = Folder::new("copied-rows");
     let file = SqliteStorage::open(folder.0.join("state")).unwrap();
     for _ in 0..GRAINS {

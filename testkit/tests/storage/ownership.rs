@@ -1,4 +1,4 @@
-//! Two clusters on one storage.
+//! Storage ownership: two clusters must not share one storage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::contract::StateOnly;
 
-/// Starts a member that knows no other one.
+/// Starts a member without seeds.
 async fn start_alone(storage: impl GrainStorage) -> Result<Cluster, StartError> {
     let config = ClusterConfig::builder("test of the shop").storage(storage).timing(Timing::test());
     let config = config.network(Arc::new(MemoryNetwork::new().host("laptop"))).listen("laptop:1").build().unwrap();
@@ -21,7 +21,7 @@ async fn start_alone(storage: impl GrainStorage) -> Result<Cluster, StartError> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_leaves_the_storage_of_others_alone() {
+async fn member_refuses_the_storage_of_another_cluster() {
     let storage = MemoryStorage::new();
     let shared = storage.clone();
     let configure = move |builder: gristmill::ClusterConfigBuilder| builder.storage(shared.clone());
@@ -29,13 +29,13 @@ async fn a_member_leaves_the_storage_of_others_alone() {
     for crashes in [false, true] {
         let error = start_alone(storage.clone()).await.unwrap_err();
         assert!(matches!(&error, StartError::StorageInUse { by } if by.contains("host")), "{error}");
-        // The other one answers, too.
+        // The remaining member defends the ownership, too.
         if crashes {
             shop.crash(0).await
         } else {
             shop.shutdown(0).await.unwrap()
         }
-        shop.eventually("it is known", TestCluster::all_agree).await;
+        shop.eventually("the members agree", TestCluster::all_agree).await;
         let error = start_alone(storage.clone()).await.unwrap_err();
         assert!(matches!(error, StartError::StorageInUse { .. }), "{error}");
         shop.restart(0).await;
@@ -53,7 +53,7 @@ async fn the_younger_of_two_clusters_stops() {
         _ => Ok(()),
     });
     let old = start_alone(storage.clone()).await.unwrap();
-    // Ids grow with the time of the system, in milliseconds.
+    // Member ids are ordered by the system clock, in milliseconds.
     std::thread::sleep(Duration::from_millis(5));
     let young = start_alone(storage.clone()).await.unwrap();
     storage.heal();
@@ -63,7 +63,7 @@ async fn the_younger_of_two_clusters_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storage_without_claims_delays_no_start() {
+async fn failing_ownership_write_does_not_block_startup() {
     for panics in [false, true] {
         // A backend may accept only the records of the application's grains.
         let storage = FaultyStorage::new(StateOnly::default());
@@ -73,12 +73,12 @@ async fn a_storage_without_claims_delays_no_start() {
             Err(StorageError::StaleWriter)
         });
         let started = timeout(Duration::from_secs(10), start_alone(storage)).await;
-        started.expect("it hangs").unwrap().shutdown(Shutdown::immediate()).await.unwrap();
+        started.expect("the start hangs").unwrap().shutdown(Shutdown::immediate()).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_sides_of_a_partition_take_new_members() {
+async fn both_sides_of_a_partition_accept_new_members() {
     let storage = MemoryStorage::new();
     let configure =
         move |builder: gristmill::ClusterConfigBuilder| builder.storage(storage.clone()).downing(Downing::Off);
@@ -108,7 +108,7 @@ async fn a_member_with_another_storage_does_not_start() {
     let mut running = vec![start("one", storage.clone(), "cart").await.unwrap()];
     let error = start("two", MemoryStorage::new(), "cart").await.unwrap_err();
     assert!(matches!(&error, StartError::OtherStorage { member } if member == "one:1"), "{error}");
-    // Grains that live elsewhere may be stored elsewhere.
+    // A member that hosts other kinds may use another storage.
     running.push(start("three", MemoryStorage::new(), "article").await.unwrap());
     running.push(start("four", storage, "cart").await.unwrap());
     for cluster in running {

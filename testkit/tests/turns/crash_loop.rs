@@ -1,4 +1,4 @@
-//! A call that ends its process, each time that it is tried.
+//! A poison message: a call that crashes its process on every attempt.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ trait Press {
 
 struct Machine {
     pages: State<Balance>,
-    /// Told of a job that is too much.
+    /// Asks the test to crash the member.
     breaks: mpsc::UnboundedSender<()>,
 }
 
@@ -47,26 +47,26 @@ impl Press for Machine {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadly_call_is_set_aside_and_others_pass_it() {
+async fn poison_call_is_dead_lettered_without_blocking_others() {
     let (breaks, mut broken) = mpsc::unbounded_channel();
     let kind = Machine::kind(move || Machine { pages: State::default(), breaks: breaks.clone() });
-    // The backoffs add up to an hour, and the intervals of tests would make that slow.
+    // The backoffs add up to an hour, which would be slow with the short intervals of `Timing::test`.
     let mut cluster = TestCluster::builder().members(1).timing(Timing::lan()).kind(kind).start().await;
     let office = PressClient::new(cluster.member(0).context(), "office");
     for pages in [1, 1_000_000, 2, 3] {
         office.order(pages).await.unwrap();
     }
-    let mut deaths = 0;
+    let mut crashes = 0;
     while let Ok(Some(())) = timeout(Duration::from_secs(1_000), broken.recv()).await {
-        deaths += 1;
-        assert!(deaths < 20, "it is tried for ever");
+        crashes += 1;
+        assert!(crashes < 20, "the call is retried forever");
         cluster.crash(0).await;
         cluster.restart(0).await;
     }
     let context = cluster.member(0).context();
     let refused = context.refused_calls().await.unwrap();
     assert!(refused.len() == 1 && refused[0].refusal().contains("its process has ended"), "{refused:?}");
-    assert!(deaths >= 8, "{deaths}");
+    assert!(crashes >= 8, "{crashes}");
     let press = PressClient::new(context, "press");
     while press.printed().await != Ok(6) {
         sleep(Duration::from_secs(1)).await;
