@@ -267,7 +267,8 @@ async fn each_defect_is_detected() {
     use Defect::{AnyVersion, Early, Half, KeepsCalls, LosesAnswers, LosesCalls};
     for defect in [AnyVersion, KeepsCalls, LosesCalls, LosesAnswers, Half, Early] {
         let mut found = false;
-        for seed in seeds(10) {
+        // Random member ids and versions make each run differ. The loop stops at the first detection.
+        for seed in seeds(30) {
             found |= history(seed, defect).await.is_err();
             if found {
                 break;
