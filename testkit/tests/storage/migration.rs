@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use gristmill::{
     ClusterIdentity, Commit, GrainStorage, MemoryStorage, Order, PostgresStorage, Record, RedbStorage, Reminder,
     RowChange, SqliteStorage, StorageError, copy_storage,
@@ -32,25 +33,28 @@ fn appended(key: &'static str) -> Commit {
 }
 
 async fn fill(storage: &dyn GrainStorage) {
-    for number in 0..GRAINS {
+    // Concurrent writes share their syncs to disk.
+    join_all((0..GRAINS).map(async |number| {
         if let Some(record) = state(number) {
             storage.replace(&grain(number), None, Some(record)).await.unwrap();
         }
         for reminder in reminders(number) {
             storage.replace_reminder(&grain(number), &reminder.method, None, Some(reminder.clone())).await.unwrap();
         }
-    }
+    }))
+    .await;
     let own = ClusterIdentity::new("gristmill", "members");
     storage.replace(&own, None, Some(record(1, b"old"))).await.unwrap();
 }
 
 async fn assert_filled(storage: &dyn GrainStorage) {
-    for number in 0..GRAINS {
+    join_all((0..GRAINS).map(async |number| {
         assert_eq!(storage.load(&grain(number)).await.unwrap(), state(number));
         let mut stored = storage.reminders(&grain(number)).await.unwrap();
         stored.sort_by(|one, other| one.method.cmp(&other.method));
         assert_eq!(stored, reminders(number));
-    }
+    }))
+    .await;
     assert_eq!(storage.load(&ClusterIdentity::new("gristmill", "members")).await, Ok(None));
 }
 
@@ -84,9 +88,7 @@ async fn data_is_copied_between_all_backends() {
 async fn copied_rows_sort_before_new_ones() {
     let folder = Folder::new("copied-rows");
     let file = SqliteStorage::open(folder.0.join("state")).unwrap();
-    for _ in 0..GRAINS {
-        file.commit(&appended("list")).await.unwrap();
-    }
+    join_all((0..GRAINS).map(async |_| file.commit(&appended("list")).await.unwrap())).await;
     let rows = async |storage: &dyn GrainStorage| {
         storage.scan(b"".as_slice()..b"m", Order::Ascending, usize::MAX).await.unwrap()
     };

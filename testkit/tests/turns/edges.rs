@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use gristmill::{
-    ClusterConfigBuilder, ErrorCode, GrainError, GrainStorage, MemoryStorage, Order, RedbStorage, RequestError, Turn,
+    ClusterConfigBuilder, ErrorCode, GrainError, GrainStorage as _, MemoryStorage, Order, RedbStorage, RequestError,
+    Turn,
 };
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
-use crate::bank::{Account as _, AccountClient, Ledger, Payment};
+use crate::bank::{AccountClient, Payment};
 use crate::folder::Folder;
-use crate::{accounts, has, start};
+use crate::{accounts, has, start, start_on};
 
 #[tokio::test(start_paused = true)]
 async fn empty_idempotency_key_is_valid() {
@@ -33,11 +34,6 @@ async fn keys_may_have_any_characters_and_a_thousand_bytes() {
     }
     let refused = alice.once("x".repeat(1_001)).deposit(1).await;
     assert!(matches!(&refused, Err(RequestError::Rejected(error)) if error.code == ErrorCode::InvalidArgument));
-}
-
-pub(crate) async fn start_on(members: usize, storage: impl GrainStorage + Clone) -> TestCluster {
-    let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
-    TestCluster::builder().members(members).kind(Ledger::kind(Ledger::default)).configure(configure).start().await
 }
 
 #[tokio::test(start_paused = true)]

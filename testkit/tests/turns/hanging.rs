@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::bank::{AccountClient, Payment};
-use crate::edges::start_on;
+use crate::start_on;
 
 #[tokio::test(start_paused = true)]
 async fn calls_time_out_while_the_storage_hangs() {

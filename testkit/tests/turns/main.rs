@@ -31,7 +31,7 @@ mod waiting;
 
 use std::time::Duration;
 
-use gristmill::{ClusterConfigBuilder, ErrorCode, RequestError, StorageError};
+use gristmill::{ClusterConfigBuilder, ErrorCode, GrainStorage, MemoryStorage, RequestError, StorageError, Timing};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +40,13 @@ use crate::faults::{Chaos, Defect};
 
 async fn start(members: usize) -> TestCluster {
     TestCluster::builder().members(members).kind(Ledger::kind(Ledger::default)).start().await
+}
+
+/// Starts members whose timers tick rarely. With `Timing::test`, gossip takes most of the CPU time of a long test.
+async fn start_on(members: usize, storage: impl GrainStorage + Clone) -> TestCluster {
+    let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
+    let builder = TestCluster::builder().members(members).timing(Timing::lan());
+    builder.kind(Ledger::kind(Ledger::default)).configure(configure).start().await
 }
 
 /// Clients for these accounts, which call through member 0.
@@ -74,7 +81,7 @@ async fn payment_arrives_and_a_rejected_one_is_refunded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_turn_that_fails_changes_nothing() {
-    let cluster = start(1).await;
+    let cluster = start_on(1, MemoryStorage::new()).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(10).await, Ok(10));
     let paid = alice.pay(Payment::new("bob", 30)).await;
@@ -116,7 +123,7 @@ async fn call_with_an_idempotency_key_runs_once() {
 
 #[tokio::test(start_paused = true)]
 async fn scheduled_call_can_be_rescheduled_and_cancelled() {
-    let cluster = start(2).await;
+    let cluster = start_on(2, MemoryStorage::new()).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(100).await, Ok(100));
     let begin = Instant::now();
@@ -160,10 +167,7 @@ async fn rejected_call_is_dead_lettered() {
 /// A plain save and the commit of a due call must be serialized.
 #[tokio::test(start_paused = true)]
 async fn a_save_succeeds_while_calls_are_due() {
-    let storage = Chaos::new(1, Defect::Slow).faulty();
-    let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
-    let kind = Ledger::kind(Ledger::default);
-    let cluster = TestCluster::builder().members(2).kind(kind).configure(configure).start().await;
+    let cluster = start_on(2, Chaos::new(1, Defect::Slow).faulty()).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(1_000).await, Ok(1_000));
     for cents in 1..=20 {
@@ -180,10 +184,7 @@ async fn a_save_succeeds_while_calls_are_due() {
 
 #[tokio::test(start_paused = true)]
 async fn call_cancelled_in_time_never_runs() {
-    let storage = Chaos::new(2, Defect::Slow).faulty();
-    let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
-    let kind = Ledger::kind(Ledger::default);
-    let cluster = TestCluster::builder().members(1).kind(kind).configure(configure).start().await;
+    let cluster = start_on(1, Chaos::new(2, Defect::Slow).faulty()).await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     assert_eq!(alice.deposit(1_000).await, Ok(1_000));
     let mut expected = 0;

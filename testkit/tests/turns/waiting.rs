@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use gristmill::{GrainContext, GrainError, GrainStorage as _, MemoryStorage, Order, Turn};
+use gristmill::{GrainContext, GrainError, GrainStorage as _, MemoryStorage, Order, Timing, Turn};
 use gristmill_testkit::TestCluster;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, Ledger, Payment};
-use crate::edges::start_on;
-use crate::{accounts, has};
+use crate::{accounts, has, start_on};
 
 #[gristmill::grain]
 trait Stuck {
@@ -41,7 +40,7 @@ impl Stuck for Mud {
 #[tokio::test(start_paused = true)]
 async fn grains_that_cannot_activate_delay_no_others() {
     let (ledger, stuck) = (Ledger::kind(Ledger::default), Mud::kind(|| Mud));
-    let cluster = TestCluster::builder().kind(ledger).kind(stuck).start().await;
+    let cluster = TestCluster::builder().timing(Timing::lan()).kind(ledger).kind(stuck).start().await;
     let [alice, bob] = accounts(&cluster, ["alice", "bob"]);
     alice.deposit(100).await.unwrap();
     for _ in 0..3 {
