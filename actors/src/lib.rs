@@ -1,6 +1,6 @@
 //! Virtual actors for Rust, clustered.
 //!
-//! A *grain* is an actor that is called by its name, such as `("account", "alice")`, from any node. The members of the
+//! A *grain* is a virtual actor: it is called by its name, such as `("account", "alice")`, from any node. The members of the
 //! cluster compute which of them owns the name. The owner activates the grain for its first message, and deactivates it
 //! when it is idle. Members find each other by gossip; there is no coordinator.
 //!
@@ -39,38 +39,30 @@
 //! ```
 //!
 //! There are three handles:
-//! - [`Cluster`] controls the node: it shuts it down, or waits for its end.
+//! - [`Cluster`] controls the node: it shuts it down, or waits until it has stopped.
 //! - [`ClusterContext`] uses the cluster: it calls grains, publishes, and shows the members. It is cheap to clone; a
 //!   grain has one in its [`GrainContext`].
 //! - [`GrainRef`] calls one [`Grain`], with options.
 //!
-//! | to | look at |
+//! | to | see |
 //! | --- | --- |
-//! | define a kind of grain | [`#[grain]`](grain) before a trait; [`Grain`] is the layer below, without types |
-//! | call grains without a trait | [`ClusterContext::request`] and [`notify`](ClusterContext::notify); [`ClusterContext::grain`] for a deadline, or calls that may run twice |
-//! | host grains | the `kind` of such a trait; [`Kind::new`] for a [`Grain`]; [`Kind::actor`] for an existing ractor actor; [`ClusterConfig::builder`] |
-//! | keep the state of grains | [`State`] in the grain, and [`ClusterConfigBuilder::storage`] |
-//! | change state and call other grains exactly once | [`Turn`], [`GrainRef::once`]; [`ClusterContext::durable_calls`] lists what is pending |
-//! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
-//! | keep long lists; write your own tables | [`Rows`]; [`Turn::execute`] and [`GrainContext::query`] |
-//! | find grains by their values | [`Index`] and [`ClusterContext::find`] |
-//! | act later, or again and again | [`GrainContext::timer`], and [`remind`](GrainContext::remind), which outlives the activation |
-//! | use topics | [`ClusterContext::publish`] and [`subscribe`](ClusterContext::subscribe) |
-//! | see the cluster | [`ClusterContext::topology`], [`members`](ClusterContext::members), [`events`](ClusterContext::events), [`explain`](ClusterContext::explain), [`metrics`](ClusterContext::metrics) |
-//! | see calls, errors and single grains; drain a member | [`report`]; [`Operator`]; the crate `gristmill-admin` has a page and metrics for both |
-//! | share small values between members | [`ClusterContext::gossip`] |
+//! | define a kind of grain | [`#[grain]`](macro@grain) on a trait; [`Grain`] is the untyped layer below |
+//! | host grains | the generated `kind` function, [`Kind::new`], or [`Kind::actor`] for a ractor actor; [`ClusterConfig::builder`] |
+//! | call grains without a trait | [`ClusterContext::request`] and [`notify`](ClusterContext::notify); [`ClusterContext::grain`] for a deadline or idempotent retries |
 //! | handle a failed call | [`RequestError`]: each variant says whether the grain may have run |
-//! | configure failure detection and partitions | [`Timing`], [`Downing`], [`OnEviction`] |
-//! | test | [`MemoryNetwork`] and [`Timing::test`]; the crate `gristmill-testkit` starts, partitions and crashes clusters with them |
+//! | persist state | [`State`], [`Rows`] for large collections, and a backend from [`storage`] |
+//! | change state and call other grains exactly once | [`Turn`]; [`GrainRef::once`] for an idempotency key; [`durable`] for pending calls and dead letters |
+//! | write to your own SQL tables | [`Turn::execute`] and [`GrainContext::query`] |
+//! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
+//! | find grains by their state | [`query`] |
+//! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
+//! | publish and subscribe | [`pubsub`] |
+//! | configure failure detection and split-brain handling | [`Timing`], [`membership`] |
+//! | monitor a cluster | [`monitoring`], [`report`]; the crate `gristmill-admin` has a dashboard |
+//! | test | the crate `gristmill-testkit` starts, partitions and crashes clusters in one process |
 //!
-//! | storage | feature | for |
-//! | --- | --- | --- |
-//! | [`MemoryStorage`] | | tests |
-//! | `SqliteStorage` | `sqlite` | members on one machine |
-//! | `PostgresStorage` | `postgres` | members on many machines |
-//! | `RedbStorage` | `redb` | members in one process |
-//!
-//! `docs/semantics.md` in the repository says what is guaranteed when something fails.
+//! The items of the modules can also be imported from the crate root. `docs/semantics.md` in the repository specifies
+//! what is guaranteed when something fails.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Of two macros with one name, `macro_use` takes the last. So `#[async_trait]` is that of ractor if its feature
@@ -82,7 +74,7 @@ extern crate gristmill_macros as _;
 #[macro_use]
 extern crate ractor as _;
 
-// The layers, lowest first. A module imports only from those before it; `tests/layers.rs` checks this.
+// The layers, lowest first. Each imports only from those before it: `testkit/tests/layers.rs` checks this.
 mod runtime;
 
 mod call;

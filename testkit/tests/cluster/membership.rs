@@ -8,6 +8,8 @@ use gristmill::{
 };
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode};
 
+use crate::log::{capture_log, take_log};
+
 /// The statuses that a node has reported for a member, in order.
 fn statuses(node: &TestNode, of: MemberId) -> Vec<MemberStatus> {
     let status = |event| match event {
@@ -64,34 +66,12 @@ async fn a_joining_member_comes_up_with_its_kinds() {
     }
 }
 
-/// Captures the log output of the nodes on this thread. Each test has its own thread.
-struct LogCapture;
-
-thread_local! {
-    static LOGGED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
-impl io::Write for LogCapture {
-    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        LOGGED.with_borrow_mut(|logged| logged.write(text))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn capture_log() {
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| LogCapture).init());
-}
-
 #[test]
 fn a_short_secret_gets_a_warning() {
     capture_log();
     let is_warned = |bytes| {
         gristmill::ClusterConfig::builder("shop").secret("x".repeat(bytes)).build().unwrap();
-        String::from_utf8(LOGGED.take()).unwrap().contains("openssl rand -hex 16")
+        take_log().contains("openssl rand -hex 16")
     };
     assert_eq!([0, 1, 15, 16].map(is_warned), [false, true, true, false]);
 }

@@ -5,13 +5,14 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use gristmill::{
     ClusterEvent, ClusterIdentity, Downing, FindError, GrainContext, GrainError, GrainStorage as _, Index, Record,
     State,
 };
 use gristmill_testkit::TestCluster;
-use prost::Message as _;
+use prost::encoding::{DecodeContext, WireType};
+use prost::{DecodeError, Message as _};
 use tokio::time::sleep;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -120,12 +121,47 @@ fn has_reported_panic(cluster: &TestCluster) -> bool {
     cluster.running().any(|node| node.saw(is_panic))
 }
 
+/// A state whose decoder panics.
+#[derive(Debug, Default)]
+struct Explosive;
+
+impl prost::Message for Explosive {
+    fn encode_raw(&self, _: &mut impl BufMut) {}
+
+    fn merge_field(&mut self, _: u32, _: WireType, _: &mut impl Buf, _: DecodeContext) -> Result<(), DecodeError> {
+        panic!("scripted panic")
+    }
+
+    fn encoded_len(&self) -> usize {
+        0
+    }
+
+    fn clear(&mut self) {}
+}
+
+async fn storage_with_one_item() -> Scripted {
+    let (storage, record) = (Scripted::new(), Record { version: 1, schema: 1, data: 7_u64.encode_to_vec().into() });
+    storage.backend.replace(&ClusterIdentity::new("item", "vase"), None, Some(record)).await.unwrap();
+    storage
+}
+
 #[tokio::test(start_paused = true)]
 async fn panic_in_the_index_builder_is_part_failed() {
-    let storage = Scripted::new();
+    let index = Index::<ItemClient, Explosive, u64>::new("explosive", |_| None);
+    let cluster = storage_with_one_item().await.start(Shelf::kind(Shelf::default).index(index)).await;
+    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn index_build_is_retried_after_a_panic_of_the_backend() {
+    let storage = storage_with_one_item().await;
     storage.panic_on_list("item");
     let cluster = start_with_index(&storage).await;
-    becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
+    let query = cluster.member(0).context().find(PRICES);
+    sleep(MINUTE).await;
+    assert!(query.count().await.is_err());
+    storage.panic_on_list("another kind");
+    becomes("the index is built", Ok(1), async || query.count().await).await;
 }
 
 /// A log that panics on the first warning about different settings, which a background task of the node writes.
