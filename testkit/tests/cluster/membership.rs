@@ -1,6 +1,4 @@
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
 
 use gristmill::{
@@ -80,7 +78,7 @@ fn a_short_secret_gets_a_warning() {
 async fn members_log_joins_leaves_and_deaths() {
     capture_log();
     let lines = |text: &str| {
-        let logged = LOGGED.with_borrow(|logged| String::from_utf8(logged.clone()).unwrap());
+        let logged = take_log();
         logged.lines().filter(|line| line.contains(text)).count()
     };
     let mut cluster = TestCluster::builder().members(3).start().await;
