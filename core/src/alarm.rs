@@ -1,7 +1,7 @@
 //! One timer for many deadlines.
 //!
-//! A machine that waits for several things asks its `Alarm` for the earliest of them after each input. At most one
-//! timer is worth anything at a time: setting a new one makes those before it stale, and a stale one is not an alarm.
+//! A machine with several deadlines passes the earliest to its `Alarm` after each input. At most one timer is valid at
+//! a time: setting a new one makes the earlier ones stale, and stale timers are ignored.
 
 use core::time::Duration;
 
@@ -10,20 +10,20 @@ use gristmill_messages::number;
 use crate::Timestamp;
 
 number! {
-    /// The number of a timer of one machine. Only the latest counts.
+    /// The sequence number of a machine's timer. Only the latest timer is valid.
     TimerEpoch
 }
 
 /// A timer to set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetTimer {
-    /// How long from now.
+    /// The delay from now.
     pub after: Duration,
-    /// What the machine wants back when it fires.
+    /// The epoch to pass back when the timer fires.
     pub epoch: TimerEpoch,
 }
 
-/// Remembers which timer of a machine counts.
+/// Tracks the valid timer of a machine.
 #[derive(Debug)]
 pub(crate) struct Alarm {
     armed: Option<Timestamp>,
@@ -31,13 +31,13 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    /// No timer is set.
+    /// Creates an alarm with no timer set.
     pub(crate) const fn new() -> Self {
         Self { armed: None, epoch: TimerEpoch(0) }
     }
 
-    /// The timer to set so that the machine wakes at `deadline` at the latest; none when one that is set already will
-    /// do. A timer that is set for earlier stays: waking once too often is cheaper than setting a timer per input.
+    /// The timer to set so that the machine wakes no later than `deadline`; `None` if the current timer suffices. An
+    /// earlier timer is kept, because a spurious wake-up is cheaper than setting a timer for every input.
     pub(crate) fn wake_at(&mut self, now: Timestamp, deadline: Option<Timestamp>) -> Option<SetTimer> {
         let deadline = deadline?;
         if self.armed.is_some_and(|armed| armed <= deadline) {
@@ -48,7 +48,7 @@ impl Alarm {
         Some(SetTimer { after: deadline.since(now), epoch: self.epoch })
     }
 
-    /// Whether the timer that fired is the one that counts; it counts once.
+    /// Whether the timer that fired is the valid one. Returns true at most once per timer.
     pub(crate) fn fired(&mut self, epoch: TimerEpoch) -> bool {
         epoch == self.epoch && self.armed.take().is_some()
     }

@@ -1,44 +1,44 @@
-//! Values that each member writes and every member reads: heartbeats, topology hashes, and the user's own keys.
+//! A key-value store replicated by gossip, for heartbeats, topology hashes and user-defined keys.
 //!
 //! # Guarantees
-//! - Each member writes its own values, numbered by its own counter. For each member and key the greatest number wins;
-//!   a merge is commutative, associative and idempotent.
-//! - After the last change all members that know the same members and can reach each other hold the same values,
-//!   whatever was lost, duplicated or reordered: a delta counts as received only when it is acknowledged, and digests
-//!   in both directions show what is missing all the same.
-//! - The state of a member is purged when the member goes, and peers that still have it do not bring it back.
-//! - Messages, keys and values are bounded; one delta at a time is on its way to a peer.
+//! - Each member writes only its own values, numbered by its own counter. For each member and key, the highest number
+//!   wins; merging is commutative, associative and idempotent.
+//! - Members that have the same view and can reach each other converge after the last change, despite lost, duplicated
+//!   or reordered messages. A delta counts as received only once it is acknowledged, and digests in both directions
+//!   detect anything that is still missing.
+//! - A member's state is purged when the member is gone, and peers that still hold it cannot bring it back.
+//! - Messages, keys and values are bounded. At most one delta per peer is in flight.
 //!
-//! There is no order between two keys, and of several quick writes to one key a reader may see only the last.
+//! Writes to different keys are not ordered, and a reader may see only the last of several quick writes to one key.
 //!
-//! # Story
+//! # Protocol
 //! ```text
 //!  A                                       B
-//!  │ Delta { #7, digest, oldest news }      │   each round: `fanout` peers in turn
+//!  │ Delta { #7, digest, oldest entries }  │   each round: `fanout` peers in turn
 //!  ├──────────────────────────────────────►│   merge
-//!  │           DeltaAck { #7, digest }      │
+//!  │           DeltaAck { #7, digest }     │
 //!  │◄──────────────────────────────────────┤   A: B has all up to #7's last entry
-//!  │ Delta { #8, … }                        │   at once, if #7 had no room for everything
+//!  │ Delta { #8, … }                       │   immediately, if #7 was truncated
 //!  ├──────────────────────────────────────►│
 //!  │     lost, or lost_at passes            │   A: the same entries again, when B's turn comes
 //! ```
-//! Each entry that is taken, own or not, gets the next revision of this node's log and replaces the older one of its
-//! key, so that the log is as long as the state. A peer's watermark is a revision of our log: all before it was
-//! acknowledged. (Counting the writes of a third member, as in protoactor, would miss one that arrives late.)
+//! Each accepted entry, local or remote, gets the next revision of this node's log and replaces the older entry for its
+//! key, so the log is no larger than the state. A peer's watermark is the revision of this log up to which it has
+//! acknowledged everything. (Tracking a third member's write counter, as protoactor does, would miss a late write.)
 //!
-//! A peer whose digest equals ours has everything. If the digests differ although neither side has anything to send,
-//! something was lost for good, and both sides start over. A member that comes (back) into view is asked for everything
-//! in our first delta to it. The cluster's own keys go first where a message cannot carry everything. Suspected and
-//! unreachable members are visited like all others as long as they are members here: so a partition heals by itself.
+//! A peer with an equal digest is up to date. If the digests differ although neither side has anything to send, an
+//! entry was lost, and both sides resend their full state. The first delta to a new or returning member requests its
+//! full state. Reserved keys go first when a message cannot carry everything. Suspected and unreachable members remain
+//! gossip targets as long as they are members, so the state converges by itself after a partition.
 //!
 //! # Source
 //! protoactor-go at c318a5a0, `cluster/informer.go`, `cluster/gossip_actor.go`; names of messages and keys follow it.
-//! Deviations: watermarks commit with the acknowledgement (there when the delta is built), departed members are purged,
-//! deltas are bounded in bytes, digests repair, rounds visit peers in turn.
+//! Deviations: watermarks advance on acknowledgement (in protoactor, when the delta is built), departed members are
+//! purged, deltas are bounded in bytes, digests trigger repair, and rounds visit peers round-robin.
 //!
-//! # How it is driven
-//! The shell turns each `Send` into a request to the peer's gossip actor, each reply into [`Input::Answered`], and each
-//! failure into [`Input::Failed`]; lost ones need no input.
+//! # Example
+//! The driver turns each `Send` into a request to the peer's gossip actor, each reply into [`Input::Answered`], and
+//! each failure into [`Input::Failed`]. A lost message needs no input.
 //! ```
 //! use gristmill_core::gossip::{Config, Effect, Event, Gossip, GossipValue, Input};
 //! use gristmill_core::{Outbox, Timestamp};
@@ -88,15 +88,15 @@ pub const HEARTBEAT: &str = "heartbeat";
 /// The key of a member's `cluster.ClusterTopology`: the hash of its topology, without members.
 pub const TOPOLOGY: &str = "topology";
 
-/// The key under which each member tells which storage its grains have.
+/// The key under which each member publishes the identity of its storage backend.
 pub const STORAGE: &str = "gristmill:storage";
 
-/// The key under which each member tells those of its settings that all need to share.
+/// The key under which each member publishes the settings that must match across the cluster.
 pub const SETTINGS: &str = "gristmill:settings";
 
 type Outbox = crate::Outbox<Effect, Event>;
 
-/// The gossip of one member.
+/// The gossip state machine of one member.
 #[derive(Debug)]
 pub struct Gossip {
     config: Config,
@@ -104,18 +104,18 @@ pub struct Gossip {
     running: bool,
     state: State,
     peers: Peers,
-    /// Of our last write.
+    /// The sequence number of the last local write.
     sequence: Sequence,
-    /// Of our last delta.
+    /// The id of the last delta sent.
     delta: DeltaId,
     alarm: Alarm,
 }
 
 impl Gossip {
-    /// Keys that one member may write, removed ones among them.
+    /// The maximum number of keys per member, including removed ones.
     pub const MAX_KEYS: usize = 256;
 
-    /// Not started. `seed` decides in which order peers are visited.
+    /// Creates a stopped machine. `seed` determines the order in which peers are visited.
     #[must_use]
     pub fn new(config: Config, me: MemberId, seed: u64) -> Self {
         Self {
@@ -141,21 +141,21 @@ impl Gossip {
         self.state.entry(member, key)?.value.as_ref()
     }
 
-    /// The value under this key that all members have, this one among them; `None` while one lacks it or has another.
+    /// The value on which all members, including this one, agree for this key; `None` if any lacks it or has another.
     #[must_use]
     pub fn consensus(&self, key: &str) -> Option<&GossipValue> {
         let own = self.value(self.me, key)?;
         self.peers.ids().all(|peer| self.value(peer, key) == Some(own)).then_some(own)
     }
 
-    /// Of everything that is held.
+    /// The digest of the whole state.
     #[must_use]
     pub const fn digest(&self) -> StateDigest {
         self.state.digest()
     }
 
-    /// Takes one input. Before the start and after the stop deltas, members and writes are refused as not started, and
-    /// everything else is ignored.
+    /// Processes one input. While the machine is not running, it rejects deltas, member lists and writes as not
+    /// started, and ignores all other inputs except `Start`.
     pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Outbox) {
         if self.running {
             self.handle_running(now, input, out);
@@ -167,7 +167,7 @@ impl Gossip {
         }
     }
 
-    /// Panics when a promise of this module is broken, which is a defect of it.
+    /// Panics if an invariant is violated, which indicates a bug in this module.
     pub fn check_invariants(&self) {
         self.state.check_invariants(|member| self.running && (member == self.me || self.peers.contains(member)));
         self.peers.check_invariants(self.state.newest());
@@ -304,7 +304,7 @@ impl Gossip {
         let Delta { from, id, digest, full_state_wanted, entries } = delta;
         let sender_is_done = entries.is_empty();
         for entry in entries {
-            // Our own values are no peer's, and come back as old ones at most.
+            // Skip unknown members and this node itself, whose values can only come back stale.
             if self.peers.contains(entry.member) {
                 self.take(entry, Some(from), out);
             }
@@ -334,8 +334,8 @@ impl Gossip {
         }
     }
 
-    /// Whether `peer` has everything that we have to tell, so that something must have been lost, and was not asked for
-    /// everything lately; remembers that it is asked now.
+    /// Whether to request the full state from `peer`: nothing is left to send to it, so an entry must have been lost,
+    /// and there was no recent request. Records the request.
     fn full_state_is_due(&mut self, now: Timestamp, peer: MemberId) -> bool {
         let interval = self.config.full_state_interval;
         let Some(known) = self.peers.get_mut(peer) else { return false };
@@ -353,7 +353,7 @@ impl Gossip {
         }
     }
 
-    /// Sends everything to `peer` again, beginning now.
+    /// Starts resending the full state to `peer`.
     fn start_over(&mut self, now: Timestamp, peer: MemberId, out: &mut Outbox) {
         let Some(known) = self.peers.get_mut(peer) else { return };
         self.state.forget_source(peer);

@@ -1,12 +1,12 @@
-//! Every decision of a Gristmill node, as sans-IO state machines.
+//! The protocols of a Gristmill node, as sans-IO state machines.
 //!
-//! A machine here never awaits, spawns, locks, reads a clock or seeds randomness: time and random bits are arguments.
-//! Most have the same shape: `handle(now, input, out)` takes one [`Timestamp`], one `Input`, and leaves in the
-//! [`Outbox`] what the shell has to do (`Effect`, imperative) and what happened (`Event`, past tense). Effects and
-//! events are plain comparable data, so that a test is a list of inputs and an `assert_eq!`.
+//! A machine never awaits, spawns, locks, reads a clock or seeds a random generator: time and randomness are arguments.
+//! Most machines have the same shape. `handle(now, input, out)` takes a [`Timestamp`] and one `Input`, and appends to
+//! the [`Outbox`] the actions that its driver must perform (`Effect`, imperative) and what happened (`Event`, past
+//! tense). Effects and events are plain comparable data, so a test is a list of inputs and an `assert_eq!`.
 //!
-//! Timers are effects that carry an epoch; a timer that comes back with an older epoch is ignored.
-//! `check_invariants` of a machine runs after each `handle` in debug builds.
+//! Timers are effects that carry an epoch; a timer that fires with an older epoch is ignored. In debug builds, a
+//! machine runs its `check_invariants` after each `handle`.
 #![no_std]
 
 extern crate alloc;

@@ -1,4 +1,4 @@
-//! A member as every machine sees it.
+//! The member types that all machines share.
 
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -15,7 +15,7 @@ macro_rules! text {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// Wraps the text; a clone shares it.
+            /// Copies the text. Clones share the copy.
             #[must_use]
             pub fn new(text: &str) -> Self {
                 Self(text.into())
@@ -57,12 +57,11 @@ macro_rules! text {
 pub(crate) use text;
 
 text! {
-    /// Where a member listens, as `host:port`. An attribute of a member, never its identity.
+    /// The listen address of a member, as `host:port`. It is an attribute of the member, not its identity.
     Address
 }
 impl Address {
-    /// Whether it is `host:port`, with the port as it is written in decimal: so an address is the same after it was
-    /// taken apart and put together.
+    /// Whether the address is `host:port` with a canonical decimal port, so that it survives parsing and formatting.
     #[must_use]
     pub fn is_host_and_port(&self) -> bool {
         self.as_str().rsplit_once(':').is_some_and(|(host, port)| {
@@ -74,7 +73,7 @@ impl Address {
 }
 
 text! {
-    /// The name of a kind of grain.
+    /// The name of a grain kind.
     KindName
 }
 
@@ -85,22 +84,22 @@ text! {
 /// | `Joining` | `Up`, `Leaving`, `Suspect`, `Dead`, `Removed` |
 /// | `Up` | `Leaving`, `Suspect`, `Dead`, `Removed` |
 /// | `Leaving` | `Suspect`, `Dead`, `Removed` |
-/// | `Suspect` | what it was before (refuted), `Leaving`, `Dead`, `Removed` |
+/// | `Suspect` | its previous state (refuted), `Leaving`, `Dead`, `Removed` |
 /// | `Dead` | `Removed` |
 /// | `Removed` | none |
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberStatus {
-    /// Its join was accepted; it is not proven yet that it can be reached.
+    /// Accepted, but not yet proven to be reachable.
     Joining,
-    /// Proven alive: owns keys.
+    /// A full member that owns keys.
     Up,
-    /// On its way out: serves what it has, owns no keys.
+    /// Draining: still serves its activations, but owns no keys.
     Leaving,
     /// Did not answer probes; owns its keys until it refutes or is declared dead.
     Suspect,
-    /// Declared dead: quarantined, owns nothing, and never comes back under this id.
+    /// Declared dead: quarantined, owns no keys, and never returns under this id.
     Dead,
-    /// Gone, by its own word or after its quarantine.
+    /// Left gracefully, or its quarantine has ended.
     Removed,
 }
 
@@ -117,14 +116,14 @@ impl fmt::Display for MemberStatus {
     }
 }
 
-/// What a topology tells of a member.
+/// A member as described in a topology.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Who it is.
+    /// Its unique id.
     pub id: MemberId,
-    /// Where it listens.
+    /// Its listen address.
     pub address: Address,
-    /// What it hosts.
+    /// The grain kinds that it hosts.
     pub kinds: Arc<BTreeSet<KindName>>,
     /// Its share of the keys relative to other members.
     pub weight: NonZeroU32,

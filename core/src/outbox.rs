@@ -1,11 +1,11 @@
-//! Where a machine leaves its decisions.
+//! The output buffer of a state machine.
 
 use alloc::vec::Vec;
 use gristmill_messages::number;
 
-/// What a machine wants done, in order, and what it says has happened.
+/// The effects that a machine requests, in order, and the events that it emits.
 ///
-/// The shell empties it after each `handle`, performs every effect in one exhaustive `match`, and publishes the events.
+/// After each `handle`, the driver drains it, performs the effects in one exhaustive `match`, and publishes the events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outbox<Effect, Event> {
     effects: Vec<Effect>,
@@ -13,7 +13,7 @@ pub struct Outbox<Effect, Event> {
 }
 
 impl<Effect, Event> Outbox<Effect, Event> {
-    /// An empty one; the shell keeps it and so its memory.
+    /// Creates an empty outbox. Reuse it to avoid allocations.
     #[must_use]
     pub const fn new() -> Self {
         Self { effects: Vec::new(), events: Vec::new() }
@@ -29,17 +29,17 @@ impl<Effect, Event> Outbox<Effect, Event> {
         self.events.push(event);
     }
 
-    /// Takes the effects out, oldest first.
+    /// Drains the effects, oldest first.
     pub fn drain_effects(&mut self) -> impl Iterator<Item = Effect> + '_ {
         self.effects.drain(..)
     }
 
-    /// Takes the events out, oldest first.
+    /// Drains the events, oldest first.
     pub fn drain_events(&mut self) -> impl Iterator<Item = Event> + '_ {
         self.events.drain(..)
     }
 
-    /// Whether nothing is left to do or say.
+    /// Whether there are no effects and no events.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.effects.is_empty() && self.events.is_empty()
@@ -53,6 +53,6 @@ impl<Effect, Event> Default for Outbox<Effect, Event> {
 }
 
 number! {
-    /// A request that waits for an answer. The shell draws a number that no other open request has.
+    /// The id of a pending request. The driver assigns one that no other pending request has.
     RequestId
 }

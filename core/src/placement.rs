@@ -1,16 +1,16 @@
-//! Where grains run: the owner of an identity, the activations of a node, and the lookups of its callers.
+//! Grain placement: the owner of an identity, the activations on a node, and the lookups of callers.
 //!
 //! ```text
 //!   caller's node                                  owner's node
 //!   PID cache, miss ──> Lookups ──ActivationRequest──> Activations ──Spawn──> grain
-//!                          │   owner of the identity       │  is it mine? one at a time?
+//!                          │   owner of the identity       │  check ownership, activate once
 //!                          └────────> Rendezvous <─────────┘
 //! ```
 //!
 //! - [`rendezvous`] computes the owner. Members with the same topology compute the same one.
-//! - [`activations`] is the table of one node, with at most one activation for an identity.
-//! - [`handover`] lets it start a grain only when no other member runs it.
-//! - [`pid_cache`] decides which lookups are made.
+//! - [`activations`] is one node's directory, with at most one activation per identity.
+//! - [`handover`] lets a node activate a grain only when no other member runs it.
+//! - [`pid_cache`] coalesces the lookups for cache misses.
 //! - [`wire`] converts to and from the messages between nodes.
 
 pub mod activations;
@@ -28,7 +28,7 @@ use gristmill_messages::{ActivationEpoch, ActivationId, MemberId};
 pub use handover::Confirmation;
 pub use rendezvous::Rendezvous;
 
-/// An activation that may be called.
+/// The location of an activation that can be called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Location {
     /// The member that runs it.
@@ -46,10 +46,10 @@ pub enum Unresolved {
     /// No member hosts the kind. Never retried.
     #[error("no member hosts this kind")]
     UnknownKind,
-    /// The asked member has another topology, in which it is not the owner. Retried.
+    /// The contacted member has a different topology, in which it is not the owner. Retried.
     #[error("the asked member is not the owner")]
     NotOwner,
-    /// The grain's `on_activate` failed for a reason that may pass. Retried.
+    /// The grain's `on_activate` failed with a transient error. Retried.
     #[error("the grain cannot activate now: {0}")]
     Unavailable(String),
     /// The owner is leaving. Retried.
@@ -61,7 +61,7 @@ pub enum Unresolved {
     /// The owner runs too many grains, or too many requests wait for this one. Retried.
     #[error("the owner is overloaded")]
     Overloaded,
-    /// The owner could not be asked, or did not answer. Retried.
+    /// The owner could not be reached, or did not answer. Retried.
     #[error("the owner cannot be reached: {0}")]
     Unreachable(String),
     /// The grain's factory or `on_activate` failed. Never retried.
@@ -69,11 +69,11 @@ pub enum Unresolved {
     ActivationFailed(String),
 }
 
-/// Why an activation ends.
+/// Why a grain is deactivated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DeactivationReason {
-    /// It got no message for the idle time of its kind.
+    /// It received no message within the idle timeout of its kind.
     Idle,
     /// The grain stopped itself.
     Stopped,
@@ -85,7 +85,7 @@ pub enum DeactivationReason {
     Panicked,
     /// It did not activate, handle a message or drain in time.
     Unresponsive,
-    /// A peer of another release sent an unknown reason.
+    /// A peer with a different version sent an unknown reason.
     Unspecified,
 }
 
@@ -100,7 +100,7 @@ impl DeactivationReason {
         Self::Unspecified,
     ];
 
-    /// The word for it in logs and on the wire.
+    /// The name used in logs and on the wire.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

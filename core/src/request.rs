@@ -1,26 +1,26 @@
-//! The retries of one grain request: what a failed attempt means, whether to try again, when, and what to tell the
-//! caller.
+//! The retry logic of one grain request: how to classify a failed attempt, whether and when to retry, and what to
+//! return to the caller.
 //!
 //! # Guarantees
-//! - A message that did not run is sent again until the deadline, with exponential backoff and jitter. A message that
-//!   may have run is sent again only if the request is idempotent. The error of a grain is an answer and never gets
-//!   here, except `UNAVAILABLE`, which comes as [`TryAgain`](NotDeliveredReason::TryAgain).
+//! - A message that did not run is retried until the deadline, with exponential backoff and jitter. A message that may
+//!   have run is retried only if the request is idempotent. A grain's error is a reply and never gets here, except
+//!   `UNAVAILABLE`, which arrives as [`TryAgain`](NotDeliveredReason::TryAgain).
 //! - Once an attempt may have run, the request is never reported as not delivered.
-//! - No wait reaches the deadline; a request that has no time for another attempt gives up at once.
-//! - What a node retries because of an overload is a small part of what it requests, see [`RetryBudget`].
-//! - The cached reference to an activation is dropped only when a peer says that it is stale: a timeout, an overload or
-//!   a broken connection says nothing about where the grain lives.
+//! - A backoff never reaches the deadline. A request with no time for another attempt fails immediately.
+//! - Retries caused by overload are limited to a small share of a node's requests; see [`RetryBudget`].
+//! - A cached location is invalidated only when a peer reports it as stale. A timeout, an overload or a broken
+//!   connection says nothing about where the grain runs.
 //!
-//! It does not limit a single attempt, which ends with an answer, the loss of its connection, or the deadline:
-//! otherwise a slow grain would be called again and again.
+//! There is no per-attempt timeout, because a slow grain would be called repeatedly. An attempt ends with a reply, the
+//! loss of its connection, or the deadline.
 //!
 //! # Source
 //! Marc Brooker, "Exponential Backoff And Jitter" (AWS Architecture Blog, 2015), equal jitter.
 //! protoactor-go at c318a5a0, `cluster/default_context.go` (`Request`), retries timeouts and dead letters alike, with
 //! waits of nanoseconds, and drops the cached reference on both.
 //!
-//! # How it is driven
-//! The caller's task owns the [`Request`], a plain value, and makes it when the first attempt has failed.
+//! # Example
+//! The caller's task owns the [`Request`], a plain value, and creates it when the first attempt fails.
 //! ```
 //! use core::time::Duration;
 //! use gristmill_core::Timestamp;
@@ -29,7 +29,7 @@
 //! let deadline = Timestamp::from_millis(5_000);
 //! let mut request = Request::new(deadline, RetryPolicy::lan(), false);
 //! let failure = Failure::NotDelivered(NotDeliveredReason::Overloaded, String::new());
-//! let random = 0; // from the shell's generator
+//! let random = 0; // from the driver's generator
 //! let may_add_load = || true; // from the node's `RetryBudget`
 //! let effect = request.handle(Timestamp::from_millis(3), failure, random, may_add_load);
 //! assert_eq!(effect, Effect::Retry { after: Duration::from_millis(50), refresh: false });
@@ -50,13 +50,13 @@ pub use reason::NotDeliveredReason;
 use crate::Timestamp;
 use reason::Next;
 
-/// How long to wait between attempts.
+/// The backoff between attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// The shortest wait, which doubles with each failure. Default 50 ms: a few round trips in a data centre. Shorter:
-    /// more load while something is wrong. Longer: a short disturbance costs more.
+    /// The minimum backoff, which doubles with each failure. Default 50 ms: a few round trips in a data centre.
+    /// Shorter: more load during a fault. Longer: more latency after a brief fault.
     pub min: Duration,
-    /// The longest wait. Default 2 s: two probe intervals, in which the owner of a dead member's key may have changed.
+    /// The maximum backoff. Default 2 s: two probe intervals, in which a dead member's keys may have moved.
     pub max: Duration,
 }
 
@@ -73,10 +73,10 @@ impl RetryPolicy {
         Self { min: Duration::from_millis(2), max: Duration::from_millis(50) }
     }
 
-    /// Says why this policy cannot be used.
+    /// Validates the policy.
     ///
     /// # Errors
-    /// No shortest wait, or one longer than the longest.
+    /// The minimum is zero or exceeds the maximum.
     pub fn validate(&self) -> Result<(), InvalidPolicy> {
         if self.min.is_zero() {
             Err(InvalidPolicy::NoWait)
@@ -87,8 +87,8 @@ impl RetryPolicy {
         }
     }
 
-    /// The wait after this many failed attempts, drawn evenly from the upper half of a ceiling that doubles up to
-    /// `max`; none when the deadline comes before.
+    /// The backoff after `failed` attempts, drawn uniformly from the upper half of a ceiling that doubles up to `max`;
+    /// `None` if the deadline comes first.
     fn wait(&self, failed: u32, remaining: Duration, random: u64) -> Option<Duration> {
         let doubled = self.min.saturating_mul(1_u32.checked_shl(failed).unwrap_or(u32::MAX));
         let ceiling = doubled.min(self.max);
@@ -103,41 +103,41 @@ impl RetryPolicy {
     }
 }
 
-/// A policy that cannot be used. The user's mistake; nothing was sent, and a retry does not help.
+/// An invalid retry policy. Nothing was sent, and a retry does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidPolicy {
-    /// Attempts would follow each other without a pause.
+    /// The minimum backoff is zero.
     #[error("the shortest wait between attempts is zero")]
     NoWait,
-    /// No wait would satisfy both.
+    /// The minimum backoff exceeds the maximum.
     #[error("the shortest wait between attempts, {min:?}, is longer than the longest, {max:?}")]
     MinAboveMax {
-        /// The shortest as configured.
+        /// The configured minimum.
         min: Duration,
-        /// The longest as configured.
+        /// The configured maximum.
         max: Duration,
     },
 }
 
-/// How an attempt failed, and what the caller is told in the end.
+/// The failure of an attempt, or the final failure returned to the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// It did not run. The text is for people and may be empty.
+    /// The message did not run. The text is a human-readable detail and may be empty.
     NotDelivered(NotDeliveredReason, String),
-    /// It did not run: there was no activation to send it to.
+    /// The message did not run, because there was no activation to send it to.
     Unresolved(Unresolved),
-    /// It may have run: it was sent, and the answer was lost.
+    /// The message may have run: it was sent, but the reply was lost.
     UnknownOutcome(String),
     /// The deadline has passed.
     DeadlinePassed {
-        /// Whether the message had left, into a connection's queue or a grain's mailbox, and may have run.
+        /// Whether the message had entered a connection's queue or a grain's mailbox, and so may have run.
         sent: bool,
     },
 }
 
 impl Failure {
-    /// Whether the receiver has too much to do, so that another attempt makes it worse.
+    /// Whether the receiver is overloaded, so that a retry adds to the problem.
     const fn is_overload(&self) -> bool {
         matches!(
             self,
@@ -147,17 +147,17 @@ impl Failure {
     }
 }
 
-/// What to do after a failed attempt.
+/// The action to take after a failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Look the activation up again, and send once more.
+    /// Look up the activation and send again.
     Retry {
-        /// How long to wait first; ends before the deadline.
+        /// The backoff, which ends before the deadline.
         after: Duration,
-        /// Drop the cached reference, which is stale, unless it has been replaced in the meantime.
+        /// Invalidate the stale cached location, unless it has since been replaced.
         refresh: bool,
     },
-    /// Tell the caller; the request is over.
+    /// Return this failure to the caller.
     GiveUp(Failure),
 }
 
@@ -168,20 +168,20 @@ pub struct Request {
     policy: RetryPolicy,
     idempotent: bool,
     attempts: u32,
-    /// A stale reference was dropped already, so that the next retry waits.
+    /// A stale location was already invalidated once, so the next retry backs off.
     refreshed: bool,
     /// The detail of the first attempt that may have run.
     maybe_ran: Option<String>,
 }
 
 impl Request {
-    /// A request whose first attempt is under way.
+    /// Creates a request whose first attempt is in flight.
     #[must_use]
     pub const fn new(deadline: Timestamp, policy: RetryPolicy, idempotent: bool) -> Self {
         Self { deadline, policy, idempotent, attempts: 1, refreshed: false, maybe_ran: None }
     }
 
-    /// Attempts so far, with the one under way.
+    /// The number of attempts so far, including the one in flight.
     #[must_use]
     pub const fn attempts(&self) -> u32 {
         self.attempts
@@ -193,8 +193,8 @@ impl Request {
         self.maybe_ran.clone().map(Failure::UnknownOutcome)
     }
 
-    /// Takes the failure of an attempt and says what to do. `random` are 64 even bits, for the jitter. `may_add_load`
-    /// is asked before a retry of what was refused because of an overload.
+    /// Decides what to do after a failed attempt. `random` supplies 64 uniform bits for the jitter. `may_add_load` is
+    /// consulted before retrying an attempt that was rejected because of overload.
     #[must_use]
     pub fn handle(
         &mut self,
@@ -216,7 +216,7 @@ impl Request {
             _ if remaining.is_zero() => {
                 return self.deadline_passed(matches!(failure, Failure::UnknownOutcome(_)));
             }
-            // The reference was as old as the cache let it become, which says nothing about the cluster.
+            // A stale cache entry does not indicate a fault in the cluster, so retry immediately.
             Next::RefreshNow if !self.refreshed => Some(Duration::ZERO),
             Next::BackOff | Next::RefreshNow | Next::Refresh => self.policy.wait(self.attempts, remaining, random),
         };

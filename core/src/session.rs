@@ -1,16 +1,16 @@
-//! The handshake that opens each connection, for both of its sides.
+//! The connection handshake, for both the initiator and the acceptor.
 //!
 //! With a secret or a certificate, in protocol 5 ([`Opening`]):
 //!
 //! ```text
 //! initiator                                          acceptor
 //!   ConnectRequest   cluster, member, versions, lane,
-//!                    nonce, expected member  ------>   version and cluster fit?
+//!                    nonce, expected member  ------>   version and cluster match?
 //!                    <------  ConnectChallenge  nonce, member, address, version
 //!   ================ TLS 1.3, with certificates where a side has one ================
-//!   ConnectProof                             ------>   a secret fits, or the certificate?
-//!   the same? the expected one?   <------  ConnectProof
-//!                    <------  ConnectResponse   admitted by the shell
+//!   ConnectProof                             ------>   valid secret or certificate?
+//!   valid? the expected member?   <------  ConnectProof
+//!                    <------  ConnectResponse   admitted by the driver
 //! ```
 //!
 //! In protocol 4, and between nodes that have neither, there is no TLS, and the acceptor's proof is in its challenge
@@ -18,19 +18,19 @@
 //!
 //! Either side may send a `ConnectResponse` with a [`Refusal`] instead of its next frame; that ends the handshake.
 //!
-//! When [`Event::Established`] comes on both sides, both belong to the cluster, give it one name, and saw the same
-//! frames: each proves it by an HMAC-SHA256 over the transcript, with a label of its own, so that no proof can be sent
-//! back, and with the nonces of both, so that none can be used twice. Only a peer that proved the secret learns whether
-//! it is admitted. An initiator that meets another member than the expected one learns from a proof which one it is
-//! ([`Event::MetAnother`]); the word of a stranger is never more than a [`Refusal`].
+//! When both sides emit [`Event::Established`], both belong to the cluster, agree on its name, and saw the same frames.
+//! Each side proves this with an HMAC-SHA256 over the transcript. A separate label per side prevents reflection, and
+//! both sides' nonces prevent replay. Only a peer that proved the secret learns whether it is admitted. An initiator
+//! that reaches an unexpected member learns its authenticated id ([`Event::MetAnother`]); an unauthenticated peer can
+//! cause no more than a [`Refusal`].
 //!
-//! With TLS the transcript ends with a value that only the two ends of the session have, so no proof can be passed on
-//! to another session. `docs/operations/security.md` says what an attacker can still do.
+//! With TLS, the transcript ends with a channel binding that only the two ends of the session know, so a proof cannot
+//! be relayed to another session. `docs/operations/security.md` describes what an attacker can still do.
 //!
-//! The shell draws the nonce, sends each [`Effect::Send`], decodes at most 4 KiB for each frame, answers
-//! [`Effect::Admit`], and gives up after a deadline of its choice.
+//! The driver generates the nonce, performs each [`Effect::Send`], decodes at most 4 KiB per frame, answers
+//! [`Effect::Admit`], and enforces a timeout of its choice.
 //!
-//! Source: the challenge-response of RFC 5802 (nonces of both sides, both prove) without its password storage.
+//! Source: the mutual challenge-response authentication of RFC 5802, without its password storage.
 //!
 //! ```
 //! use gristmill_core::Outbox;
@@ -85,50 +85,50 @@ use crate::Address;
 /// The protocol version of this build.
 pub const VERSION: u32 = 5;
 
-/// The version before, which it speaks, too.
+/// The previous protocol version, which this build also supports.
 pub const OLDEST_VERSION: u32 = 4;
 
-/// Bytes of an encoded handshake frame, at most.
+/// The maximum size of an encoded handshake frame, in bytes.
 pub const MAX_FRAME: usize = 4 * 1024;
 
-/// This side of each connection.
+/// The local side of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalPeer {
     /// The name of the cluster; both sides of a connection must agree.
     pub cluster: String,
     /// The id of this process.
     pub member: MemberId,
-    /// Where it listens; `None` for a client.
+    /// The listen address; `None` for a client.
     pub address: Option<Address>,
-    /// Both sides must know it.
+    /// The shared secret, which both sides must know.
     pub secret: Secret,
 }
 
 /// The other side of an established connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// As it says itself: the secret proves that it belongs to the cluster, not which member it is.
+    /// The id that the peer claims. The secret proves that it belongs to the cluster, not which member it is.
     pub member: MemberId,
-    /// Where it listens; `None` for a client.
+    /// The listen address; `None` for a client.
     pub address: Option<Address>,
-    /// What the connection is for.
+    /// The kind of traffic that the connection carries.
     pub lane: Lane,
-    /// The protocol version that both sides speak.
+    /// The negotiated protocol version.
     pub version: u32,
 }
 
-/// Shared by the members of a cluster. Empty by default, which proves nothing.
+/// The secret that the members of a cluster share. The default is empty and provides no authentication.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(Option<Arc<[u8]>>);
 
 impl Secret {
-    /// Wraps the bytes; draw at least 16 of them at random.
+    /// Wraps the bytes. Use at least 16 random bytes.
     #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
         Self((!bytes.is_empty()).then(|| bytes.into()))
     }
 
-    /// Whether there is none.
+    /// Whether no secret is set.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -145,12 +145,12 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Random bytes that one side draws for one handshake.
+/// Random bytes that one side generates for one handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Nonce([u8; 16]);
 
 impl Nonce {
-    /// Wraps bytes that a cryptographic generator drew.
+    /// Wraps bytes from a cryptographically secure generator.
     #[must_use]
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)

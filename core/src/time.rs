@@ -1,12 +1,12 @@
-//! Time as an argument.
+//! Monotonic time, passed to the machines as an argument.
 
 use core::fmt;
 use core::ops::Add;
 use core::time::Duration;
 
-/// A point on the monotonic clock of one node, counted from an origin of the shell's choice.
+/// A point on one node's monotonic clock, measured from an origin that the driver chooses.
 ///
-/// Never compared between nodes, never wall-clock time.
+/// It is not wall-clock time, and is never compared between nodes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(Duration);
 
@@ -26,13 +26,13 @@ impl Timestamp {
         Self(Duration::from_millis(milliseconds))
     }
 
-    /// How long after the origin.
+    /// The time elapsed since the origin.
     #[must_use]
     pub const fn since_origin(self) -> Duration {
         self.0
     }
 
-    /// How long after `earlier`; zero when it is not earlier.
+    /// The time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)

@@ -1,26 +1,26 @@
-//! One topic: its subscribers, and what became of its publications.
+//! One pub/sub topic: its subscribers and the delivery state of its publications.
 //!
-//! A batch goes to all subscribers at once, so that a slow or dead one delays no other. Each publication is answered
-//! exactly once, at the latest after the delivery timeout, with the subscribers that did not get it. Delivery is at
-//! most once: nothing is sent again. Subscriptions do not outlive the topic: members renew theirs, grains do not.
+//! A batch goes to all subscribers concurrently, so a slow or dead one does not delay the others. Each publication is
+//! answered exactly once, within the delivery timeout, with a list of the subscribers that did not receive it. Delivery
+//! is at most once: nothing is resent. Subscriptions do not outlive the topic; members renew theirs, grains do not.
 //!
 //! | subscriber | stands for | ends |
 //! | --- | --- | --- |
-//! | [`Subscriber::Member`] | all streams and local actors of one member or client | `Unsubscribe`, its member is blocked, it is reported unreachable, its lease runs out |
-//! | [`Subscriber::Grain`] | a grain, wherever it lives | `Unsubscribe` only |
+//! | [`Subscriber::Member`] | all streams and local actors of one member or client | `Unsubscribe`, its member is blocked, it is reported unreachable, its lease expires |
+//! | [`Subscriber::Grain`] | a grain, wherever it runs | `Unsubscribe` only |
 //!
 //! ```text
 //!   Publish ──> no subscriber ───────────────────────────────────────────> Answer, at once
 //!     │ └─────> for each: Deliver ──> Delivered / timeout / gone ──> last one: Answer
 //!     v
-//!   too many publications under way: Answer Overloaded
+//!   too many publications in flight: Answer Overloaded
 //! ```
 //!
-//! The shell keeps the payload until the request that published it is answered. A slow subscriber delays the answers,
-//! and so slows the publishers that wait for them.
+//! The driver keeps the payload until the publish request is answered. A slow subscriber delays the answers, which
+//! applies backpressure to the publishers that wait for them.
 //!
 //! Source: protoactor-go `cluster/pubsub_topic.go` (which delivers one batch at a time, so that one slow subscriber
-//! holds up all) and `cluster/pubsub_delivery.go`; leases are ours.
+//! delays all) and `cluster/pubsub_delivery.go`. Leases are an addition.
 //!
 //! ```
 //! use gristmill_core::topic::{Config, Effect, Input, Subscriber, Topic};
@@ -55,7 +55,7 @@ pub use config::Config;
 /// A receiver of publications.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Subscriber {
-    /// Everything that subscribes on one member or client.
+    /// All local subscribers of one member or client.
     Member(MemberId),
     /// A grain.
     Grain(Arc<ClusterIdentity>),
@@ -74,7 +74,7 @@ impl Ord for Subscriber {
 }
 
 impl Subscriber {
-    /// Members first.
+    /// The sort key. Members sort before grains.
     fn key(&self) -> (Option<(&str, &str)>, Option<MemberId>) {
         match self {
             Self::Member(member) => (None, Some(*member)),
@@ -83,73 +83,73 @@ impl Subscriber {
     }
 }
 
-/// What became of one publication at one subscriber.
+/// The outcome of delivering one publication to one subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DeliveryStatus {
-    /// The subscriber took it.
+    /// The subscriber accepted the publication.
     Delivered,
     /// The subscriber is gone.
     NoLongerReachable,
-    /// The subscriber did not answer in time, and may have got it.
+    /// The subscriber did not answer in time, and may have received the publication.
     Timeout,
-    /// The subscriber made no room for it in time, and did not get it.
+    /// The subscriber's queue stayed full for too long, and it did not receive the publication.
     Overloaded,
-    /// The subscriber failed to take it.
+    /// The subscriber failed to accept the publication.
     Failed,
 }
 
-/// What became of a publication.
+/// The outcome of a publication.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PublishReceipt {
-    /// Subscribers that it was sent to.
+    /// The number of subscribers that it was sent to.
     pub accepted: u32,
-    /// Subscribers that took it.
+    /// The number of subscribers that received it.
     pub delivered: u32,
-    /// All others, with the reason.
+    /// The other subscribers, each with the reason.
     pub failed: Vec<(Subscriber, DeliveryStatus)>,
 }
 
-/// What a request to a topic is answered with.
+/// A topic's answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The subscriber is subscribed, a member for [`Config::lease`].
+    /// The subscription is active; a member's lasts for [`Config::lease`].
     Subscribed,
     /// The subscriber is not subscribed any more, or never was.
     Unsubscribed,
-    /// The publication is over.
+    /// The publication is complete.
     Published(PublishReceipt),
-    /// The topic has as many subscribers, or publications under way, as it may; nothing was done, and a retry after a
-    /// pause helps.
+    /// The topic has reached its limit of subscribers or of publications in flight. Nothing was done; retry with
+    /// backoff.
     Overloaded,
 }
 
-/// What a topic is told.
+/// An input to a [`Topic`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// A new subscriber, or a renewal.
     Subscribe {
-        /// Named by the answer.
+        /// Correlates the answer.
         request: RequestId,
-        /// The new one.
+        /// The subscriber.
         subscriber: Subscriber,
     },
     /// A subscriber ends its subscription.
     Unsubscribe {
-        /// Named by the answer.
+        /// Correlates the answer.
         request: RequestId,
-        /// The former one.
+        /// The subscriber.
         subscriber: Subscriber,
     },
     /// A batch is published.
     Publish {
-        /// Named by the answer, and greater than all before it.
+        /// Correlates the answer. Must be greater than all earlier ids.
         publication: RequestId,
     },
     /// A subscriber's node reports on a delivery. Ignored after the publication was answered.
     Delivered {
-        /// That of [`Effect::Deliver`].
+        /// The publication from [`Effect::Deliver`].
         publication: RequestId,
-        /// That of [`Effect::Deliver`].
+        /// The subscriber from [`Effect::Deliver`].
         subscriber: Subscriber,
         /// The outcome.
         status: DeliveryStatus,
@@ -160,31 +160,31 @@ pub enum Input {
     TimerFired(TimerEpoch),
 }
 
-/// What the topic's actor has to do.
+/// An action for the topic's actor to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send a publication to a subscriber, in the order of publication, and report [`Input::Delivered`].
     Deliver {
-        /// That of [`Input::Publish`].
+        /// The id from [`Input::Publish`].
         publication: RequestId,
         /// The receiver.
         subscriber: Subscriber,
     },
     /// Answer a request; the payload of a publication is no longer needed.
     Answer {
-        /// That of the input.
+        /// The id from the input.
         request: RequestId,
         /// The outcome.
         answer: Answer,
     },
-    /// Come back with [`Input::TimerFired`].
+    /// Set a timer that delivers [`Input::TimerFired`].
     SetTimer(SetTimer),
 }
 
-/// What happened.
+/// An event emitted by a [`Topic`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// There is a new subscriber.
+    /// A subscriber was added.
     Subscribed(Subscriber),
     /// A subscription has ended.
     Unsubscribed(Subscriber, UnsubscribeReason),
@@ -193,7 +193,7 @@ pub enum Event {
 /// Why a subscription has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum UnsubscribeReason {
-    /// The subscriber asked for it.
+    /// The subscriber unsubscribed.
     Asked,
     /// Its member was blocked.
     MemberGone,
@@ -218,9 +218,9 @@ pub struct Topic {
     config: Config,
     /// Subscribers and when they last subscribed or renewed.
     subscribers: BTreeMap<Subscriber, Timestamp>,
-    /// Oldest first, since request ids grow.
+    /// Oldest first, because request ids increase.
     publications: BTreeMap<RequestId, Publication>,
-    /// No lease runs out before this.
+    /// No lease expires before this time.
     next_expiry: Option<Timestamp>,
     alarm: Alarm,
 }
@@ -238,7 +238,7 @@ impl Topic {
         }
     }
 
-    /// Takes one input and leaves in `out` what follows from it.
+    /// Processes one input, appending effects and events to `out`.
     pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Out) {
         match input {
             Input::Subscribe { request, subscriber } => {
@@ -281,7 +281,7 @@ impl Topic {
         self.subscribers.keys()
     }
 
-    /// Whether there is neither a subscriber nor a publication under way, so that the topic can go.
+    /// Whether the topic has no subscribers and no publications in flight, so that it can be dropped.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.subscribers.is_empty() && self.publications.is_empty()
@@ -334,8 +334,8 @@ impl Topic {
         }
     }
 
-    /// Notes the outcome of a delivery, and answers the publication after the last one. Returns when it was published,
-    /// or `None` if the delivery was not pending.
+    /// Records the outcome of a delivery, and answers the publication after the last one. Returns the time of
+    /// publication, or `None` if the delivery was not pending.
     fn settle(
         &mut self,
         id: RequestId,
@@ -384,7 +384,7 @@ impl Topic {
         self.next_expiry = members.map(|(_, renewed)| *renewed + lease).min();
     }
 
-    /// Panics when the state contradicts itself; for tests and debug builds.
+    /// Panics if the state is inconsistent; for tests and debug builds.
     pub fn check_invariants(&self) {
         assert!(self.subscribers.len() <= self.config.max_subscribers);
         assert!(self.publications.len() <= self.config.max_publications);

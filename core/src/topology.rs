@@ -1,11 +1,11 @@
-//! The active members as one node sees them, as one value with a hash.
+//! An immutable snapshot of the active members as one node sees them, with a hash.
 //!
-//! Two nodes that see the same members hold the same hash, whatever happened in between. Versions count the topologies
-//! of one node and mean nothing on another; compare hashes there.
+//! Two nodes that see the same members compute the same hash, regardless of history. Versions are local to one node;
+//! use hashes to compare topologies across nodes.
 //!
 //! # Source
 //! protoactor-go at c318a5a0, `cluster/member_list.go` (`getTopologyChanges`) and `cluster/member.go` (`TopologyHash`).
-//! There the hash is of member ids alone, so that a change of kinds is invisible.
+//! Its hash covers only member ids, so it misses a change of kinds.
 
 #[cfg(test)]
 mod tests;
@@ -20,9 +20,9 @@ pub use wire::InvalidTopology;
 
 use crate::{Member, Timestamp};
 
-/// The active members as one node sees them, and those it has blocked; never changes once made.
+/// An immutable snapshot of the active and blocked members as one node sees them.
 ///
-/// The default is the empty one of version 0, before anything is known.
+/// The default is the empty topology with version 0, used before anything is known.
 ///
 /// Invariant: members and blocked are each strictly ascending by id, and have no id in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,10 +35,10 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// Makes the topology of this content, in whatever order it comes.
+    /// Creates a topology from members and blocked ids in any order.
     ///
-    /// A blocked member is no member. Of two members with one id the one with the lower address (then kinds, then
-    /// weight) stays, so that the result does not depend on the order.
+    /// Blocked members are removed from `members`. Of two members with the same id, the one with the lower address
+    /// (then kinds, then weight) is kept, so the result does not depend on the input order.
     #[must_use]
     pub fn new(version: TopologyVersion, mut members: Vec<Member>, mut blocked: Vec<MemberId>) -> Self {
         blocked.sort_unstable();
@@ -51,7 +51,7 @@ impl Topology {
         Self { version, hash: hash(&members), members, leaving: Vec::new(), blocked }
     }
 
-    /// With the members that leave and may still run grains.
+    /// Sets the members that are leaving and may still run grains.
     #[must_use]
     pub fn with_leaving(mut self, mut leaving: Vec<Member>) -> Self {
         leaving.sort_unstable_by_key(|member| member.id);
@@ -59,19 +59,19 @@ impl Topology {
         self
     }
 
-    /// Which of this node's topologies it is.
+    /// The version, which counts this node's topologies.
     #[must_use]
     pub const fn version(&self) -> TopologyVersion {
         self.version
     }
 
-    /// FNV-1a 64 over id, address, kinds and weight of the sorted members. The blocked are not in it.
+    /// FNV-1a 64 over id, address, kinds and weight of the sorted members. It excludes the blocked ids.
     #[must_use]
     pub const fn hash(&self) -> TopologyHash {
         self.hash
     }
 
-    /// FNV-1a 64 over [`hash`](Self::hash) and the sorted ids of the blocked: another one whenever the content is.
+    /// FNV-1a 64 over [`hash`](Self::hash) and the sorted blocked ids, so it changes when either does.
     #[must_use]
     pub fn content_hash(&self) -> TopologyHash {
         let hasher = StableHasher::new().u64(self.hash.get());
@@ -84,15 +84,14 @@ impl Topology {
         &self.members
     }
 
-    /// The active member of this id.
+    /// The active member with this id.
     #[must_use]
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         let index = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
         self.members.get(index)
     }
 
-    /// The members that leave: they own no identity any more, but may still run grains. Ascending by id; a client does
-    /// not know them.
+    /// The leaving members, ascending by id. They own no identities but may still run grains. Empty on a client.
     #[must_use]
     pub fn leaving(&self) -> &[Member] {
         &self.leaving
@@ -123,7 +122,7 @@ impl Topology {
         self.members.is_empty()
     }
 
-    /// The next topology, of this content; `None` when it is the same as before.
+    /// The next topology with this content; `None` if nothing has changed.
     #[must_use]
     pub fn updated(
         &self,
@@ -145,20 +144,20 @@ impl Topology {
     }
 }
 
-/// A new topology, and what is different from the one before.
+/// A new topology and its differences from the previous one.
 ///
 /// A member that changed its kinds, address or weight has neither joined nor left; the hash shows the change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopologyUpdated {
-    /// What holds from now on.
+    /// The new topology.
     pub topology: Arc<Topology>,
     /// New members, ascending by id.
     pub joined: Vec<Member>,
-    /// Members that have left, as they were, ascending by id.
+    /// Members that have left, with their last attributes, ascending by id.
     pub left: Vec<Member>,
-    /// Members that were declared dead, as they were, ascending by id.
+    /// Members that were declared dead, with their last attributes, ascending by id.
     pub dead: Vec<Member>,
-    /// All blocked members, ascending: the whole list, not only what is new in it.
+    /// All blocked members, not only the new ones, ascending by id.
     pub blocked: Vec<MemberId>,
     /// When this node saw the change.
     pub observed_at: Timestamp,
@@ -170,8 +169,8 @@ impl Default for Topology {
     }
 }
 
-/// Each member: id (16 bytes), address (length, bytes), number of kinds, each kind (length, bytes), weight; numbers are
-/// 8 bytes big-endian. No two lists of members write the same bytes.
+/// Hashes each member as: id (16 bytes), address (length, bytes), number of kinds, each kind (length, bytes), weight.
+/// Numbers are 8 bytes, big-endian. Different member lists produce different input.
 fn hash(members: &[Member]) -> TopologyHash {
     let hasher = members.iter().fold(StableHasher::new(), |hasher, member| {
         let hasher = hasher.u128(member.id.bits()).field(member.address.as_str().as_bytes());

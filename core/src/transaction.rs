@@ -3,27 +3,27 @@
 //! [`Order`] and [`DurableCallStatus`].
 //!
 //! # Guarantees
-//! - Everything that a transactional turn changes and sends is stored in one commit. No reply leaves before the commits
-//!   that it depends on.
+//! - Everything that a transactional turn changes and sends is stored in one commit. No reply is sent before the
+//!   commits that it depends on.
 //! - A durable call is a row in the inbox of its target (a transactional outbox). The commit that handles it removes
 //!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
-//! - Each commit names the version of the grain's record that it replaces (optimistic concurrency). An activation that
-//!   has seen another version commits nothing more.
+//! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
+//!   activation that has seen another version makes no further commits.
 //!
 //! ```text
 //!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob scans his inbox and runs the call
 //!                                                                           └─commit─► bob's state, the row removed
 //! ```
 //!
-//! A commit that was given up may still be applied at any later time, two activations of a grain may overlap, wakes may
-//! be lost, and clocks may differ. So no rule relies on a timeout: each change that depends on something that was read
-//! carries a condition that the storage checks.
+//! A commit that timed out may still be applied at any later time, two activations of a grain may overlap, wakes may be
+//! lost, and clocks may be skewed. So no rule relies on a timeout: each change that depends on a read carries a
+//! condition that the storage backend checks.
 //!
 //! # Machines
-//! | machine | one for each | decides |
+//! | machine | one per | decides |
 //! | --- | --- | --- |
 //! | [`Machine`] | activation that uses the storage | commits, replies, idempotency keys, retries, deletion |
-//! | [`Sweeper`] | slot | which grains to wake, since a wake was lost or a scheduled call is due |
+//! | [`Sweeper`] | slot | which grains to wake, because a wake was lost or a scheduled call is due |
 //! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, gauges |
 //!
 //! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs all three in its simulator.

@@ -3,25 +3,25 @@ use core::time::Duration;
 
 use super::message::Delta;
 
-/// How often, to how many and how much.
+/// The interval, fanout and message limits of gossip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Between two rounds. Default 300 ms, protoactor's `GossipInterval`. Shorter: news spreads faster and costs more
+    /// The time between rounds. Default 300 ms, protoactor's `GossipInterval`. Shorter: faster propagation and more
     /// messages, most of them empty.
     pub interval: Duration,
-    /// Peers in a round. Default 3, protoactor's `GossipFanOut`. One: news takes more rounds. All: every member sends
-    /// everything to all others.
+    /// The number of peers per round. Default 3, protoactor's `GossipFanOut`. With one, updates take more rounds; with
+    /// all, every member sends everything to every other.
     pub fanout: NonZeroUsize,
-    /// How long a delta waits for its acknowledgement before it counts as lost; looked at once a round. Default 500 ms,
-    /// protoactor's `GossipRequestTimeout`. Below the round trip nothing is ever acknowledged.
+    /// The time after which an unacknowledged delta counts as lost, checked once per round. Default 500 ms,
+    /// protoactor's `GossipRequestTimeout`. If it is below the round-trip time, nothing is ever acknowledged.
     pub request_timeout: Duration,
-    /// Values in one message, at most. Default 1,000, a guess: as many members with one value each.
+    /// The maximum number of values per message. Default 1,000 (estimate): one value each for that many members.
     pub max_entries_per_message: NonZeroUsize,
-    /// Encoded bytes of one message, at most. Default 256 KiB, so that a probe behind it on the control lane waits
-    /// 2 ms at 1 Gbit/s. Lower: a newcomer needs more round trips for the whole state.
+    /// The maximum encoded size of a message. Default 256 KiB, which delays a probe behind it on the control lane by 2
+    /// ms at 1 Gbit/s. Lower: a new member needs more round trips for the full state.
     pub max_bytes_per_message: usize,
-    /// Between two demands for the whole state of one peer, at least. Default 5 s, a guess. While two members do not
-    /// know the same members their digests differ, and each demand costs a transfer in both directions.
+    /// The minimum time between two full-state requests to one peer. Default 5 s (estimate). Two members have different
+    /// digests while their views differ, and each request costs a transfer in both directions.
     pub full_state_interval: Duration,
 }
 
@@ -50,10 +50,10 @@ impl Config {
         }
     }
 
-    /// Says why this configuration cannot be used.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// A time of zero, or messages that are too small for a single value.
+    /// A duration is zero, or the message limit is too small for a single value.
     pub fn validate(&self) -> Result<(), InvalidConfig> {
         for (field, value) in [("interval", self.interval), ("request_timeout", self.request_timeout)] {
             if value.is_zero() {
@@ -67,20 +67,20 @@ impl Config {
     }
 }
 
-/// A configuration that cannot be used. The user's mistake; nothing has started, and a retry does not help.
+/// An invalid gossip configuration. Nothing was started, and a retry does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidConfig {
-    /// Nothing would wait.
+    /// A duration that must be positive is zero.
     #[error("the gossip's {field} is zero")]
     Zero {
-        /// Which.
+        /// The name of the setting.
         field: &'static str,
     },
-    /// Not even one value of the greatest size would fit.
+    /// A value of the maximum size would not fit into a message.
     #[error("{bytes} bytes in one gossip message, {min} at least", min = Delta::MIN_BYTES)]
     TooFewBytes {
-        /// As configured.
+        /// The configured value.
         bytes: usize,
     },
 }

@@ -8,47 +8,47 @@ use crate::RequestId;
 use crate::alarm::{SetTimer, TimerEpoch};
 use crate::request::NotDeliveredReason;
 
-/// What [`Gossip`] is told.
+/// An input to [`Gossip`](super::Gossip).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Begin, without values and peers. Once: a process that restarts has a new member id.
+    /// Starts with no values and no peers. Send it only once: a restarted process has a new member id.
     Start,
-    /// End and forget everything.
+    /// Stops and discards all state.
     Stop,
-    /// Write one of our values.
+    /// Writes a local value.
     Set {
-        /// Under this key.
+        /// The key.
         key: GossipKey,
         /// The new value.
         value: GossipValue,
     },
-    /// Remove one of our values. The key stays among those that a member may have.
+    /// Removes a local value. Its key still counts toward the member's key limit.
     Remove {
-        /// Under this key.
+        /// The key.
         key: GossipKey,
     },
-    /// The members to gossip with, whose state is kept: all others that are active, suspects among them.
+    /// Sets the peers to gossip with and to keep state for: all other active members, including suspects.
     MembersChanged {
-        /// In any order.
+        /// The members, in any order.
         members: Vec<MemberId>,
     },
     /// A peer sent a delta.
     Requested {
-        /// Named by the answer.
+        /// Correlates the answer.
         request: RequestId,
-        /// What it sent.
+        /// The delta.
         delta: Delta,
     },
-    /// A peer acknowledged one of our deltas.
+    /// A peer acknowledged a delta.
     Answered {
         /// The peer.
         from: MemberId,
         /// Its acknowledgement.
         ack: DeltaAck,
     },
-    /// One of our deltas was refused or did not leave.
+    /// A delta was rejected or could not be sent.
     Failed {
-        /// The peer it was for.
+        /// The intended receiver.
         to: MemberId,
         /// The id of the delta.
         delta: DeltaId,
@@ -57,10 +57,10 @@ pub enum Input {
     Timer(TimerEpoch),
 }
 
-/// What [`Gossip`] wants done.
+/// An action that [`Gossip`](super::Gossip) asks its driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Send it and wait for the answer, no longer than [`super::Config::request_timeout`].
+    /// Send a delta and wait for the answer, for at most [`super::Config::request_timeout`].
     Send {
         /// The receiver.
         to: MemberId,
@@ -69,67 +69,67 @@ pub enum Effect {
     },
     /// Answer a delta.
     Answer {
-        /// That of [`Input::Requested`].
+        /// The id from [`Input::Requested`].
         request: RequestId,
         /// The acknowledgement, or why there is none.
         answer: Result<DeltaAck, DeltaRefusal>,
     },
-    /// Come back with [`Input::Timer`].
+    /// Set a timer that delivers [`Input::Timer`].
     SetTimer(SetTimer),
 }
 
-/// What [`Gossip`] says has happened.
+/// An event emitted by [`Gossip`](super::Gossip).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A member wrote a value; this node's own writes are among them.
+    /// A member, possibly this one, wrote a value.
     Updated {
         /// The writer.
         member: MemberId,
-        /// Under this key.
+        /// The key.
         key: GossipKey,
         /// The new value.
         value: GossipValue,
-        /// The number of the write.
+        /// The sequence number of the write.
         sequence: Sequence,
     },
     /// A member removed a value, or is gone.
     Removed {
         /// The writer.
         member: MemberId,
-        /// Under this key.
+        /// The key.
         key: GossipKey,
-        /// The number of the write.
+        /// The sequence number of the write.
         sequence: Sequence,
     },
-    /// A member is gone; its values were [`Event::Removed`] just before.
+    /// A member is gone. An [`Event::Removed`] for each of its values precedes this event.
     Purged {
         /// The former member.
         member: MemberId,
     },
-    /// A delta was refused, or the members were told to a node that has not started.
+    /// A delta was rejected, or a member list arrived before the start.
     Refused {
         /// The sender; this node for its own input.
         from: MemberId,
-        /// Why.
+        /// The reason.
         reason: DeltaRefusal,
     },
-    /// One of our own values was not written.
+    /// A local write was rejected.
     SetRefused {
-        /// Under this key.
+        /// The key.
         key: GossipKey,
-        /// Why.
+        /// The reason.
         reason: SetRefusal,
     },
 }
 
-/// Why a delta was not merged. Nothing was changed; a later retry helps.
+/// Why a delta was not merged. Nothing was changed; a later retry may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeltaRefusal {
     /// This node has not started, or has stopped.
     #[error("gossip has not started")]
     NotStarted,
-    /// The sender is no member here, or not yet.
+    /// The sender is not, or not yet, a member in this node's view.
     #[error("the sender is not a member")]
     UnknownSender,
 }
@@ -143,7 +143,7 @@ impl From<DeltaRefusal> for NotDeliveredReason {
     }
 }
 
-/// Why one of our own values was not written. The caller's fault but for the first; nothing was changed.
+/// Why a local write was rejected. All variants but `NotStarted` are caller errors. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SetRefusal {
@@ -162,7 +162,7 @@ pub enum SetRefusal {
         /// The size of the value.
         bytes: usize,
     },
-    /// This member has written as many keys as it may, removed ones among them.
+    /// This member has reached its key limit, which includes removed keys.
     #[error("{max} keys at most", max = Gossip::MAX_KEYS)]
     TooManyKeys,
 }

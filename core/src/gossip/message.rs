@@ -11,15 +11,15 @@ use super::{HEARTBEAT, SETTINGS, STORAGE, TOPOLOGY};
 use crate::member::text;
 
 text! {
-    /// The name of a value that members have.
+    /// The key of a gossip value.
     GossipKey
 }
 
 impl GossipKey {
-    /// Bytes of a key, at most; the same on all members. Checked where it is set.
+    /// The maximum length of a key in bytes, the same on all members. Checked when a value is set.
     pub const MAX_BYTES: usize = 250;
 
-    /// Whether it is one of the cluster's own, which no user may write.
+    /// Whether the key is reserved for the cluster. Users may not write reserved keys.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         matches!(self.as_str(), HEARTBEAT | TOPOLOGY | STORAGE | SETTINGS)
@@ -36,7 +36,7 @@ pub struct GossipValue {
 }
 
 impl GossipValue {
-    /// Bytes of name and message together, at most; the same on all members.
+    /// The maximum combined size of type name and message in bytes, the same on all members.
     pub const MAX_BYTES: usize = 64 * 1024;
 
     /// Encodes a message.
@@ -45,15 +45,15 @@ impl GossipValue {
         Self { type_name: M::full_name(), data: message.encode_to_vec().into() }
     }
 
-    /// Decodes it, when it is an `M`.
+    /// Decodes the message; `None` if its type is not `M`.
     ///
     /// # Errors
-    /// It is called an `M` and is none: the writer's fault.
+    /// The writer labelled the data as an `M`, but it does not decode as one.
     pub fn decode<M: Message + Name + Default>(&self) -> Option<Result<M, DecodeError>> {
         (self.type_name == M::full_name()).then(|| M::decode(self.data.clone()))
     }
 
-    /// Of name and message together.
+    /// The combined size of type name and message.
     pub(super) const fn bytes(&self) -> usize {
         self.type_name.len().saturating_add(self.data.len())
     }
@@ -66,25 +66,25 @@ impl fmt::Debug for GossipValue {
 }
 
 number! {
-    /// Counts the writes of one member, over all its keys.
+    /// A member's write counter, shared by all its keys.
     Sequence
 }
 number! {
-    /// Names one delta of one sender.
+    /// The id of a delta, unique per sender.
     DeltaId
 }
 number! {
-    /// Equal on all members that hold the same values.
+    /// A digest of the gossip state, equal on all members that hold the same values.
     StateDigest
 }
 
 impl StateDigest {
-    /// With one more entry, by its hash. A sum does not depend on the order.
+    /// Adds the hash of an entry. The sum is independent of order.
     pub(super) const fn plus(self, entry: u64) -> Self {
         Self(self.0.wrapping_add(entry))
     }
 
-    /// Without this entry.
+    /// Removes the hash of an entry.
     pub(super) const fn minus(self, entry: u64) -> Self {
         Self(self.0.wrapping_sub(entry))
     }
@@ -95,25 +95,25 @@ impl StateDigest {
 pub struct GossipEntry {
     /// The writer.
     pub member: MemberId,
-    /// Under this key.
+    /// The key.
     pub key: GossipKey,
-    /// The number of the write.
+    /// The sequence number of the write.
     pub sequence: Sequence,
     /// The value, or `None` after its removal.
     pub value: Option<GossipValue>,
 }
 
 impl GossipEntry {
-    /// Field tags, lengths and numbers around one value, and the member's id.
+    /// The bytes reserved per entry for field tags, lengths, numbers and the member id.
     const OVERHEAD: usize = 128;
 
-    /// Never less than its bytes on the wire.
+    /// An upper bound of the encoded size.
     pub(super) fn wire_bytes(&self) -> usize {
         let value = self.value.as_ref().map_or(0, GossipValue::bytes);
         Self::OVERHEAD.saturating_add(self.key.as_str().len()).saturating_add(value)
     }
 
-    /// FNV-1a 64 of all of it, mixed (the 64-bit finalizer of MurmurHash3), because such hashes are added up.
+    /// FNV-1a 64 of all fields, mixed with the 64-bit finalizer of MurmurHash3 because these hashes are summed.
     pub(super) fn stable_hash(&self) -> u64 {
         let hasher = StableHasher::new().u128(self.member.bits()).field(self.key.as_str().as_bytes());
         let hasher = hasher.u64(self.sequence.get());
@@ -132,20 +132,20 @@ impl GossipEntry {
 pub struct Delta {
     /// Its sender.
     pub from: MemberId,
-    /// Named by the acknowledgement.
+    /// Echoed in the acknowledgement.
     pub id: DeltaId,
-    /// Of all that the sender holds.
+    /// The digest of the sender's state.
     pub digest: StateDigest,
-    /// The receiver shall send everything again.
+    /// Asks the receiver to resend its full state.
     pub full_state_wanted: bool,
-    /// In any order; may be empty.
+    /// The entries, in any order. May be empty.
     pub entries: Vec<GossipEntry>,
 }
 
 impl Delta {
-    /// Everything but the entries, at most.
+    /// The maximum size of a delta without its entries.
     pub(super) const HEADER_BYTES: usize = 128;
-    /// The greatest entry in a message of its own.
+    /// The size of a delta with a single entry of the maximum size.
     pub const MIN_BYTES: usize =
         Self::HEADER_BYTES + GossipEntry::OVERHEAD + GossipKey::MAX_BYTES + GossipValue::MAX_BYTES;
 }
@@ -153,10 +153,11 @@ impl Delta {
 /// The answer to a [`Delta`] that was merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeltaAck {
-    /// Of the delta.
+    /// The id of the delta.
     pub id: DeltaId,
-    /// Of all that the receiver holds after the merge.
+    /// The digest of the receiver's state after the merge.
     pub digest: StateDigest,
-    /// The digests differ although neither side has anything to send: the receiver shall send everything again.
+    /// Asks the delta's sender to resend its full state, because the digests differ although neither side has anything
+    /// to send.
     pub full_state_wanted: bool,
 }

@@ -10,16 +10,16 @@ use super::message::DeltaId;
 use super::state::{Revision, Watermark};
 use crate::Timestamp;
 
-/// What this node knows of another one.
+/// The replication state of one peer.
 #[derive(Debug)]
 pub(super) struct PeerState {
-    /// What it has: by its acknowledgements, or because its digest equals ours.
+    /// The entries that the peer has, known from its acknowledgements or from an equal digest.
     pub(super) acknowledged: Watermark,
-    /// The delta on its way to it; one at a time.
+    /// The delta in flight, if any.
     pub(super) outstanding: Option<Outstanding>,
-    /// It came into view and has not acknowledged a delta since: what it told us before is gone here.
+    /// The peer is new or has returned, and has not acknowledged a delta since. Any earlier state from it was purged.
     pub(super) full_state_wanted: bool,
-    /// When its digest last made us ask for everything.
+    /// When a digest mismatch last caused a full-state request.
     pub(super) full_state_asked_at: Option<Timestamp>,
 }
 
@@ -27,14 +27,14 @@ pub(super) struct PeerState {
 pub(super) struct Outstanding {
     pub(super) id: DeltaId,
     pub(super) up_to: Watermark,
-    /// The next one follows the acknowledgement at once.
+    /// Send the next delta as soon as this one is acknowledged.
     pub(super) truncated: bool,
     pub(super) lost_at: Timestamp,
 }
 
 impl PeerState {
-    /// Forgets what it acknowledged. A delta on its way does not count either, and the next one follows it; returns
-    /// whether there is none to wait for.
+    /// Resets the watermark. A delta in flight no longer advances it, and the next one follows its acknowledgement.
+    /// Returns whether no delta is in flight.
     pub(super) fn start_over(&mut self, now: Timestamp) -> bool {
         self.acknowledged = Watermark::default();
         if let Some(outstanding) = &mut self.outstanding {
@@ -49,14 +49,14 @@ impl PeerState {
     }
 }
 
-/// The other members, and which one is next.
+/// The other members, and the order in which to visit them.
 ///
-/// Each is visited once before any is visited twice, in an order that is drawn anew each time, so that news reaches all
-/// in a bounded number of rounds.
+/// Each pass visits every peer once, in a newly shuffled order, so updates reach all of them in a bounded number of
+/// rounds.
 #[derive(Debug)]
 pub(super) struct Peers {
     peers: BTreeMap<MemberId, PeerState>,
-    /// The next one last.
+    /// A stack: the next peer is last.
     to_visit: Vec<MemberId>,
     rng: Xoshiro256PlusPlus,
 }
@@ -78,7 +78,7 @@ impl Peers {
         self.peers.keys().copied()
     }
 
-    /// Makes exactly `members` the peers; returns those that are none any more.
+    /// Replaces the peers with `members`. Returns the removed ones.
     pub(super) fn replace(&mut self, members: &BTreeSet<MemberId>) -> Vec<MemberId> {
         let gone: Vec<_> = self.peers.extract_if(.., |id, _| !members.contains(id)).map(|(id, _)| id).collect();
         self.to_visit.retain(|id| members.contains(id));
@@ -92,7 +92,7 @@ impl Peers {
         gone
     }
 
-    /// The next in turn to which no delta is on its way.
+    /// The next peer with no delta in flight.
     pub(super) fn next(&mut self, now: Timestamp) -> Option<MemberId> {
         self.next_in_turn(now).or_else(|| {
             self.to_visit.extend(self.peers.keys());

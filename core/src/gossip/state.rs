@@ -7,11 +7,12 @@ use gristmill_messages::MemberId;
 use super::Config;
 use super::message::{Delta, GossipEntry, GossipKey, GossipValue, StateDigest};
 
-/// Counts the entries that this node has taken.
+/// A position in this node's log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Revision(u64);
 
-/// Up to which revision a peer has our log. The cluster's own keys are counted apart, so that they can go first.
+/// The revision up to which a peer has this node's log. Reserved keys are tracked separately, so that they can go
+/// first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Watermark {
     reserved: Revision,
@@ -28,9 +29,9 @@ impl Watermark {
     }
 }
 
-/// The newest entry of each member and key, in the order in which they came.
+/// The latest entry for each member and key, in arrival order.
 ///
-/// Invariant: `members` names each entry of the log once; `digest` is the sum of their hashes.
+/// Invariant: `members` references each log entry exactly once; `digest` is the sum of their hashes.
 #[derive(Debug, Default)]
 pub(super) struct State {
     log: BTreeMap<Revision, Held>,
@@ -42,7 +43,7 @@ pub(super) struct State {
 #[derive(Debug)]
 struct Held {
     entry: GossipEntry,
-    /// The peer that need not be told.
+    /// The peer that sent the entry, and so does not need it.
     learned_from: Option<MemberId>,
 }
 
@@ -50,9 +51,9 @@ struct Held {
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) entries: Vec<GossipEntry>,
-    /// What the peer has once it acknowledges the message.
+    /// The peer's watermark once it acknowledges the message.
     pub(super) up_to: Watermark,
-    /// More is waiting.
+    /// More entries are pending.
     pub(super) truncated: bool,
 }
 
@@ -65,7 +66,7 @@ impl State {
         self.newest
     }
 
-    /// The last write that is known here, which may be a removal.
+    /// The latest known write, which may be a removal.
     pub(super) fn entry(&self, member: MemberId, key: &str) -> Option<&GossipEntry> {
         let revision = self.members.get(&member)?.get(key)?;
         Some(&self.log.get(revision)?.entry)
@@ -75,13 +76,13 @@ impl State {
         self.members.keys().filter_map(move |&member| Some((member, self.entry(member, key)?.value.as_ref()?)))
     }
 
-    /// How many keys a member has, removed ones among them.
+    /// The number of keys of a member, including removed ones.
     pub(super) fn keys(&self, member: MemberId) -> usize {
         self.members.get(&member).map_or(0, BTreeMap::len)
     }
 
-    /// Takes the entry if it is newer than the one held, and says whether it was. So all members that were offered the
-    /// same entries hold the same, in whatever order they came.
+    /// Stores the entry if it is newer than the current one, and returns whether it was. The result does not depend on
+    /// the order in which entries arrive.
     pub(super) fn offer(&mut self, entry: GossipEntry, learned_from: Option<MemberId>) -> bool {
         let held = self.entry(entry.member, entry.key.as_str());
         if held.is_some_and(|held| held.sequence >= entry.sequence) {
@@ -95,7 +96,7 @@ impl State {
         true
     }
 
-    /// Forgets a member and returns what was held of it, or `None` when that was nothing.
+    /// Removes a member and returns its entries, or `None` if it had none.
     pub(super) fn purge(&mut self, member: MemberId) -> Option<Vec<GossipEntry>> {
         let keys = self.members.remove(&member)?;
         Some(keys.into_values().filter_map(|revision| self.remove(revision)).collect())
@@ -107,8 +108,8 @@ impl State {
         Some(entry)
     }
 
-    /// What `to` lacks, oldest first, within the bounds of the configuration. The cluster's own keys come before all
-    /// others and take half of the message at most. The first entry is always taken: each fits in a message of its own.
+    /// The entries that `to` lacks, oldest first, within the configured limits. Reserved keys come first and fill at
+    /// most half of the message. The first entry is always included, because any single entry fits into a message.
     pub(super) fn chunk(&self, to: MemberId, acknowledged: Watermark, config: &Config) -> Chunk {
         let mut chunk = Chunk { entries: Vec::new(), up_to: acknowledged, truncated: false };
         let mut bytes = Delta::HEADER_BYTES;
@@ -134,7 +135,7 @@ impl State {
         chunk
     }
 
-    /// Whether `to` has everything, by what it acknowledged and by what it told us itself.
+    /// Whether `to` has every entry, because it either acknowledged or sent it.
     pub(super) fn is_told(&self, to: MemberId, acknowledged: Watermark) -> bool {
         self.untold(to, acknowledged).next().is_none()
     }
@@ -150,7 +151,7 @@ impl State {
         untold.map(|(revision, held)| (*revision, &held.entry))
     }
 
-    /// `peer` may have lost what it told us.
+    /// Forgets which entries came from `peer`, because it may have lost them.
     pub(super) fn forget_source(&mut self, peer: MemberId) {
         for held in self.log.values_mut().filter(|held| held.learned_from == Some(peer)) {
             held.learned_from = None;

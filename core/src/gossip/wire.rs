@@ -20,7 +20,7 @@ impl From<Delta> for cluster::GossipRequest {
                     type_url: TYPE_URL.to_owned() + &type_name,
                     value: data.into(),
                 }),
-                local_timestamp_unix_milliseconds: 0, // the core has no calendar, and no receiver reads it
+                local_timestamp_unix_milliseconds: 0, // the core has no wall clock, and no receiver reads this
             };
             members.entry(member.to_string()).or_default().values.insert(key.to_string(), value);
         }
@@ -61,7 +61,7 @@ impl TryFrom<cluster::GossipRequest> for Delta {
 }
 
 impl From<DeltaAck> for cluster::GossipResponse {
-    /// The state stays empty: the values of the answering member travel in its own deltas, which are acknowledged.
+    /// The state stays empty, because the responder sends its values in its own deltas, which are acknowledged.
     fn from(ack: DeltaAck) -> Self {
         Self {
             state: None,

@@ -1,4 +1,4 @@
-//! Whether this node lets another one in.
+//! Admission control for join requests.
 
 use alloc::string::{String, ToString};
 use core::time::Duration;
@@ -9,7 +9,7 @@ use super::join::Joining;
 use super::partition::Partition;
 use super::{JoinAnswer, Phase, Record};
 
-/// What the answer depends on.
+/// The state that the answer to a join request depends on.
 #[derive(Debug)]
 pub(super) struct Admission<'a> {
     pub(super) cx: &'a Context,
@@ -19,7 +19,7 @@ pub(super) struct Admission<'a> {
 }
 
 impl Admission<'_> {
-    /// Why the joiner is refused, if it is.
+    /// The rejection to send, or `None` if the joiner is admitted.
     pub(super) fn refusal(&self, joiner: &Record) -> Option<JoinAnswer> {
         match self.cx.phase {
             Phase::Up if self.partition.is_losing() || self.cx.may_be_forgotten => return Some(JoinAnswer::Undecided),

@@ -1,4 +1,4 @@
-//! Deadlines of many tasks behind one timer.
+//! A timer queue: many deadlines multiplexed onto one timer.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -48,7 +48,7 @@ impl<Task: Ord + Copy> Agenda<Task> {
         self.alarm.fired(epoch)
     }
 
-    /// Takes out the earliest task, if it is due.
+    /// Removes and returns the earliest task, if it is due.
     pub(super) fn pop_due(&mut self, now: Timestamp) -> Option<Task> {
         let (at, task) = self.by_time.first().copied().filter(|(at, _)| *at <= now)?;
         self.by_time.remove(&(at, task));
@@ -69,7 +69,7 @@ impl<Task: Ord + Copy> Agenda<Task> {
         }
     }
 
-    /// The timer to set now, if one has to be set.
+    /// The timer to set now, if any.
     pub(super) fn arm(&mut self, now: Timestamp) -> Option<SetTimer> {
         self.alarm.wake_at(now, self.by_time.first().map(|(at, _)| *at))
     }

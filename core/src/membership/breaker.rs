@@ -1,5 +1,5 @@
-//! Keeps suspects from being declared dead while suspicions say more about the network, or about this node, than about
-//! the members.
+//! A circuit breaker that suspends evictions while suspicions point to a fault in the network or in this node, rather
+//! than in the suspects.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
@@ -7,14 +7,14 @@ use core::time::Duration;
 use super::Config;
 use crate::{Address, Timestamp};
 
-/// Trips when within eight probe intervals too large a share of the members became suspect, or when suspicions and
-/// refutations come faster than gossip can carry them, so that refutations arrive too late. Resumes when both have
-/// fallen to half.
+/// Trips when too large a share of the members became suspect within eight probe intervals, or when suspicions and
+/// refutations exceed the capacity of gossip, so that refutations arrive too late. Resets when both have fallen to half
+/// their thresholds.
 #[derive(Debug, Default)]
 pub(super) struct Breaker {
-    /// When suspicions began, with the suspect's address, and when others were refuted.
+    /// The times of recent suspicions (with the suspect's address) and refutations (`None`).
     recent: VecDeque<(Timestamp, Option<Address>)>,
-    /// The addresses in there, and how often. A process that crashes again and again has a new id each time.
+    /// Counts `recent` by address, because a process in a crash loop has a new id each time.
     suspects: BTreeMap<Address, u32>,
     halted: bool,
 }
@@ -31,7 +31,7 @@ impl Breaker {
         self.recent.push_back((now, None));
     }
 
-    /// Whether it has changed its state.
+    /// Re-evaluates the thresholds. Returns whether the breaker tripped or reset.
     pub(super) fn review(&mut self, now: Timestamp, config: &Config, members: usize) -> bool {
         let window = config.probe_interval * Self::INTERVALS;
         while let Some((_, suspect)) = self.recent.pop_front_if(|(at, _)| now.since(*at) >= window) {
@@ -55,7 +55,7 @@ impl Breaker {
         self.halted
     }
 
-    /// How many updates a member can send in this time: by gossip, and by one ping and one answer in each interval.
+    /// The number of updates that a member can send within `window`: by gossip, plus one ping and one ack per interval.
     fn carried(config: &Config, window: Duration) -> f64 {
         let gossip = config.gossip_fanout as f64 / config.gossip_interval.as_secs_f64();
         let probes = 2.0 / config.probe_interval.as_secs_f64();
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn more_updates_than_gossip_carries_halt() {
         let (config, mut breaker) = (Config::lan(), Breaker::default());
-        // 17 messages of 32 updates in a second, each update sent 16 times: 34 events in a second.
+        // 17 messages of 32 updates per second, each update sent 16 times: 34 events per second.
         for member in 0..4 * 34 {
             breaker.suspected(at(1), address(member));
             breaker.refuted(at(1));

@@ -1,156 +1,155 @@
-//! The numbers of the protocol.
+//! Membership settings and their validation.
 
 use core::time::Duration;
 
 use crate::topology::Topology;
 
-/// What happens to the members that a partition cuts off. Every member of a cluster must use the same.
+/// The split-brain strategy: how a cluster reacts to a network partition. All members must use the same one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Downing {
-    /// The side with more than half of the members goes on, of two halves the one with the oldest member. The others
-    /// stop serving before it takes over their keys, and then end, or join again.
+    /// The side with more than half of the members keeps serving; in a tie, the side with the oldest member does. The
+    /// other members stop serving before it takes over their keys, and then shut down or rejoin.
     #[default]
     KeepMajority,
-    /// Each side declares the other dead, takes over its keys and goes on: grains run twice.
+    /// Each side declares the other dead, takes over its keys and keeps serving, so grains can have two activations.
     Off,
 }
 
-/// Timing and limits of the membership. All members of a cluster need the same values.
+/// Timing and limits of the membership protocol. All members of a cluster need the same values.
 ///
-/// Each setting says what it means, its default in [`Config::lan`], and what a greater value costs or gains.
-/// "memberlist" names `DefaultLANConfig` in `config.go` of hashicorp/memberlist, "guess" a value without a measurement.
+/// Each setting lists its default in [`Config::lan`] and the effect of a higher value. "memberlist" marks a default
+/// taken from `DefaultLANConfig` in `config.go` of hashicorp/memberlist; "estimate" marks one that was not measured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// What happens to the members that a partition cuts off.
+    /// The split-brain strategy.
     ///
     /// Default: [`Downing::KeepMajority`].
     pub downing: Downing,
-    /// Each member probes one other member in this interval.
+    /// The interval at which each member probes one other member.
     ///
-    /// Default: 1 s (memberlist). Greater: a vanished host is noticed later, and there is less traffic.
+    /// Default: 1 s (memberlist). Higher: slower detection of a failed host, less traffic.
     pub probe_interval: Duration,
-    /// A probe without an answer is repeated through other members after this time. It must be shorter than
-    /// `probe_interval`, at whose end a member that was not reached becomes suspect.
+    /// The time after which an unanswered probe is retried through other members. It must be shorter than
+    /// `probe_interval`, at the end of which an unreachable member becomes suspect.
     ///
-    /// Default: 500 ms (memberlist). Greater: slow members are suspected less often, but other members have less time
-    /// to reach them.
+    /// Default: 500 ms (memberlist). Higher: slow members are suspected less often, but indirect probes have less time.
     pub probe_timeout: Duration,
-    /// How many other members are asked to reach a member that does not answer.
+    /// The number of members that are asked to probe an unresponsive member.
     ///
-    /// Default: 3 (memberlist). Greater: fewer false suspicions when messages are lost, and more traffic. With 0 a
-    /// member is suspected as soon as it leaves one probe unanswered.
+    /// Default: 3 (memberlist). Higher: fewer false suspicions under message loss, more traffic. With 0, a member is
+    /// suspected as soon as it misses one probe.
     pub indirect_probes: usize,
-    /// How long a suspect has to prove that it lives, in probe intervals, when other members suspect it too. This is
-    /// the time for up to ten members; each further factor of ten adds two thirds of it. [`Downing::KeepMajority`] adds
-    /// the time in which the other side of a partition stops, 4.5 s for up to ten members.
+    /// The suspicion timeout, in probe intervals, once other members have confirmed the suspicion. It applies to up to
+    /// ten members; each further factor of ten adds two thirds of it. [`Downing::KeepMajority`] adds the time that the
+    /// other side of a partition needs to stop, 4.5 s for up to ten members.
     ///
-    /// Default: 4 (memberlist). Greater: members survive longer stalls, but the grains of a vanished host start
-    /// elsewhere later.
+    /// Default: 4 (memberlist). Higher: members survive longer stalls, but the grains of a failed host fail over later.
     pub suspicion_multiplier: u32,
-    /// How many times as long a suspect has when no other member suspects it.
+    /// The factor by which the suspicion timeout is longer while no other member confirms the suspicion.
     ///
-    /// Default: 6 (memberlist). Greater: a member with a bad network does less harm to others, but a crash that only
-    /// one member notices is decided later.
+    /// Default: 6 (memberlist). Higher: a member with a faulty network does less harm to others, but a crash that only
+    /// one member detects takes longer to confirm.
     pub suspicion_stretch: u32,
-    /// A member that has heard no other one for this time takes itself for isolated, and declares no member dead. Only
-    /// in clusters of three or more.
+    /// A member that hears from no other member for this long considers itself isolated and declares no member dead.
+    /// Applies only to clusters of three or more.
     ///
-    /// Default: 5 s, which is shorter than any suspicion. Greater: an isolated member may declare others dead before it
-    /// notices.
+    /// Default: 5 s, shorter than any suspicion timeout. Higher: an isolated member may declare others dead before it
+    /// detects its isolation.
     pub isolated_after: Duration,
-    /// Members are not declared dead for their silence while more than one in this many has become suspect within eight
-    /// probe intervals: the network is the likelier cause. See `halt_above` for small clusters.
+    /// Suspends evictions of unresponsive members while more than one in this many members became suspect within eight
+    /// probe intervals, because a network fault is then more likely. See `halt_above` for small clusters.
     ///
-    /// Default: 3 (guess). Greater: fewer suspects are enough for that, so that a bad network kills fewer members, but
-    /// the grains of several hosts that vanish together wait longer.
+    /// Default: 3 (estimate). Higher: fewer suspects suspend evictions, so a faulty network evicts fewer members, but
+    /// failover takes longer when several hosts fail together.
     pub halt_at_one_in: usize,
-    /// This many suspects never keep members from being declared dead, however small the cluster is.
+    /// Up to this many suspects never suspend evictions, however small the cluster is.
     ///
-    /// Default: 3 (guess), so that a small cluster can lose some members at once. Greater: more members may be declared
-    /// dead because of a bad network.
+    /// Default: 3 (estimate), so that a small cluster can lose several members at once. Higher: a faulty network may
+    /// evict more members.
     pub halt_above: usize,
-    /// Each member sends its news to some random others in this interval. What it has found out itself it sends at
-    /// once.
+    /// The interval at which each member gossips pending updates to random members. Changes that it detects itself are
+    /// sent immediately.
     ///
-    /// Default: 200 ms (memberlist). Greater: changes spread more slowly, with less traffic.
+    /// Default: 200 ms (memberlist). Higher: slower propagation, less traffic.
     pub gossip_interval: Duration,
-    /// To how many random members the news goes each time.
+    /// The number of random members that receive each round of gossip.
     ///
-    /// Default: 3 (memberlist). Greater: changes spread faster, with more traffic.
+    /// Default: 3 (memberlist). Higher: faster propagation, more traffic.
     pub gossip_fanout: usize,
-    /// How often each member passes on the same news: this many times among ten members, and this many times more for
-    /// each further factor of ten.
+    /// The number of times each member retransmits an update in a cluster of up to ten members. Each further factor of
+    /// ten adds the same number.
     ///
-    /// Default: 4 (memberlist). Greater: news reaches all members in spite of more losses, with more traffic.
+    /// Default: 4 (memberlist). Higher: updates reach all members despite more message loss, with more traffic.
     pub retransmit_multiplier: u32,
-    /// How many changes fit into one message.
+    /// The maximum number of updates in one message.
     ///
-    /// Default: 32 (guess), about 3 KB. Greater: many changes at once spread faster, in larger messages.
+    /// Default: 32 (estimate), about 3 KB. Higher: bursts of changes propagate faster, in larger messages.
     pub max_updates_per_message: usize,
-    /// Two members whose tables differ compare them at most once in this interval, and each member does so with at most
-    /// four others.
+    /// The anti-entropy interval. Two members whose tables differ compare them at most once per interval, and each
+    /// member compares with at most four others.
     ///
-    /// Default: 1 s (guess). Greater: lost news is repaired later, with less traffic.
+    /// Default: 1 s (estimate). Higher: lost updates are repaired later, with less traffic.
     pub sync_interval: Duration,
-    /// How long the id of a dead member is refused, and that of a member that has left is remembered. For half as long
-    /// again it cannot be brought back by old news.
+    /// How long the id of a dead member is blocked, and how long a member that left is remembered. Stale updates cannot
+    /// bring the member back for a further half of this time.
     ///
-    /// Default: 60 s. Greater: news that is late by more than this does no harm, but more members are remembered.
+    /// Default: 60 s. Higher: tolerates updates that are delayed for longer, but more members are remembered.
     pub quarantine_ttl: Duration,
-    /// Changes of the members within this time are published as one topology. The first one after a quiet time is
-    /// published at once.
+    /// Membership changes within this window are published as one topology. The first change after a quiet period is
+    /// published immediately.
     ///
-    /// Default: 100 ms (guess). Greater: grains move less often while many members start, but later. With 0 each change
-    /// is published at once.
+    /// Default: 100 ms (estimate). Higher: grains move less often while many members start, but they move later. With
+    /// 0, each change is published immediately.
     pub topology_window: Duration,
-    /// The first pause before a joining node asks its seeds again. Each further pause is twice as long.
+    /// The initial backoff between join attempts. It doubles after each attempt.
     ///
-    /// Default: 100 ms (guess). Greater: a join takes longer when no seed is ready at first.
+    /// Default: 100 ms (estimate). Higher: joining takes longer when no seed is ready at first.
     pub join_retry_min: Duration,
-    /// The longest of these pauses.
+    /// The maximum backoff between join attempts.
     ///
-    /// Default: 2 s (guess). Greater: a node joins later after its seeds were away for long, and asks them less often.
+    /// Default: 2 s (estimate). Higher: fewer attempts, but a slower join after a long outage of the seeds.
     pub join_retry_max: Duration,
-    /// The start of a node that no seed accepts fails after this time. A seed forms a cluster instead.
+    /// Startup fails if no seed accepts the node within this time. A seed forms a new cluster instead of failing.
     ///
-    /// Default: 10 s. Greater: a node survives a longer absence of all seeds, but reports wrong addresses later.
+    /// Default: 10 s. Higher: a node survives a longer outage of all seeds, but reports wrong addresses later.
     pub join_timeout: Duration,
-    /// How long a seed waits for each seed that is listed before it and does not refuse connections, before it forms a
-    /// cluster itself.
+    /// How long a seed waits before it forms a cluster itself, for each seed that is listed before it and does not
+    /// refuse connections.
     ///
-    /// Default: 5 s (guess), much longer than a join. Greater: two clusters form less often when seeds cannot reach
-    /// each other at first, but a cluster starts later when the hosts of its first seeds are silent.
+    /// Default: 5 s (estimate), much longer than a join. Higher: less risk of two clusters when seeds cannot reach each
+    /// other at first, but a slower start when the hosts of the first seeds are unresponsive.
     pub form_after: Duration,
-    /// A few members ask in this interval at addresses where a member is missing, so that separate parts of a cluster
-    /// find each other. A seed gives them two intervals before it forms a cluster, and three if seeds before it refuse
+    /// The interval at which a few members contact the addresses of missing members, so that separated parts of a
+    /// cluster merge. A seed waits two intervals before it forms a cluster, or three if earlier seeds refuse
     /// connections.
     ///
-    /// Default: 500 ms (guess). Greater: the cluster starts later, with fewer connection attempts to missing members.
+    /// Default: 500 ms (estimate). Higher: a slower cluster start, fewer connection attempts to missing members.
     pub contact_interval: Duration,
-    /// How long a node that has left stays to tell the others.
+    /// How long a node keeps gossiping after it has left.
     ///
-    /// Default: 1 s, five gossip rounds. Greater: a shutdown takes longer, and more surely all members hear that the
-    /// node has left in order.
+    /// Default: 1 s, five gossip rounds. Higher: a slower shutdown, but all members are more likely to learn that the
+    /// node left gracefully.
     pub leave_linger: Duration,
-    /// How many dead members are listed as refused at a time. Beyond it the oldest is forgotten early.
+    /// The maximum number of blocked dead members. Beyond it, the oldest is forgotten early.
     ///
-    /// Default: 1,024. Greater: larger topologies after many deaths.
+    /// Default: 1,024. Higher: larger topologies after many failures.
     pub max_quarantined: usize,
-    /// How many members are remembered, dead ones and those that have left included. Beyond it newcomers are refused.
+    /// The maximum size of the member table, including members that are dead or have left. Beyond it, new members are
+    /// rejected.
     ///
-    /// Default: 10,000. Greater: more memory, if there are so many.
+    /// Default: 10,000. Higher: more memory, if that many members exist.
     pub max_members: usize,
 }
 
 impl Config {
-    /// What one answer to a join, the only message with a whole table, can carry.
+    /// The capacity of a join response, the only message that carries a full table.
     pub(super) const MOST_MEMBERS: usize = Topology::MAX_MEMBERS;
-    /// Longest of all times: sums and products of them do not overflow.
+    /// The upper limit for durations, so that their sums and products cannot overflow.
     pub(crate) const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-    /// Greatest of all multipliers, for the same reason.
+    /// The upper limit for multipliers, for the same reason.
     const GREATEST: u32 = 1_000;
 
-    /// For nodes of one data centre; also the default.
+    /// The default profile, for nodes in one data centre.
     #[must_use]
     pub const fn lan() -> Self {
         Self {
@@ -181,8 +180,8 @@ impl Config {
         }
     }
 
-    /// For nodes of one data centre whose processes are never kept from running for long: a crash is known three times
-    /// as soon as with [`Config::lan`], and a member that stands still for three seconds may die of it.
+    /// A profile for nodes in one data centre whose processes never stall for long. It detects a crash three times as
+    /// fast as [`Config::lan`], but a member that stalls for three seconds may be declared dead.
     #[must_use]
     pub const fn fast_lan() -> Self {
         Self {
@@ -195,7 +194,7 @@ impl Config {
         }
     }
 
-    /// For tests on one machine: many times as fast as [`Config::lan`].
+    /// A profile for tests on one machine, many times faster than [`Config::lan`].
     #[must_use]
     pub const fn test() -> Self {
         Self {
@@ -216,10 +215,10 @@ impl Config {
         }
     }
 
-    /// Whether the values fit together.
+    /// Checks that the settings are in range and consistent.
     ///
     /// # Errors
-    /// The first rule that is broken, with the offending values.
+    /// The first violated rule, with the offending values.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let may_be_zero = [
             ("topology_window", self.topology_window),
@@ -281,56 +280,56 @@ impl Config {
     }
 
     pub(super) fn retransmits(&self, members: usize) -> u32 {
-        // The count of decimal digits of n is ceil(log10(n + 1)); ten count as fewer, as for suspicions.
+        // n has ceil(log10(n + 1)) decimal digits. Ten members count as one digit, as for the suspicion timeout.
         let digits = if members <= 10 { 1 } else { members.ilog10() + 1 };
         self.retransmit_multiplier.saturating_mul(digits)
     }
 }
 
-/// Values that do not fit together: the caller's mistake, nothing was started, a retry needs other values.
+/// An invalid membership configuration. Nothing was started; a retry needs different values.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// This value must not be zero.
+    /// A setting that must be positive is zero.
     #[error("membership: {field} is zero")]
     Zero {
-        /// Which one.
+        /// The name of the setting.
         field: &'static str,
     },
-    /// This value is too large: tables have to fit into a message, and products of numbers into one.
+    /// A number is too large: a table must fit into one message, and products must not overflow.
     #[error("membership: {field} {value} is above {limit}")]
     TooMany {
-        /// Which one.
+        /// The name of the setting.
         field: &'static str,
-        /// As given.
+        /// The configured value.
         value: usize,
-        /// The most that is allowed.
+        /// The maximum.
         limit: usize,
     },
-    /// This time is longer than any that makes sense; one that never ends is not offered.
+    /// A duration is too long. Infinite durations are not supported.
     #[error("membership: {field} {value:?} is above {limit:?}")]
     TooLong {
-        /// Which one.
+        /// The name of the setting.
         field: &'static str,
-        /// As given.
+        /// The configured value.
         value: Duration,
-        /// The most that is allowed.
+        /// The maximum.
         limit: Duration,
     },
-    /// A probe must be judged before the next one starts.
+    /// The probe timeout is too long: a probe must complete before the next one starts.
     #[error("membership: probe_timeout {timeout:?} is not below probe_interval {interval:?}")]
     ProbeTimeout {
-        /// As given.
+        /// The configured value.
         timeout: Duration,
-        /// As given.
+        /// The configured value.
         interval: Duration,
     },
-    /// The shortest pause is above the longest.
+    /// The initial backoff exceeds the maximum.
     #[error("membership: join_retry_min {min:?} is above join_retry_max {max:?}")]
     JoinRetry {
-        /// As given.
+        /// The configured value.
         min: Duration,
-        /// As given.
+        /// The configured value.
         max: Duration,
     },
 }

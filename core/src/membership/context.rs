@@ -1,4 +1,4 @@
-//! What the parts of the machine share, and how any of them sends a message.
+//! The state that all parts of the machine share, and the sending of messages.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,22 +15,22 @@ use super::table::Table;
 use super::{Body, Config, Effect, Message, Outbox, Phase, ProbeSequence, Stats};
 use crate::Timestamp;
 
-/// What is due at some time.
+/// A scheduled task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Task {
     ProbeTimeout(ProbeSequence),
     ProbeEnd(ProbeSequence),
     RelayTimeout(ProbeSequence),
     Suspicion(MemberId),
-    /// The next step of forgetting a member.
+    /// The next step in expiring a member that is gone.
     Expire(MemberId),
     Probe,
     Watch,
-    /// Ask whether all members know the same ones.
+    /// Asks all members to confirm that they have the same view.
     Confirm,
     Lease,
     Gossip,
-    /// Until then changes of the topology are collected.
+    /// The end of the window in which topology changes are batched.
     Topology,
     JoinRetry,
     JoinDeadline,
@@ -44,7 +44,7 @@ pub(super) struct Context {
     pub(super) config: Config,
     pub(super) now: Timestamp,
     pub(super) phase: Phase,
-    /// This node may be dead for so long that others have forgotten it. They must not learn of it anew.
+    /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
     pub(super) may_be_forgotten: bool,
     pub(super) table: Table,
     pub(super) news: News,
@@ -74,7 +74,7 @@ impl Context {
         self.table.me().id()
     }
 
-    /// Sends to a member, unless it is dead or has left, and adds the news that fits in.
+    /// Sends to a member that is neither dead nor removed, piggybacking as many updates as fit.
     pub(super) fn send(&mut self, to: MemberId, body: Body) {
         let updates = self.updates_for(to, &body);
         self.send_with(to, body, updates);
@@ -88,14 +88,14 @@ impl Context {
         }
     }
 
-    /// Tells a dead member that it is dead: it may live, cut off from the news.
+    /// Notifies a member that it was declared dead. It may still be running, cut off from gossip.
     pub(super) fn tell_dead(&mut self, dead: &Arc<Record>) {
         let (to, address) = (dead.id(), dead.member().address.clone());
         let message = Message { updates: [Arc::clone(dead)].into(), digest: self.table.digest(), body: Body::Gossip };
         self.out.effect(Effect::Send { to, address, message });
     }
 
-    /// Sends news to a few random members.
+    /// Sends pending updates to a few random members.
     pub(super) fn gossip(&mut self) {
         for to in self.random_members(self.config.gossip_fanout, |_| true) {
             let updates = self.updates_for(to, &Body::Gossip);
@@ -105,12 +105,12 @@ impl Context {
         }
     }
 
-    /// Up to `count` members for which `chosen` holds, but none that is dead or has left.
+    /// Up to `count` random live members that satisfy `chosen`.
     pub(super) fn random_members(&mut self, count: usize, chosen: impl Fn(&Record) -> bool) -> Vec<MemberId> {
         let others = self.table.others();
         let fits = |record: &&Arc<Record>| !record.is_gone() && chosen(record);
         if others.len() > 16 * count {
-            // Of a large table a few places are tried: a look at all of them would cost more than the message.
+            // Sample a large table, because a full scan would cost more than the message.
             let mut ids: Vec<_> = (0..4 * count)
                 .filter_map(|_| others.get(self.rng.random_range(0..others.len())).filter(fits))
                 .map(|record| record.id())
@@ -125,20 +125,20 @@ impl Context {
         ids.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
 
-    /// First what is claimed of the receiver, so that it can refute at once.
+    /// Selects the updates to piggyback. A claim about the receiver comes first, so that it can refute immediately.
     fn updates_for(&mut self, to: MemberId, body: &Body) -> Vec<Arc<Record>> {
         let me = self.me();
         let (introduces, about, is_poll) = match *body {
             Body::Ping { sequence } => (true, None, sequence == ProbeSequence::POLL),
             Body::Compare { .. } => (true, None, false),
             Body::PingRequest { target, .. } | Body::PingReport { target, .. } => (false, Some(target), false),
-            // A member that leaves says so whenever it is asked.
+            // A leaving member includes its own record in every ack.
             Body::PingAck { .. } => (self.phase == Phase::Leaving, None, false),
             Body::Gossip | Body::Sync { .. } => (false, None, false),
         };
         let claimed = self.table.get(to).is_some_and(|record| record.claim().is_some());
         let mut ids: Vec<_> = claimed.then_some(to).into_iter().chain(about).chain(introduces.then_some(me)).collect();
-        // Polls go to members that may be cut off: news would be counted as sent and lost.
+        // Polls go to members that may be cut off, so piggybacked updates would waste their retransmissions.
         if !is_poll {
             let room = self.config.max_updates_per_message.saturating_sub(ids.len());
             let retransmits = self.config.retransmits(self.table.size());

@@ -1,4 +1,4 @@
-//! What is remembered of members that are gone, so that no old news brings them back.
+//! Tombstones of members that are dead or have left, so that stale updates cannot bring them back.
 //!
 //! ```text
 //!   dead or left ── quarantine_ttl ──> only its id is known ── half as long again ──> forgotten
@@ -24,7 +24,7 @@ impl Departed {
         self.dead.get(&member).copied()
     }
 
-    /// The dead members whose ids are refused, by id.
+    /// The dead members whose ids are blocked, sorted by id.
     pub(super) fn quarantined(&self, cx: &Context) -> Vec<Quarantine> {
         let quarantine = |(id, reason): (&MemberId, &QuarantineReason)| {
             let until = cx.agenda.deadline(Task::Expire(*id))?;
@@ -33,7 +33,7 @@ impl Departed {
         self.dead.iter().filter_map(quarantine).collect()
     }
 
-    /// A member has left, or is dead for this reason. If too many are dead, the oldest is forgotten.
+    /// Adds a member that has left (`None`) or is dead. Expires the oldest dead member if there are too many.
     pub(super) fn add(&mut self, member: MemberId, reason: Option<QuarantineReason>, cx: &mut Context) {
         cx.agenda.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl);
         let Some(reason) = reason else {
@@ -49,7 +49,7 @@ impl Departed {
         }
     }
 
-    /// The next step of forgetting a member: first its record, then its id. Returns whether it had a record.
+    /// Expires a member in two steps: first its record, then its id. Returns whether it still had a record.
     pub(super) fn expire(&mut self, member: MemberId, cx: &mut Context) -> bool {
         let Some(record) = cx.table.get(member).cloned() else {
             cx.table.forget(member);

@@ -1,10 +1,10 @@
-//! The failure detector: probes members in turn, directly, then through others.
+//! The failure detector: probes members round-robin, first directly, then indirectly through helpers.
 //!
-//! SWIM (DSN 2002), section 3.1: a member that leaves a ping unanswered is pinged through others before it is
-//! suspected. Lifeguard (arXiv 1707.00788), section IV-A: a node whose probes go wrong probes more slowly.
+//! SWIM (DSN 2002), section 3.1: a member that misses a ping is probed indirectly before it is suspected. Lifeguard
+//! (arXiv 1707.00788), section IV-A: a node whose probes fail slows its probing down.
 //!
-//! A refused connection is stronger evidence than silence: the host lives and the process does not. But a firewall may
-//! refuse as well, so two members have to see it.
+//! A refused connection is stronger evidence than a timeout, because the host is up and the process is not. A firewall
+//! can also refuse connections, so two members must observe it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -18,19 +18,19 @@ use super::{Body, Evidence, PingOutcome, QuarantineReason};
 use crate::{MemberStatus, Timestamp};
 
 number! {
-    /// The number of a ping of this node.
+    /// The sequence number of a ping sent by this node.
     ProbeSequence
 }
 
 impl ProbeSequence {
-    /// Of a ping that is no probe: no timeout belongs to it.
+    /// Marks a ping that is not a probe and has no timeout.
     pub(super) const POLL: Self = Self(0);
 }
 
-/// What a probe or a connection says of a member.
+/// The conclusion that the detector draws from a probe or a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// Another member has reached it.
+    /// An indirect probe reached the member.
     Reached(MemberId),
     Suspect(MemberId, Evidence),
     Dead(MemberId, QuarantineReason),
@@ -39,69 +39,69 @@ pub(super) enum Finding {
 #[derive(Debug)]
 struct Probe {
     member: MemberId,
-    /// The version that was known when the probe began.
+    /// The member's incarnation when the probe started.
     version: Incarnation,
     started: Timestamp,
-    /// Helpers that have not reported yet; `None` while only this node tries.
+    /// Helpers that have not reported yet; `None` during the direct phase.
     helpers: Option<Vec<MemberId>>,
 }
 
-/// A ping that was sent for another member.
+/// A ping sent on behalf of another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Relay {
     pub(super) target: MemberId,
     pub(super) origin: MemberId,
-    /// The origin's name for it.
+    /// The origin's sequence number.
     pub(super) sequence: ProbeSequence,
 }
 
-/// When the host of a member was last seen to refuse connections.
+/// The latest connection refusals by a member's host.
 #[derive(Debug, Default)]
 struct Refusals {
     by_me: Option<Timestamp>,
     by_another: Option<Timestamp>,
-    /// Another member has reached it: the fault is on the way from here.
+    /// Another member has reached it, so the fault is on the path from this node.
     reached_by_others: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Detector {
-    /// The last member that was probed in its turn.
+    /// The last member that was probed in round-robin order.
     cursor: Option<MemberId>,
     urgent: VecDeque<MemberId>,
     was_urgent: bool,
-    /// The members that have pinged this node lately, and when.
+    /// The members that pinged this node recently, and when.
     heard: VecDeque<(MemberId, Timestamp)>,
     probes: BTreeMap<ProbeSequence, Probe>,
     relays: BTreeMap<ProbeSequence, Relay>,
     refusals: BTreeMap<MemberId, Refusals>,
     last: ProbeSequence,
-    /// Lifeguard's local health: 0 is well.
+    /// Lifeguard's local health multiplier; 0 is healthy.
     health: u32,
 }
 
 impl Detector {
     /// Lifeguard's maximum.
     const WORST_HEALTH: u32 = 8;
-    /// Further members wait for their turn.
+    /// Beyond this limit, members wait for their round-robin turn.
     const MAX_URGENT: usize = 32;
-    /// Members that are remembered to have pinged this node, and for how many probe intervals.
+    /// The capacity of `heard`, and the lifetime of its entries in probe intervals.
     const HEARD: (usize, u32) = (8, 4);
-    /// Further requests to ping for others are ignored.
+    /// Beyond this limit, requests for indirect probes are ignored.
     const MAX_RELAYS: usize = 256;
-    /// Probe intervals for which a refusal counts.
+    /// The number of probe intervals for which a refusal counts as evidence.
     const REFUSAL_COUNTS_FOR: u32 = 5;
 
     pub(super) const fn health(&self) -> u32 {
         self.health
     }
 
-    /// Of the last ping.
+    /// The sequence number of the latest ping.
     pub(super) const fn last(&self) -> ProbeSequence {
         self.last
     }
 
-    /// Pings a member out of turn. Nothing follows if it does not answer.
+    /// Pings a member outside the probe cycle. A missing ack has no effect.
     pub(super) fn ping(&mut self, member: MemberId, cx: &mut Context) {
         self.last.0 += 1;
         cx.send(member, Body::Ping { sequence: self.last });
@@ -115,25 +115,26 @@ impl Detector {
         time.saturating_mul(1 + self.health)
     }
 
-    /// Has this member probed before the others.
+    /// Schedules a member to be probed before the others.
     pub(super) fn hasten(&mut self, member: MemberId) {
         if self.urgent.len() < Self::MAX_URGENT && !self.urgent.contains(&member) {
             self.urgent.push_back(member);
         }
     }
 
-    /// A member has pinged this node. It lives, so others are probed first: a crash in a small cluster is found sooner.
+    /// Records a ping from a member. That member is alive, so others are probed first, which detects a crash in a small
+    /// cluster sooner.
     pub(super) fn heard(&mut self, member: MemberId, cx: &Context) {
         self.heard.retain(|(id, at)| *id != member && cx.now.since(*at) < cx.config.probe_interval * Self::HEARD.1);
         self.heard.push_back((member, cx.now));
-        // Half of the members are probed in any case: a ping proves one direction only.
+        // Always probe at least half of the members, because a ping proves only one direction.
         while self.heard.len() > Self::HEARD.0.min(cx.table.size() / 2) {
             self.heard.pop_front();
         }
     }
 
-    /// Probes the next member: an urgent one, but at every second probe at least the next in turn, so that members that
-    /// cannot be reached do not keep this node from the others.
+    /// Probes the next member. Urgent members come first, but at least every second probe is round-robin, so that
+    /// unreachable members cannot starve the others.
     pub(super) fn probe_next(&mut self, cx: &mut Context) {
         cx.agenda.schedule(Task::Probe, cx.now + self.scaled(cx.config.probe_interval));
         let mut next = None;
@@ -142,7 +143,7 @@ impl Detector {
         }
         self.was_urgent = next.is_some();
         if next.is_none() {
-            // From a random member on, so that not all nodes probe the same one at a time.
+            // Start at a random member, so that nodes do not all probe the same one at once.
             let mut cursor = self.cursor.or_else(|| cx.random_members(1, |_| true).first().copied());
             for _ in 0..=self.heard.len() {
                 cursor = cx.table.next_living(cursor).map(|record| record.id());
@@ -160,7 +161,7 @@ impl Detector {
         }
     }
 
-    /// Probes a member through others at once, unless that is under way.
+    /// Starts an indirect probe immediately, unless one is in flight.
     pub(super) fn probe_indirectly(&mut self, member: MemberId, refused: bool, cx: &mut Context) -> Option<Finding> {
         if self.probes.values().any(|probe| probe.member == member && probe.helpers.is_some()) {
             return None;
@@ -169,15 +170,15 @@ impl Detector {
         self.ask_helpers(sequence, refused, cx)
     }
 
-    /// Neither this node nor its helpers have reached the member.
+    /// Ends a probe in which neither this node nor its helpers reached the member.
     pub(super) fn failed(&mut self, sequence: ProbeSequence, cx: &mut Context) -> Option<Finding> {
         let probe = self.probes.remove(&sequence)?;
-        // It has refuted a suspicion since, so others hear it.
+        // Refuted while the probe was in flight, so others can reach it; ignore.
         if version(probe.member, cx) > probe.version {
             return None;
         }
         cx.stats.failed += 1;
-        // A helper that says nothing makes it likelier that this node does not hear.
+        // Each helper that did not report suggests a local fault.
         let is_up = |id: &&MemberId| cx.table.get(**id).is_some_and(|record| record.status() == MemberStatus::Up);
         let silent = probe.helpers.map_or(1, |helpers| helpers.iter().filter(is_up).count());
         self.worsen(u32::try_from(silent).unwrap_or(u32::MAX));
@@ -196,7 +197,7 @@ impl Detector {
         }
     }
 
-    /// Pings a member for another one. `refused`: the other was refused by the target's host.
+    /// Pings a member on behalf of another. `refused` means that the target's host refused the requester's connection.
     pub(super) fn requested(&mut self, relay: Relay, refused: bool, cx: &mut Context) -> Option<Finding> {
         if cx.table.get_living(relay.target).is_none() {
             Self::report(relay, PingOutcome::Silent, cx);
@@ -212,7 +213,7 @@ impl Detector {
         if self.relays.len() < Self::MAX_RELAYS {
             self.last.0 += 1;
             self.relays.insert(self.last, relay);
-            // Early enough for the report to arrive in time.
+            // Time out early enough for the report to reach the origin before its own timeout.
             cx.agenda.schedule(Task::RelayTimeout(self.last), cx.now + cx.config.probe_timeout * 4 / 5);
             cx.send(relay.target, Body::Ping { sequence: self.last });
         }
@@ -225,7 +226,7 @@ impl Detector {
         }
     }
 
-    /// A helper has tried to reach a member.
+    /// Handles a helper's report of an indirect probe.
     pub(super) fn reported(
         &mut self,
         by: MemberId,
@@ -248,14 +249,14 @@ impl Detector {
             PingOutcome::Silent => None,
             PingOutcome::Refused => {
                 self.refusals.entry(target).or_default().by_another = Some(cx.now);
-                // This node's own connection decides.
+                // Verify the refusal with this node's own connection.
                 self.hasten(target);
                 self.weigh_refusals(target, cx)
             }
         }
     }
 
-    /// The host of a member has refused the connection of this node.
+    /// Handles a connection of this node that the member's host refused.
     pub(super) fn refused(&mut self, member: MemberId, cx: &mut Context) -> Option<Finding> {
         cx.table.get_living(member).filter(|_| member != cx.me())?;
         self.drop_probes(member, false, cx);
@@ -269,18 +270,18 @@ impl Detector {
             return Some(dead);
         }
         let finding = self.probe_indirectly(member, true, cx);
-        // Where others have reached it before, they are asked first.
+        // If others could reach the member before, wait for the indirect probe.
         if reached_by_others { finding } else { Some(Finding::Suspect(member, Evidence::ConnectionRefused)) }
     }
 
-    /// The member has refuted a suspicion: refusals from before count no more.
+    /// Discards earlier refusals after the member has refuted a suspicion.
     pub(super) fn refuted(&mut self, member: MemberId) {
         if let Some(refusals) = self.refusals.get_mut(&member) {
             (refusals.by_me, refusals.by_another) = (None, None);
         }
     }
 
-    /// The member is dead or has left.
+    /// Drops all state of a member that is dead or has left.
     pub(super) fn forget(&mut self, member: MemberId, cx: &mut Context) {
         self.refusals.remove(&member);
         self.drop_probes(member, true, cx);
@@ -290,9 +291,9 @@ impl Detector {
         }
     }
 
-    /// Whether this node itself was refused by the member's host lately.
+    /// Whether the member's host recently refused a connection from this node.
     pub(super) fn refused_lately(&self, member: MemberId, cx: &Context) -> bool {
-        // While probes fail, they are sent less often.
+        // Scaled by local health, because failing probes are sent less often.
         let lately = self.scaled(cx.config.probe_interval * Self::REFUSAL_COUNTS_FOR);
         let refused_at = self.refusals.get(&member).and_then(|refusals| refusals.by_me);
         refused_at.is_some_and(|at| cx.now.since(at) <= lately)
@@ -333,7 +334,8 @@ impl Detector {
         None
     }
 
-    /// Two members, this one among them, are enough; in a cluster of two this one is.
+    /// Declares a member dead if its host refused both this node and another member. In a cluster of two, this node
+    /// alone is enough.
     fn weigh_refusals(&self, member: MemberId, cx: &Context) -> Option<Finding> {
         cx.table.get(member).filter(|record| record.stage() < Stage::Removed)?;
         let refusals = self.refusals.get(&member)?;

@@ -1,4 +1,4 @@
-//! What happens in the membership.
+//! Membership events and errors.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,84 +10,84 @@ use gristmill_messages::MemberId;
 use super::{Evidence, Fence};
 use crate::{Address, Member, MemberStatus, Timestamp};
 
-/// What has happened.
+/// An event emitted by the membership machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// This node is up: it has joined or formed a cluster.
     Joined,
-    /// The start has failed; the machine has stopped.
+    /// Startup failed; the machine has stopped.
     JoinFailed(JoinError),
-    /// A member, this one included, has another status in this node's view.
+    /// The status of a member, possibly this one, changed in this node's view.
     StatusChanged {
         /// The member.
         member: Member,
-        /// `None`: not known before.
+        /// The previous status; `None` for a new member.
         from: Option<MemberStatus>,
         /// The new status.
         to: MemberStatus,
         /// When this node learned of it, on its own clock.
         observed_at: Timestamp,
     },
-    /// [`Membership::active`](super::Membership::active) or
-    /// [`Membership::quarantined`](super::Membership::quarantined) may have changed. Told at most once in
-    /// `topology_window`.
+    /// [`Membership::active`](crate::membership::Membership::active) or
+    /// [`Membership::quarantined`](crate::membership::Membership::quarantined) may have changed. Emitted at most once
+    /// per `topology_window`.
     TopologyChanged,
-    /// A dead member's id is refused from now on.
+    /// A dead member's id is now blocked.
     Quarantined(Quarantine),
-    /// A member has become suspect. [`Membership::explain`](super::Membership::explain) tells more.
+    /// A member became suspect. [`Membership::explain`](crate::membership::Membership::explain) has the details.
     Suspected {
         /// The suspect.
         member: MemberId,
         /// The accuser.
         by: MemberId,
-        /// What the accusation rests on.
+        /// The evidence for the accusation.
         evidence: Evidence,
     },
-    /// A suspected member, perhaps this one, has proven that it lives.
+    /// A suspect, possibly this node, proved that it is alive.
     SuspicionRefuted {
         /// The former suspect.
         member: MemberId,
     },
-    /// Too many members became suspect at once: no suspicion ends in a death until fewer do.
+    /// Too many members became suspect at once. Evictions are suspended until the rate drops.
     EvictionsHalted {
-        /// Suspects now.
+        /// The current number of suspects.
         suspects: usize,
     },
-    /// Suspects that do not refute are declared dead again.
+    /// Suspects that do not refute are evicted again.
     EvictionsResumed {
-        /// Suspects now.
+        /// The current number of suspects.
         suspects: usize,
     },
-    /// This node hears nothing from any member. It takes itself for cut off and declares no member dead.
+    /// This node hears from no member. It considers itself cut off and declares no member dead.
     Isolated,
-    /// This node hears a member again.
+    /// This node hears from a member again.
     IsolationEnded,
-    /// An illegal change of a member's status was refused.
+    /// An invalid status transition was rejected.
     TransitionRefused {
         /// The member.
         member: MemberId,
-        /// Its status, which stays; `None`: not known.
+        /// Its unchanged status; `None` for an unknown member.
         from: Option<MemberStatus>,
-        /// The refused one.
+        /// The rejected status.
         to: MemberStatus,
-        /// Why.
+        /// The reason.
         reason: RefusedBecause,
     },
-    /// A message came from a node that is no member and did not introduce itself; it was ignored.
+    /// A message from an unknown node that did not introduce itself was ignored.
     SenderUnknown {
         /// The sender.
         member: MemberId,
     },
-    /// This node does not reach the majority and must not serve any more; the machine has stopped.
+    /// This node cannot reach a majority and must stop serving; the machine has stopped.
     Fenced(Fence),
-    /// This node was declared dead and must not serve any more; the machine has stopped.
+    /// This node was declared dead and must stop serving; the machine has stopped.
     Evicted {
-        /// A member that holds it for dead.
+        /// A member that considers it dead.
         by: MemberId,
     },
-    /// The leave of this node has been spread; the machine has stopped.
+    /// This node has left and has gossiped its departure; the machine has stopped.
     Left,
-    /// An input came before the start or after the end; it changed nothing.
+    /// An input arrived before the start or after the stop, and was ignored.
     NotStarted,
 }
 
@@ -96,7 +96,7 @@ pub enum Event {
 pub enum QuarantineReason {
     /// It did not refute a suspicion in time.
     SuspicionExpired,
-    /// Its host refuses the connections of two members, or of the only other one: its process is gone.
+    /// Its host refused connections from two members, or from the only other one, so its process is gone.
     ConnectionRefused,
     /// Another process runs at its address.
     Superseded {
@@ -127,7 +127,7 @@ impl fmt::Display for Quarantine {
     }
 }
 
-/// A dead member whose id is refused.
+/// A dead member whose id is blocked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quarantine {
     /// The dead member.
@@ -138,29 +138,29 @@ pub struct Quarantine {
     pub until: Timestamp,
 }
 
-/// Why a change of status was refused.
+/// Why a status transition was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RefusedBecause {
     /// Dead and removed are final for an id.
     Final,
     /// A member never goes back to an earlier stage.
     Backward,
-    /// As many members are known as the configuration allows.
+    /// The member table has reached `max_members`.
     TableFull,
 }
 
-/// Why a start failed. A new attempt takes a new machine and a new id.
+/// Why a node failed to join. A new attempt needs a new machine and a new id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// No seed accepted within the join timeout. The environment's fault; a retry may help.
+    /// No seed accepted the node within the join timeout. The cause is external; a retry may help.
     #[error("no seed accepted the join: {}", Failures(.failures))]
     NoSeedAnswered {
         /// The last answer of each seed, in the order of the seeds.
         failures: Vec<(Address, SeedFailure)>,
     },
-    /// A seed accepted, but some members have not answered this node in time: the advertised address is wrong, or the
-    /// network between them is broken. A retry alone seldom helps.
+    /// A seed accepted the node, but some members did not answer it in time. Either the advertised address is wrong or
+    /// the network between them is broken. A retry alone rarely helps.
     #[error("the join was accepted, but {} at {address}, the address that it advertises", Unanswered(.by))]
     NotReached {
         /// The advertised address.
@@ -168,52 +168,52 @@ pub enum JoinError {
         /// The members that have not answered.
         by: Vec<Address>,
     },
-    /// A seed refused the connection for good: wrong cluster, secret or version. A retry does not help.
+    /// A seed rejected the handshake permanently: wrong cluster, secret or version. A retry does not help.
     #[error("{address} refused: {reason}")]
     Refused {
         /// The seed.
         address: Address,
-        /// In its words.
+        /// The reason that the seed gave.
         reason: String,
     },
-    /// The cluster refuses this id or address. A retry with a new id helps, and so does `retry_after`.
+    /// The cluster blocks this id or address. Retry with a new id, or after `retry_after`.
     #[error("{address} blocks this node: {reason}; retry after {retry_after:?}")]
     Blocked {
         /// The seed.
         address: Address,
-        /// In its words.
+        /// The reason that the seed gave.
         reason: String,
-        /// How long the refusal lasts.
+        /// How long the block lasts.
         retry_after: Duration,
     },
 }
 
-/// Why one seed did not let this node in.
+/// Why a seed did not admit this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SeedFailure {
-    /// It has not answered yet.
+    /// The seed has not answered yet.
     #[error("no answer")]
     Silent,
-    /// No process listens there.
+    /// No process listens at the address.
     #[error("nothing listens there: {0}")]
     Absent(String),
-    /// It could not be reached, but may run.
+    /// The seed is unreachable, but may be running.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// It has not joined itself.
+    /// The seed has not joined a cluster itself.
     #[error("not ready")]
     NotReady,
-    /// A partition has cut it off from its cluster, and it waits for the others.
+    /// A partition cut the seed off from its cluster, and it is waiting for the other members.
     #[error("cut off from its cluster")]
     CutOff,
-    /// It does not reach the majority of its cluster.
+    /// The seed cannot reach a majority of its cluster.
     #[error("deciding about a partition")]
     Undecided,
-    /// It refuses this node.
+    /// The seed rejects this node.
     #[error("refuses: {0}")]
     Refused(String),
-    /// It is about to leave.
+    /// The seed is leaving.
     #[error("shutting down")]
     ShuttingDown,
 }

@@ -1,4 +1,5 @@
-//! Notices that this node hears no other member: then it is the likelier one to be cut off, and declares none dead.
+//! Isolation detection. A node that hears from no other member is probably the one that is cut off, so it declares no
+//! member dead.
 
 use core::mem;
 use core::time::Duration;
@@ -20,18 +21,18 @@ impl Isolation {
         self.is_isolated
     }
 
-    /// Another member was heard, or this node has just joined.
+    /// Resets the timer when this node hears from a member or has just joined.
     pub(super) const fn heard(&mut self, now: Timestamp) {
         self.heard_at = now;
     }
 
-    /// Does not count time in which this process stood still.
+    /// Excludes the duration of a local stall.
     pub(super) fn postpone(&mut self, by: Duration) {
         self.heard_at = self.heard_at + by;
     }
 
-    /// Begins an isolation if it is time to. One of two members cannot know which of them is cut off, and refused
-    /// connections are no silence.
+    /// Enters isolation after `isolated_after` of silence. In a cluster of two, neither member can know which one is
+    /// cut off. Refused connections do not count as silence.
     pub(super) fn listen(&mut self, detector: &Detector, cx: &mut Context) {
         let silent = cx.now.since(self.heard_at) >= cx.config.isolated_after;
         if silent && !self.is_isolated && cx.phase == Phase::Up && cx.table.size() > 2 {
@@ -42,7 +43,7 @@ impl Isolation {
         }
     }
 
-    /// Ends an isolation. The suspects may have refuted meanwhile: they get their whole time again.
+    /// Leaves isolation and restarts all suspicion timeouts, because this node may have missed refutations.
     pub(super) fn end(&mut self, suspicions: &mut Suspicions, detector: &mut Detector, cx: &mut Context) {
         if mem::take(&mut self.is_isolated) {
             cx.out.event(Event::IsolationEnded);

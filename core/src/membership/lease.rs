@@ -1,27 +1,30 @@
-//! Until when no other member can have declared this node dead: its *lease*. Grains begin turns only within it.
+//! The membership *lease*: the time until which no other member can have declared this node dead. Grains start turns
+//! only while it is valid.
 //!
-//! A process that stood still does not know for how long, and others may run its grains by now. So a turn compares the
-//! clock with the lease first. That costs no message while all is well: the answers to probes extend it.
+//! After a stall, other members may already be running this node's grains, so each turn first checks the clock against
+//! the lease. In normal operation this costs no messages, because probe acks renew the lease.
 //!
 //! ```text
 //!      ping      answer                    lease ends          dead at the earliest
 //!   ├────┴─────────┴───────────────────────────┼─────────────────────────┤
 //!   heard since here                     no turn begins
 //! ```
-//! - An answer proves that another member has heard this node since it sent the ping, and did not suspect it, or it
-//!   would have said so. A suspicion that begins then lasts for the [shortest time](Config::lease) at least, of which a
-//!   quarter is left for the news of it.
-//! - A node that no others can declare dead, because they have no majority without it, needs no answer, only to run.
-//!   With [`Downing::Off`](super::Downing) this holds for every node: both sides of a partition go on.
-//! - Once the lease has ended, this node may be dead. It asks all members, and goes on when enough have answered to
-//!   make a majority, and the others had the time to say that it is dead.
+//! - An ack proves that another member heard from this node after the ping was sent, and did not suspect it; otherwise
+//!   the ack would carry the suspicion. A later suspicion lasts at least the [minimum timeout](Config::lease), a
+//!   quarter of which is reserved for its propagation.
+//! - If the other members have no majority without this node, they cannot declare it dead, so it renews the lease
+//!   without acks. With [`Downing::Off`](crate::membership::Downing) this holds for every node, because both sides of a
+//!   partition keep serving.
+//! - Once the lease has expired, this node may be dead. It pings all members, and resumes when a majority has answered
+//!   and the rest have had time to report its death.
 //!
-//! A node whose lease ended longer ago than members remember the dead leaves its own record out when it asks. Otherwise
-//! the members that have forgotten its death would take it for a newcomer, and its old grains would run beside the new
-//! ones. So no member answers, and it stops as if it were cut off, even if it has the majority alone: all members that
-//! it knew may have been replaced.
+//! If the lease expired longer ago than members remember the dead, the node omits its own record from these pings.
+//! Otherwise members that have forgotten its death would treat it as a new member, and its old activations would run
+//! concurrently with the new ones. No member then answers, and the node stops as if it were cut off, even if it is a
+//! majority by itself, because all members that it knew may have been replaced.
 //!
-//! Refused connections, which kill at once, are no danger: the host of a process that stands still accepts them.
+//! Refused connections, which cause immediate eviction, do not threaten the lease: the host of a stalled process still
+//! accepts connections.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -38,7 +41,7 @@ use crate::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     until: Timestamp,
-    /// An answer to a later ping than this proves that this node was heard since then.
+    /// An ack for a ping after this sequence number proves that this node was reachable after this time.
     mark: (ProbeSequence, Timestamp),
     ended: Option<Ended>,
 }
@@ -46,19 +49,19 @@ pub(super) struct Lease {
 #[derive(Debug)]
 struct Ended {
     noticed_at: Timestamp,
-    /// The members that have answered since.
+    /// The members that have answered since the expiry was noticed.
     answered: BTreeSet<MemberId>,
 }
 
 impl Lease {
-    /// Members that are asked when the lease is about to end.
+    /// The number of members to ping when the lease is about to expire.
     const A_FEW: usize = 3;
 
     pub(super) const fn until(&self) -> Timestamp {
         self.until
     }
 
-    /// This node was surely alive at this time.
+    /// Renews the lease from `since`, a time at which this node was known to be alive.
     fn extend(&mut self, since: Timestamp, detector: &Detector, cx: &mut Context) {
         let lasts = cx.config.lease(cx.table.size());
         self.until = since + lasts;
@@ -67,12 +70,12 @@ impl Lease {
         cx.agenda.schedule(Task::Lease, half.max(cx.now));
     }
 
-    /// This node has joined.
+    /// Starts the lease when this node has joined.
     pub(super) fn begin(&mut self, detector: &Detector, cx: &mut Context) {
         self.extend(cx.now, detector, cx);
     }
 
-    /// A member has answered a ping.
+    /// Handles an ack.
     pub(super) fn answered(
         &mut self,
         from: MemberId,
@@ -92,12 +95,14 @@ impl Lease {
         }
     }
 
-    /// Whether an answer extends the lease. On the losing side of a partition it does not: the others do not hear it.
+    /// Whether an ack renews the lease. It does not on the minority side of a partition, which the majority cannot
+    /// hear.
     fn is_heard(&self, partition: &Partition, cx: &Context) -> bool {
         !partition.is_losing() && self.ended.as_ref().is_none_or(|ended| ended.is_over(partition, cx))
     }
 
-    /// This node was suspected, and has refuted it. Only later pings are answered by members that know that.
+    /// Discards earlier pings after this node has refuted a suspicion. Only acks for later pings show that the
+    /// refutation arrived.
     pub(super) fn suspected(&mut self, detector: &Detector, cx: &mut Context) {
         self.mark = (detector.last(), cx.now);
         if let Some(ended) = &mut self.ended {
@@ -106,7 +111,7 @@ impl Lease {
         }
     }
 
-    /// The lease ends soon, or has ended. Returns the reason if this node must stop.
+    /// Runs when the lease is about to expire or has expired. Returns an error if this node must stop.
     pub(super) fn due(
         &mut self,
         partition: &Partition,
@@ -147,7 +152,7 @@ impl Lease {
 }
 
 impl Ended {
-    /// Whether others may have forgotten the death of this node, and none of those that it knows has answered.
+    /// Whether others may have forgotten this node's death, and no known member has answered.
     fn may_be_replaced(&self, cx: &Context) -> bool {
         cx.may_be_forgotten && self.answered.is_empty() && !cx.table.others().is_empty()
     }
@@ -162,15 +167,15 @@ impl Ended {
 }
 
 impl Config {
-    /// How long a node that may have been replaced waits for an answer: as long as a member of a small cluster that is
-    /// cut off goes on.
+    /// How long a node that may have been replaced waits for an answer: the time that a cut-off member of a small
+    /// cluster takes to fence itself.
     fn alone_after(&self) -> Duration {
         self.quiet_after() + self.fence_after(1)
     }
 
-    /// How long after it was heard a node can surely not be dead: three quarters of the shortest suspicion. With the
-    /// default timing 6.4 s up to 10 members and 32 s at 1,000, as long as a node that is cut off takes to stop; 3 s
-    /// with [`Downing::Off`](super::Downing).
+    /// The lease duration: three quarters of the minimum suspicion timeout. With the default timing it is 6.4 s for up
+    /// to 10 members and 32 s for 1,000, about the time that a cut-off node takes to stop; with
+    /// [`Downing::Off`](crate::membership::Downing) it is 3 s.
     fn lease(&self, members: usize) -> Duration {
         self.suspicion_time(members) * 3 / 4
     }

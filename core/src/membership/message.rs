@@ -1,4 +1,4 @@
-//! What goes in and out of the machine.
+//! The inputs and effects of the machine, and the messages between members.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,88 +13,89 @@ use super::table::TableDigest;
 use crate::alarm::{SetTimer, TimerEpoch};
 use crate::{Address, RequestId};
 
-/// What the machine is told.
+/// An input to the membership machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Begin. The first input of a machine, accepted once.
+    /// Starts the machine. Must be the first input, and is accepted once.
     Start {
-        /// In the same order on every node; may be empty, may contain this node.
+        /// The seeds, in the same order on every node. May be empty, and may contain this node.
         seeds: Vec<Address>,
     },
-    /// Begin after this node was fenced or declared dead, instead of `Start`: join again, and form a cluster only if no
-    /// side of the partition has gone on.
+    /// Replaces `Start` after this node was fenced or declared dead. The node rejoins, and forms a cluster only if no
+    /// side of the partition kept serving.
     Return {
-        /// Where members may be found.
+        /// Addresses at which members may be found.
         through: Vec<Address>,
         /// The id under which this node was cut off.
         was: MemberId,
-        /// [`Fence::members`](super::Fence::members); none when the node was declared dead by others, who go on.
+        /// [`Fence::members`](crate::membership::Fence::members); empty if other members declared the node dead and
+        /// kept serving.
         members: Vec<MemberId>,
     },
-    /// The addresses at which members may run have changed, or are to be asked again. Those without a known member are
-    /// asked, so that separate clusters become one.
+    /// Discovery produced a new or repeated address list. Addresses without a known member are contacted, so that
+    /// separate clusters merge.
     Discovered {
-        /// All of them, in the same order on every node. Those that were listed before and are missing are forgotten.
+        /// The full list, in the same order on every node. Addresses that are no longer listed are forgotten.
         addresses: Vec<Address>,
     },
     /// The answer to [`Effect::Join`].
     JoinAnswered {
-        /// The address that was asked.
+        /// The address that was contacted.
         address: Address,
         /// Its answer, or why there is none.
         answer: Result<JoinAnswer, ContactFailure>,
     },
     /// Another node sent [`Effect::Join`] here.
     JoinRequested {
-        /// Names the answer.
+        /// Correlates the answer.
         request: RequestId,
-        /// What the other node wrote of itself.
+        /// The joiner's own record.
         joiner: Record,
     },
     /// A message arrived from a peer whose handshake proved that it is `from`.
     Received {
         /// The sender.
         from: MemberId,
-        /// What it said.
+        /// The message.
         message: Message,
     },
-    /// A send or a connection to this member failed. Say `Refused` at once, and again after each further try.
+    /// A send or a connection to a member failed. Report `Refused` immediately, and again after each further attempt.
     SendFailed {
-        /// The member that was to be reached.
+        /// The intended receiver.
         member: MemberId,
-        /// Why.
+        /// The cause.
         failure: SendFailure,
     },
     /// The timer of [`Effect::SetTimer`] has fired.
     Timer(TimerEpoch),
-    /// Begin to leave: announced at once, so that this node owns no keys any more.
+    /// Starts leaving. This is announced immediately, so that this node stops owning keys.
     Leave,
-    /// What this node served has moved: tell all that it has left.
+    /// All grains have moved off this node, which now announces that it has left.
     Drained,
 }
 
 /// Why a member could not be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendFailure {
-    /// No connection, or no answer in time: a reason to probe the member, no more.
+    /// The connection failed or timed out. This only triggers a probe.
     Unreachable,
-    /// The host refused the connection: it lives, and the process does not.
+    /// The host refused the connection, so it is up and the process is not.
     Refused,
     /// Another process of this cluster has proven that it listens at the member's address.
     Superseded {
         /// The other process.
         by: MemberId,
     },
-    /// The member refuses this node because it holds it for dead.
+    /// The member rejects this node because it considers it dead.
     Blocked,
 }
 
-/// What the machine wants done.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Ask the node at this address to let this one in. Answered by [`Input::JoinAnswered`].
+    /// Send a join request to this address. Answered by [`Input::JoinAnswered`].
     Join {
-        /// Where.
+        /// The address to contact.
         address: Address,
         /// This node's own record.
         joiner: Record,
@@ -106,63 +107,63 @@ pub enum Effect {
         /// The answer.
         answer: JoinAnswer,
     },
-    /// Send, without waiting. If it fails say [`Input::SendFailed`].
+    /// Send a message without waiting. Report a failure with [`Input::SendFailed`].
     Send {
-        /// The receiver: the connection must prove this id.
+        /// The receiver. The connection's handshake must prove this id.
         to: MemberId,
-        /// Where it listens.
+        /// The receiver's address.
         address: Address,
-        /// What to send.
+        /// The message.
         message: Message,
     },
-    /// Say [`Input::Timer`] after this time. Replaces the timer set before.
+    /// Deliver [`Input::Timer`] after this time. Replaces the previous timer.
     SetTimer(SetTimer),
 }
 
-/// The answer to a join.
+/// The answer to a join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JoinAnswer {
-    /// The joiner is known as joining from now on.
+    /// The joiner was added to the table as joining.
     Accepted {
-        /// The whole table, beginning with the node that answers.
+        /// The full table, starting with the responder's own record.
         records: Vec<Arc<Record>>,
     },
-    /// The asked node is not up itself.
+    /// The responder is not up itself.
     NotReady,
-    /// The asked node is up, but does not reach the majority and admits no member.
+    /// The responder is up, but cannot reach a majority and admits no members.
     Undecided,
-    /// The asked node was cut off, and looks for a cluster itself.
+    /// The responder was cut off and is searching for a cluster itself.
     CutOff {
         /// The id under which it was cut off.
         was: MemberId,
-        /// Names the members that counted then.
+        /// A hash of the members that it counted at that time.
         view: u64,
     },
-    /// The joiner is refused.
+    /// The joiner is rejected.
     Blocked {
-        /// For people.
+        /// A human-readable reason.
         reason: String,
-        /// How long the refusal lasts; zero: as long as its cause.
+        /// How long the block lasts; zero means as long as its cause.
         retry_after: Duration,
     },
-    /// The asked node is leaving or has left.
+    /// The responder is leaving or has left.
     ShuttingDown,
 }
 
-/// Why a join got no answer.
+/// Why a join request got no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContactFailure {
-    /// Its host says that no process listens there.
+    /// The host reports that no process listens at the address.
     Absent(String),
-    /// There was no answer, or the network failed: it may run.
+    /// The request timed out or the network failed; the node may be running.
     Unreachable(String),
-    /// The handshake was refused for good: wrong cluster, secret or version.
+    /// The handshake was rejected permanently: wrong cluster, secret or version.
     Refused(String),
-    /// This node itself listens there: the address is another name of its own.
+    /// The address is an alias of this node's own.
     Itself,
 }
 
-/// What became of a ping that one member sent for another.
+/// The outcome of an indirect ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PingOutcome {
     /// The target answered.
@@ -173,33 +174,33 @@ pub enum PingOutcome {
     Refused,
 }
 
-/// What members say to each other.
+/// A message between members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// News, and what the body is about.
+    /// Piggybacked updates, and the records that the body refers to.
     pub updates: Vec<Arc<Record>>,
-    /// Of the sender's table.
+    /// The digest of the sender's table.
     pub digest: TableDigest,
-    /// What the message is for.
+    /// The type of the message and its fields.
     pub body: Body,
 }
 
-/// What a message is for.
+/// The type of a message and its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     /// Asks for a `PingAck`. The sender introduces itself in the updates.
     Ping {
-        /// Repeated in the answer.
+        /// Echoed in the ack.
         sequence: ProbeSequence,
     },
     /// The answer to a `Ping`.
     PingAck {
-        /// Of the ping.
+        /// The sequence number of the ping.
         sequence: ProbeSequence,
     },
-    /// Asks the receiver to ping a third member, and for a `PingReport`.
+    /// Asks the receiver to ping a third member and to reply with a `PingReport` (SWIM's ping-req).
     PingRequest {
-        /// Repeated in the report.
+        /// Echoed in the report.
         sequence: ProbeSequence,
         /// The member to ping.
         target: MemberId,
@@ -208,26 +209,26 @@ pub enum Body {
     },
     /// The answer to a `PingRequest`.
     PingReport {
-        /// Of the request.
+        /// The sequence number of the request.
         sequence: ProbeSequence,
         /// The member that was pinged.
         target: MemberId,
-        /// What became of it.
+        /// The outcome of the ping.
         outcome: PingOutcome,
     },
-    /// Only updates.
+    /// Carries only updates.
     Gossip,
-    /// Asks for the records of those buckets of the table that differ. Without buckets it asks whether the whole table
-    /// has the digest of this message; if so, the answer is an empty `Sync`.
+    /// Requests the records of the table buckets that differ. Without buckets, it asks whether the receiver's table has
+    /// the digest of this message; if so, the answer is an empty `Sync`.
     Compare {
         /// The digest of each bucket of the sender's table, or nothing.
         buckets: Vec<TableDigest>,
     },
-    /// Answers a `Compare`, or such an answer: the updates are records that the receiver may lack. Without updates and
-    /// buckets: the tables are equal.
+    /// Answers a `Compare` or another `Sync` with records that the receiver may lack. A `Sync` with neither updates nor
+    /// buckets means that the tables are equal.
     Sync {
-        /// A bit for each bucket of which the updates are all records. The receiver sends what the sender lacks in
-        /// them.
+        /// A bit for each bucket that the updates contain in full. The receiver replies with the records that the
+        /// sender lacks in those buckets.
         complete: u64,
     },
 }

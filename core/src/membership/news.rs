@@ -1,23 +1,24 @@
-//! Which records go into the next messages.
+//! The queue of updates to piggyback on outgoing messages.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use gristmill_messages::MemberId;
 
-/// Members whose record has changed, and how often it was sent since.
+/// The members whose records have changed, with the number of transmissions since. Like memberlist's
+/// `TransmitLimitedQueue`.
 ///
-/// SWIM section 4.1: updates travel in all messages, the least sent first, each a bounded number of times. What is lost
-/// on all its ways is repaired by the comparison of tables.
+/// SWIM section 4.1: updates are piggybacked on all messages, the least transmitted first, each a bounded number of
+/// times. Anti-entropy repairs an update whose transmissions are all lost.
 #[derive(Debug, Default)]
 pub(super) struct News {
     sent: BTreeMap<MemberId, (bool, u32)>,
-    /// Suspicions come last, so that a storm of them cannot keep refutations from being heard.
+    /// Suspicions come last, so that a storm of them cannot starve refutations.
     order: BTreeSet<(bool, u32, MemberId)>,
 }
 
 impl News {
-    /// The record of `member` has changed: its count starts again.
+    /// Queues the record of `member`, resetting its transmission count.
     pub(super) fn add(&mut self, member: MemberId, is_suspicion: bool) {
         self.remove(member);
         self.insert(member, is_suspicion, 0);
@@ -37,7 +38,8 @@ impl News {
         self.sent.keys().copied()
     }
 
-    /// Up to `limit` members but those to skip. Each is counted as sent, and is no news after `retransmits` times.
+    /// Selects up to `limit` members that are not in `skip`. Each counts as transmitted, and leaves the queue after
+    /// `retransmits` transmissions.
     pub(super) fn pick(&mut self, limit: usize, retransmits: u32, skip: &[MemberId]) -> Vec<MemberId> {
         let waiting = self.order.iter().filter(|(_, _, member)| !skip.contains(member));
         let chosen: Vec<_> = waiting.take(limit).copied().collect();

@@ -1,6 +1,6 @@
-//! Split brain: the side of a partition with the majority of the members goes on, the others stop first.
+//! The split-brain resolver: the majority side of a partition keeps serving, after the other sides have stopped.
 //!
-//! # The story
+//! # Timeline
 //! ```text
 //!  cut           suspicions begin                                            dead: their keys move
 //!   ├─────────────────┼─────────────────────────────────────────────────────────────┤  majority
@@ -8,12 +8,12 @@
 //!   ├─────────────────┬─────────────┬────────────────┐
 //!   │  probes fail    │ three polls │   fence time   │ fenced                          minority
 //! ```
-//! While a member is suspected, this node is accused itself, or nothing answers it, this node *polls* all members, some
-//! in each probe timeout. A member that leaves three polls in a row unanswered is unreachable, and so is a suspect. A
-//! node that does not reach the majority admits no member and lets no suspicion end in a death; when this lasts for the
-//! fence time, it stops serving ([`Event::Fenced`](super::Event::Fenced)). A suspicion lasts longer than that by a
-//! margin, so the majority takes the keys of the others only when they have stopped, as long as clocks run equally fast
-//! and no process stands still.
+//! While a member is suspected, or this node is suspected or gets no acks, this node *polls* all members, a batch per
+//! probe timeout. A member is unreachable if it is a suspect or misses three consecutive polls. A node that cannot
+//! reach a majority admits no members and evicts no suspects. If that lasts for the fence time, it stops serving
+//! ([`Event::Fenced`](super::Event::Fenced)). A suspicion outlasts the fence time by a margin, so the majority takes
+//! over the minority's keys only after the minority has stopped, provided that clocks run at the same rate and no
+//! process stalls.
 //!
 //! Worst case for the default timing:
 //!
@@ -24,21 +24,21 @@
 //! | 1,000 | 33 s | 43.2 s |
 //!
 //! # The majority
-//! More than half of the members; of two halves the one with the lowest id, which is the oldest member. Two sides can
-//! only both have a majority if they count different members, and members learn of a newcomer one after the other. So
-//! each counts a newcomer in addition at first: it needs the majority of the members with it, and of those without it.
+//! A majority is more than half of the members; in a tie, it is the half with the lowest id, which is the oldest
+//! member. Two sides can both have a majority only if their views differ, and members learn of a new member at
+//! different times. So, as in joint consensus, a node at first needs a majority both with and without the new member.
 //!
-//! The newcomer has *settled*, and only the members with it count, when every member has confirmed that it knows the
-//! same ones: each asks all others whether their tables are equal ([`Body::Compare`] without buckets). By then each has
-//! the membership that it confirmed among those of which it needs the majority, or has settled a later one. Newcomers
-//! that come between two confirmations are counted together.
+//! The new member has *settled*, and only the view that includes it counts, once every member has confirmed that view:
+//! each asks all others whether their tables are equal ([`Body::Compare`] without buckets). By then, each member either
+//! needs a majority of the view that it confirmed, or has settled a later one. Members that join between two
+//! confirmations form one view.
 //!
-//! In a cluster of more than 64 members, and beside members of the first release, which confirm nothing, a newcomer
-//! settles by time: when all members are reachable, and still are a while later.
+//! In a cluster of more than 64 members, or one with members of version 0.1.0, which send no confirmations, a new
+//! member settles after a timeout instead: all members must be reachable at its start and at its end.
 //!
-//! A member that was unreachable before it died, or that dies while this node does not reach the majority, counts as
-//! unreachable until all others are reachable a while later. It may have stopped because it was cut off itself, and
-//! count itself among the others that were.
+//! A member that was unreachable before it died, or that dies while this node cannot reach a majority, keeps counting
+//! as unreachable until all others are reachable some time later. It may have stopped because it was cut off itself,
+//! and may count itself toward a majority of cut-off members.
 //!
 //! # Source
 //! Keep-majority of Pekko's `SplitBrainResolver` (`cluster/sbr/DowningStrategy.scala`), where the minority also waits
@@ -56,34 +56,35 @@ use super::suspicion::Suspicions;
 use super::{Body, Config, Downing, Phase, ProbeSequence};
 use crate::{MemberStatus, Timestamp};
 
-/// Why a node has fenced itself: it could not reach the majority.
+/// The details of a self-fencing: the node stopped because it could not reach a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
-    /// The members that counted, ascending; this node only if it had settled and was not leaving.
+    /// The members that counted toward the majority, ascending. Includes this node only if it had settled and was not
+    /// leaving.
     pub members: Vec<MemberId>,
     /// The members that it could not reach, ascending.
     pub unreachable: Vec<MemberId>,
-    /// Since when it could not reach the majority, on its own clock.
+    /// When it lost the majority, on its own clock.
     pub since: Timestamp,
 }
 
-/// How far a member counts. See the [module](self).
+/// How a member counts toward the majority. See the [module](self).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
-    /// Not every member has confirmed that it knows this one.
+    /// Not every member has confirmed a view that includes this one.
     New {
-        /// Grows with each membership that this node has confirmed to others.
+        /// Increases with each view that this node has confirmed to others.
         view: u64,
-        /// When all members were reachable first since it came.
+        /// The first time since it joined at which all members were reachable.
         seen: Option<Timestamp>,
     },
     Settled,
-    /// It was unreachable, and died at this time.
+    /// The member was unreachable, and died at this time.
     Dead(Timestamp),
 }
 
 impl Standing {
-    /// The earliest membership of which it is a part: 0 is that of the settled members.
+    /// The earliest view that includes the member; 0 is the view of the settled members.
     const fn view(self) -> u64 {
         if let Self::New { view, .. } = self { view } else { 0 }
     }
@@ -93,34 +94,34 @@ type Members = BTreeMap<MemberId, Standing>;
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
-    /// The members that are up, this one included, and some that have died lately.
+    /// The members that are up, including this node, and some that died recently.
     members: Members,
-    /// The members that have confirmed the present ones.
+    /// The members that have confirmed the current view.
     confirmed: BTreeSet<MemberId>,
-    /// How many memberships this node has confirmed.
+    /// The number of views that this node has confirmed.
     views: u64,
-    /// Polls in a row that a member has left unanswered.
+    /// The number of consecutive polls that each member has missed.
     unanswered: BTreeMap<MemberId, u8>,
     /// When a member was last unreachable.
     lost_at: BTreeMap<MemberId, Timestamp>,
-    /// While this node does not reach the majority. Its members are those that counted when that began.
+    /// Set while this node cannot reach a majority. Holds the members that counted when it lost the majority.
     losing: Option<Fence>,
     answered_at: Timestamp,
-    /// Polls go on until then.
+    /// Polling continues until this time.
     watch_until: Timestamp,
-    /// The last member that was polled in its turn.
+    /// The last member that was polled in round-robin order.
     cursor: Option<MemberId>,
 }
 
 impl Partition {
     const POLLS: u8 = 3;
-    /// Members polled in one probe timeout: 128 small messages in a second with the default timing.
+    /// Members polled per probe timeout: 128 small messages per second with the default timing.
     const POLLED_AT_ONCE: usize = 64;
-    /// Unreachable members that are probed through others at once.
+    /// The number of unreachable members that are probed indirectly per round.
     const CHECKED_AT_ONCE: usize = 8;
 
-    /// A member is up, or no longer. Members that this node learns of while it joins have counted before. Suspects may
-    /// be cut off, and begin as newcomers.
+    /// Records whether a member is up. Members that this node learns of while joining are already settled, except
+    /// suspects, which may be cut off and start as new.
     pub(super) fn set_up(&mut self, member: MemberId, is_up: bool, cx: &mut Context) {
         let is_suspect = cx.table.get(member).is_some_and(|record| record.status() == MemberStatus::Suspect);
         if is_up && cx.config.downing == Downing::KeepMajority {
@@ -138,7 +139,7 @@ impl Partition {
         }
     }
 
-    /// This node has joined, or has formed the cluster if it knows no other member.
+    /// Starts once this node has joined, or has formed the cluster if it knows no other member.
     pub(super) fn start(&mut self, cx: &mut Context) {
         if cx.config.downing == Downing::KeepMajority {
             if self.members.is_empty() {
@@ -151,7 +152,7 @@ impl Partition {
         }
     }
 
-    /// The others no longer count this node. While its grains end, it needs the majority of them.
+    /// Removes this node from the count, as the other members do. While it drains, it needs a majority of the others.
     pub(super) fn leave(&mut self, me: MemberId) {
         self.members.remove(&me);
     }
@@ -166,7 +167,7 @@ impl Partition {
         self.members.values_mut().for_each(|standing| *standing = Standing::Settled);
     }
 
-    /// Asks the members that have not confirmed the present ones.
+    /// Requests a confirmation from the members that have not confirmed the current view.
     pub(super) fn ask(&mut self, cx: &mut Context) {
         if self.members.len() > Self::POLLED_AT_ONCE || self.members.values().all(|standing| standing.view() == 0) {
             return;
@@ -178,14 +179,14 @@ impl Partition {
         cx.agenda.schedule(Task::Confirm, cx.now + cx.config.probe_timeout);
     }
 
-    /// Another member knows the same members as this node, and this node tells it so.
+    /// Confirms the current view to a member that has the same one.
     pub(super) fn confirm(&mut self, to: MemberId, cx: &mut Context) {
         self.views += 1;
         cx.send_with(to, Body::Sync { complete: 0 }, Vec::new());
         self.confirmed_by(to, cx);
     }
 
-    /// Another member knows the same members as this node.
+    /// Records that a member has the same view as this node.
     pub(super) fn confirmed_by(&mut self, member: MemberId, cx: &Context) {
         self.confirmed.insert(member);
         if self.unconfirmed(cx).next().is_none() {
@@ -201,7 +202,7 @@ impl Partition {
         members.filter(|member| !self.confirmed.contains(member))
     }
 
-    /// A member may be unreachable: polls begin, unless they are under way.
+    /// Starts or prolongs polling, because a member may be unreachable.
     pub(super) fn alert(&mut self, cx: &mut Context) {
         if cx.agenda.deadline(Task::Watch).is_some() {
             if self.watch_until <= cx.now {
@@ -211,29 +212,29 @@ impl Partition {
         }
     }
 
-    /// The member has answered this node, or a helper that it has asked.
+    /// Records that the member answered a direct or an indirect ping.
     pub(super) fn answered(&mut self, member: MemberId, now: Timestamp) {
         self.unanswered.remove(&member);
         self.answered_at = now;
     }
 
-    /// Whether these members are the majority.
+    /// Whether the selected members form a majority.
     pub(super) fn has_majority(&self, are_among: impl Fn(MemberId) -> bool) -> bool {
         has_majority(&self.members, are_among)
     }
 
-    /// Whether this node does not reach the majority at the moment.
+    /// Whether this node currently cannot reach a majority.
     pub(super) const fn is_losing(&self) -> bool {
         self.losing.is_some()
     }
 
-    /// Whether this node has been without the majority for a probe timeout: long enough to see that a process has
-    /// ended.
+    /// Whether this node has lacked a majority for a probe timeout, which is long enough to detect that a process has
+    /// exited.
     fn has_lost_others(&self, cx: &Context) -> bool {
         self.losing.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
     }
 
-    /// The members that count, this node only if it has settled.
+    /// The members that count toward the majority. Includes this node only if it has settled.
     pub(super) fn counted(&self, me: MemberId) -> Vec<MemberId> {
         let none_settled = self.settled() == 0;
         let counts = |(id, standing): (&MemberId, &Standing)| {
@@ -252,9 +253,9 @@ impl Partition {
         self.members.values().filter(|standing| **standing == Standing::Settled).count()
     }
 
-    /// Whether this node may declare members dead. It must have the majority even without all members that were
-    /// unreachable at some time during the last suspicion, and may have died since: in a series of partitions these may
-    /// have formed a majority.
+    /// Whether this node may declare members dead. It needs a majority even without the members that were unreachable
+    /// at any time during the last suspicion timeout, including those that have died since. In a series of partitions,
+    /// those members may have formed a majority.
     pub(super) fn may_take_over(&self, suspicions: &Suspicions, cx: &Context) -> bool {
         if cx.config.downing == Downing::Off {
             return true;
@@ -269,8 +270,8 @@ impl Partition {
         !self.is_losing() && has_majority(&members, is_reachable)
     }
 
-    /// Judges which side this node is on and polls the members. Returns unreachable members that are no suspects yet,
-    /// to be probed through others; or the reason why this node must stop.
+    /// Determines which side this node is on, and polls the members. Returns the unreachable members that are not
+    /// suspects yet, to be probed indirectly, or an error if this node must stop.
     pub(super) fn watch(&mut self, suspicions: &Suspicions, cx: &mut Context) -> Result<Vec<MemberId>, Fence> {
         let (now, config) = (cx.now, &cx.config);
         let others = self.members.keys().copied().filter(|member| *member != cx.me());
@@ -317,7 +318,7 @@ impl Partition {
         Ok(silent)
     }
 
-    /// Suspects first, the others in turn.
+    /// Polls suspects first, then the other members round-robin.
     fn poll(&mut self, suspicions: &Suspicions, cx: &mut Context) {
         let after = |member: &&MemberId| Some(**member) > self.cursor;
         let in_turn = self.members.keys().filter(after).chain(self.members.keys().filter(|member| !after(member)));
@@ -345,8 +346,7 @@ impl Partition {
     }
 }
 
-/// Whether the reachable ones are the majority of the settled members, and with each group of newcomers of all until
-/// then.
+/// Whether the reachable members form a majority of the settled members, and of every later view.
 fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> bool {
     let mut by_view: Vec<_> = members.iter().map(|(member, standing)| (standing.view(), *member)).collect();
     by_view.sort_unstable();
@@ -365,14 +365,14 @@ fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> b
 }
 
 impl Config {
-    /// How long a node must have been without the majority before it fences itself: 2 s up to 10 members, 4 s at 100,
-    /// 6 s at 1,000 with the default timing, and half a second at least, for which a busy machine may stand still.
+    /// How long a node must lack a majority before it fences itself. With the default timing this is 2 s for up to 10
+    /// members, 4 s for 100 and 6 s for 1,000. It is at least 500 ms, because a busy machine may stall that long.
     pub(super) fn fence_after(&self, members: usize) -> Duration {
         (self.probe_interval * 2).mul_f64(spread(members)).max(Duration::from_millis(500))
     }
 
-    /// How much longer a suspicion lasts where the minority has to stop first: its fence time, and what the two sides
-    /// may differ in noticing the cut.
+    /// The time added to a suspicion so that the minority stops first: its fence time, plus the possible difference
+    /// between the two sides in detecting the partition.
     pub(super) fn takeover_margin(&self, members: usize) -> Duration {
         if self.downing == Downing::Off {
             return Duration::ZERO;
@@ -386,17 +386,17 @@ impl Config {
         self.probe_timeout * u32::try_from(rounds).unwrap_or(u32::MAX)
     }
 
-    /// From the first suspicion to the death of a member that all accuse.
+    /// The time from the first suspicion to the eviction of a member that all others accuse.
     pub(super) fn suspicion_time(&self, members: usize) -> Duration {
         self.suspicion_timeout(members) + self.takeover_margin(members)
     }
 
-    /// How long a newcomer must be known before it counts: by then a partition that began before its join is noticed.
+    /// The time after which a new member settles. By then, any partition that began before its join has been detected.
     fn settle_after(&self, members: usize) -> Duration {
         self.fence_after(members) + (self.probe_interval * 3).mul_f64(spread(members))
     }
 
-    /// A node in a connected cluster has an answer to a probe within this time.
+    /// A node in a connected cluster receives a probe ack within this time.
     pub(super) fn quiet_after(&self) -> Duration {
         self.probe_interval * 2 + self.probe_timeout
     }

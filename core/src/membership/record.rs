@@ -1,4 +1,4 @@
-//! What is known of one member, and how two records of it merge.
+//! The record of one member, and the rules for merging two versions of it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,12 +8,12 @@ use gristmill_messages::{Incarnation, MemberId};
 
 use crate::{Member, MemberStatus};
 
-/// How far a member is, by its own word. It only ever advances.
+/// The lifecycle stage that a member reports for itself. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Stage {
     /// Accepted, not yet proven to be reachable.
     Joining,
-    /// Takes part and owns keys.
+    /// A full member that owns keys.
     Up,
     /// Draining: owns no keys.
     Leaving,
@@ -32,30 +32,30 @@ impl From<Stage> for MemberStatus {
     }
 }
 
-/// What other members may claim of a member.
+/// A status that other members can assert about a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// It does not answer. Holds against one incarnation; the member refutes it with a higher one.
+    /// The member is unresponsive. Applies to one incarnation; the member refutes it with a higher one.
     Suspect,
-    /// It is dead. Final for this id.
+    /// The member is dead. Final for this id.
     Dead,
 }
 
-/// A verdict and the members that claim it.
+/// An assertion about a member: a verdict and its accusers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// What is claimed.
+    /// The asserted status.
     pub verdict: Verdict,
     /// Ascending and never empty: up to [`Claim::MAX_ACCUSERS`] for a suspicion, one for a death.
     pub by: Vec<MemberId>,
 }
 
 impl Claim {
-    /// Accusers kept of a suspicion, those with the lowest ids: an accusation and the three confirmations that shorten
-    /// it.
+    /// The number of accusers kept per suspicion: the first one, and the three confirmations that shorten it. Those
+    /// with the lowest ids are kept.
     pub const MAX_ACCUSERS: usize = 4;
 
-    /// The greater verdict; of equal ones the accusers of both, those with the smallest ids.
+    /// Returns the greater verdict. For equal verdicts, merges the accusers and keeps the lowest ids.
     fn join(one: Option<&Self>, other: Option<&Self>) -> Option<Self> {
         let (Some(one), Some(other)) = (one, other) else { return one.or(other).cloned() };
         match one.verdict.cmp(&other.verdict) {
@@ -71,15 +71,15 @@ impl Claim {
     }
 }
 
-/// One member as known.
+/// An entry of the member table.
 ///
 /// | part | written by | newer is |
 /// | --- | --- | --- |
 /// | member, incarnation, stage | the member | the later stage, then the higher incarnation |
 /// | claim | any member | the greater verdict; equal ones are joined |
 ///
-/// A suspicion lasts as long as the incarnation that it was raised against. A death outlasts every incarnation, because
-/// an id lives no longer than its process.
+/// A suspicion applies only to the incarnation that it was raised against. A death applies to all incarnations, because
+/// an id never outlives its process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     member: Member,
@@ -89,7 +89,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// What `member` says of itself.
+    /// A record as `member` writes it, without a claim.
     #[must_use]
     pub const fn new(member: Member, incarnation: Incarnation, stage: Stage) -> Self {
         Self { member, incarnation, stage, claim: None }
@@ -103,13 +103,13 @@ impl Record {
         claimed
     }
 
-    /// The member's next record of itself: one incarnation after `incarnation`, free of suspicion.
+    /// The member's next record: the incarnation after `incarnation`, without a claim.
     #[must_use]
     pub fn rewritten(&self, stage: Stage, incarnation: Incarnation) -> Self {
         Self::new(self.member.clone(), incarnation.next(), stage)
     }
 
-    /// The record without what others claim.
+    /// The record without its claim.
     #[must_use]
     pub fn own_part(&self) -> Self {
         Self::new(self.member.clone(), self.incarnation, self.stage)
@@ -121,37 +121,37 @@ impl Record {
         self.member.id
     }
 
-    /// The member, as it described itself last.
+    /// The member's latest description of itself.
     #[must_use]
     pub const fn member(&self) -> &Member {
         &self.member
     }
 
-    /// The version of what the member wrote.
+    /// The incarnation number, which versions the part that the member writes.
     #[must_use]
     pub const fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// How far the member is, by its own word.
+    /// The stage that the member reports for itself.
     #[must_use]
     pub const fn stage(&self) -> Stage {
         self.stage
     }
 
-    /// What others claim of it.
+    /// The claim of other members, if any.
     #[must_use]
     pub const fn claim(&self) -> Option<&Claim> {
         self.claim.as_ref()
     }
 
-    /// The members that claim it to be suspect or dead.
+    /// The members that assert that it is suspect or dead.
     #[must_use]
     pub fn accusers(&self) -> &[MemberId] {
         self.claim.as_ref().map_or(&[], |claim| &claim.by)
     }
 
-    /// The status that follows from both parts.
+    /// The status derived from the stage and the claim.
     #[must_use]
     pub fn status(&self) -> MemberStatus {
         match (self.stage, self.claim.as_ref().map(|claim| claim.verdict)) {
@@ -162,19 +162,19 @@ impl Record {
         }
     }
 
-    /// Whether it is dead or has left.
+    /// Whether the member is dead or has left.
     #[must_use]
     pub fn is_gone(&self) -> bool {
         matches!(self.status(), MemberStatus::Dead | MemberStatus::Removed)
     }
 
-    /// Whether it owns keys: it is up, suspected or not.
+    /// Whether the member owns keys, that is, whether it is up. Suspects still own keys.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.stage == Stage::Up && !self.is_gone()
     }
 
-    /// This record with what `other` knows better; `None` when that is nothing.
+    /// Merges `other` into a copy of this record; `None` if `other` adds nothing.
     ///
     /// Commutative, associative and idempotent. Records of different members do not merge.
     #[must_use]
@@ -199,7 +199,7 @@ impl Record {
         (self.stage, self.incarnation).cmp(&(other.stage, other.incarnation))
     }
 
-    /// Attributes decide only between records that no correct member writes.
+    /// The ordering key. The attributes only break ties between records that no correct member writes.
     fn description(&self) -> impl Ord + '_ {
         (self.stage, self.incarnation, &self.member.address, &self.member.kinds, self.member.weight)
     }

@@ -1,22 +1,22 @@
 use core::time::Duration;
 
-/// Counted since the start of a machine, unless said otherwise.
+/// Membership statistics. Counters run from the start of the machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Probes begun.
+    /// Probes started.
     pub probes: u64,
-    /// Probes that failed in the end.
+    /// Probes that failed both directly and indirectly.
     pub failed: u64,
     /// Accusations that this node raised.
     pub accusations: u64,
     /// Suspicions that this node knew of and that were refuted.
     pub refuted: u64,
-    /// Comparisons of tables that this node began.
+    /// Anti-entropy comparisons that this node started.
     pub comparisons: u64,
-    /// Of the probe that was answered last.
+    /// The round-trip time of the last acknowledged probe.
     pub round_trip: Option<Duration>,
-    /// Members that count now when a partition is judged.
+    /// The current number of settled members, which count toward the majority.
     pub settled: usize,
-    /// How little this node trusts its own word now: 0 to 8. Its probes take `1 + health` times as long.
+    /// Lifeguard's local health score, from 0 (healthy) to 8. Probes take `1 + health` times as long.
     pub health: u32,
 }

@@ -1,4 +1,4 @@
-//! Running suspicions: how long each lasts, and why it was raised.
+//! Active suspicions: their timeouts and their evidence.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -12,25 +12,25 @@ use super::record::Claim;
 use super::{Config, Event, QuarantineReason};
 use crate::Timestamp;
 
-/// What an accusation rests on.
+/// The evidence for an accusation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Evidence {
-    /// The member answered neither the accuser nor the helpers of the accuser.
+    /// The member answered neither the accuser's direct nor its indirect pings.
     ProbeUnanswered,
     /// The member's host refused the accuser's connection.
     ConnectionRefused,
-    /// Another node accuses and knows why.
+    /// Another node reported the accusation; only that node knows the evidence.
     Reported,
 }
 
-/// One member's word against another.
+/// One member's report that it suspects another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Accusation {
     /// The accuser.
     pub by: MemberId,
     /// When this node learned of it, on its own clock.
     pub at: Timestamp,
-    /// What it rests on.
+    /// The evidence.
     pub evidence: Evidence,
 }
 
@@ -50,22 +50,22 @@ pub enum SuspicionOutcome {
 pub struct Explanation {
     /// Oldest first; at most [`Explanation::MAX_ACCUSATIONS`].
     pub accusations: Vec<Accusation>,
-    /// How it ended, and when; `None` while it lasts.
+    /// The outcome and its time; `None` while the suspicion is active.
     pub outcome: Option<(SuspicionOutcome, Timestamp)>,
     /// Earlier suspicions of this member that were refuted.
     pub refuted_before: u32,
 }
 
 impl Explanation {
-    /// Accusations that are kept of one suspicion.
+    /// The number of accusations kept per suspicion.
     pub const MAX_ACCUSATIONS: usize = 8;
-    /// Members whose latest suspicion is kept; the oldest is dropped.
+    /// The number of members whose latest suspicion is kept. The oldest entry is dropped first.
     pub const MAX_MEMBERS: usize = 256;
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
-    /// Since when this node knows of each that runs, less the time in which it did not run itself.
+    /// When this node learned of each active suspicion, adjusted for local stalls.
     running: BTreeMap<MemberId, Timestamp>,
     breaker: Breaker,
     explanations: VecDeque<(MemberId, Explanation)>,
@@ -115,7 +115,7 @@ impl Suspicions {
         }
     }
 
-    /// Whether there was one.
+    /// Ends the suspicion of a member. Returns whether there was one.
     pub(super) fn end(&mut self, member: MemberId, outcome: SuspicionOutcome, cx: &mut Context) -> bool {
         cx.agenda.cancel(Task::Suspicion(member));
         let ended = self.running.remove(&member).is_some();
@@ -132,18 +132,18 @@ impl Suspicions {
         ended
     }
 
-    /// Sets the end of a suspicion by the number of its accusers: more of them only ever bring it nearer.
+    /// Schedules the timeout of a suspicion from its number of accusers. The deadline only ever moves earlier.
     pub(super) fn schedule_end(&self, member: MemberId, cx: &mut Context) {
         if let (Some(since), Some(record)) = (self.running.get(&member), cx.table.get(member)) {
             let lasts = lasts(&cx.config, cx.table.size(), self.running.len(), record.accusers().len());
-            // A deadline in the past would look as if this process had not run since.
+            // A deadline in the past would be mistaken for a local stall.
             let end = (*since + lasts).max(cx.now);
             let before = cx.agenda.deadline(Task::Suspicion(member)).unwrap_or(end);
             cx.agenda.schedule(Task::Suspicion(member), end.min(before));
         }
     }
 
-    /// Gives all suspects their whole time again: this node could not hear refutations.
+    /// Restarts all suspicion timeouts, because this node could not receive refutations.
     pub(super) fn restart(&mut self, cx: &mut Context) {
         for (member, since) in &mut self.running {
             *since = cx.now;
@@ -154,12 +154,12 @@ impl Suspicions {
         }
     }
 
-    /// Does not count time in which this process stood still.
+    /// Excludes the duration of a local stall.
     pub(super) fn postpone(&mut self, by: Duration) {
         self.running.values_mut().for_each(|since| *since = *since + by);
     }
 
-    /// Keeps suspects from being declared dead while too many are suspected, and says so.
+    /// Updates the circuit breaker, and emits an event when it suspends or resumes evictions.
     pub(super) fn review_deaths(&mut self, cx: &mut Context) {
         if self.breaker.review(cx.now, &cx.config, cx.table.size()) {
             let suspects = self.running.len();
@@ -177,8 +177,8 @@ impl Suspicions {
     }
 }
 
-/// Lifeguard (arXiv 1707.00788), section IV-B: a suspicion begins with the longest time, and each independent
-/// confirmation shortens it on a logarithmic scale. Where fewer members could confirm, so many are enough.
+/// Lifeguard (arXiv 1707.00788), section IV-B: a suspicion starts with the maximum timeout, and each independent
+/// confirmation shortens it logarithmically. A small cluster needs only as many confirmations as are possible.
 fn lasts(config: &Config, members: usize, suspects: usize, accusers: usize) -> Duration {
     let shortest = config.suspicion_timeout(members);
     let confirmers = members.saturating_sub(suspects + 1).min(Claim::MAX_ACCUSERS - 1);

@@ -1,4 +1,4 @@
-//! Records and messages as they cross the wire, and what is refused there.
+//! Wire encoding and validation of records and messages.
 //!
 //! | field of `MemberRecord` | what it holds |
 //! | --- | --- |
@@ -24,14 +24,14 @@ use super::{
 use crate::topology::Topology;
 use crate::{Address, KindName, Member};
 
-/// Limits on what a peer may send; far above what a cluster needs, far below what hurts.
+/// Limits on a peer's input: far above what a cluster needs, and far below what could do harm.
 const MAX_RECORDS: usize = Config::MOST_MEMBERS;
 const MAX_ADDRESS: usize = 512;
 const MAX_KINDS: usize = Topology::MAX_KINDS;
 const MAX_KIND: usize = 256;
 const ID_LENGTH: usize = 16;
 
-/// A peer sent something that is no membership message. Nothing was changed; the same bytes never succeed.
+/// A peer sent an invalid membership message. Nothing was changed, and a retry with the same bytes fails again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireError {
@@ -41,25 +41,25 @@ pub enum WireError {
     /// A field is longer than allowed.
     #[error("{field} has {length} elements, {limit} are allowed")]
     TooLong {
-        /// Its name.
+        /// The name of the field.
         field: &'static str,
-        /// As sent.
+        /// The received length.
         length: usize,
-        /// The most that is accepted.
+        /// The maximum length.
         limit: usize,
     },
     /// The address of a member is not `host:port`.
     #[error("{0} is no host:port")]
     Address(Address),
-    /// A number that means nothing in this field.
+    /// A field has an unknown or invalid enum value.
     #[error("{field} is {value}")]
     Value {
-        /// Its name.
+        /// The name of the field.
         field: &'static str,
-        /// As sent.
+        /// The received value.
         value: i32,
     },
-    /// A part that must be there is missing.
+    /// A required field is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
 }

@@ -1,20 +1,19 @@
-//! The activations of this node: one slot for an identity, at most one activation in it at a time.
+//! The activation directory of this node: one slot per identity, with at most one activation in it at a time.
 //!
 //! Guarantees, on this node:
-//! - An identity never has two activations alive. Its slot is free only once the grain has ended (except after a
-//!   [shutdown](Input::ShutDown) whose time is up).
-//! - Requests that meet while a grain activates share the activation, and each is answered exactly once, unless it was
+//! - An identity never has two live activations. Its slot is freed only once the grain has stopped (except when a
+//!   [shutdown](Input::ShutDown) times out).
+//! - Requests that arrive while a grain activates share that activation. Each is answered exactly once, unless it was
 //!   [withdrawn](Input::Withdrawn).
-//! - Nothing is activated that this node does not own in its view.
+//! - The node activates only identities that it owns in its own view.
 //!
-//! Whether another node still runs the identity is the question of [`handover`](super::handover); until it is answered,
-//! requests wait.
+//! [`handover`](super::handover) determines whether another node still runs the identity. Requests wait until it has.
 //!
-//! Memory: 58 bytes of table for each bucket; the tables are 44 to 88 % full, so 66 to 132 bytes for an activation,
-//! and one `Arc<ClusterIdentity>`, which the grain's context shares.
+//! Memory: 58 bytes per hash table bucket. At a load factor of 44 to 88 %, that is 66 to 132 bytes per activation, plus
+//! one `Arc<ClusterIdentity>`, which the grain's context shares.
 //!
-//! Sources: protoactor-go `cluster/identitylookup/disthash/placement_actor.go`, which checks no ownership and does not
-//! wait for the end of a grain; Orleans' activation directory for single flight.
+//! Sources: protoactor-go `cluster/identitylookup/disthash/placement_actor.go`, which neither checks ownership nor
+//! waits for a grain to stop; Orleans' activation directory for single flight.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -58,102 +57,103 @@ mod tests;
 
 use table::{Slot, State, Table};
 
-/// Times and bounds of one node's activations.
+/// Timeouts and limits of one node's activations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// How long a grain may take to drain before it is stopped, unless the node shuts down. Default 10 s (a guess:
-    /// twice the default timeout of a request). Shorter drops queued work, longer keeps an identity unavailable.
+    /// How long a grain may drain before it is stopped, except during a shutdown. Default 10 s (estimate: twice the
+    /// default request timeout). Shorter drops queued work; longer keeps an identity unavailable.
     pub drain_timeout: Duration,
-    /// Requests that may wait for one activation; the next is answered `Overloaded`. Default 10,000 (a guess), 8 bytes
-    /// each.
+    /// The maximum number of requests that wait for one activation; further ones get `Overloaded`. Default 10,000
+    /// (estimate), at 8 bytes each.
     pub max_waiters: usize,
-    /// Activations of this node; a request for one more is answered `Overloaded`. Default 4,000,000 (a guess: about
-    /// 1 GB with small grains).
+    /// The maximum number of activations on this node; a request for another gets `Overloaded`. Default 4,000,000
+    /// (estimate: about 1 GB with small grains).
     pub max_activations: usize,
 }
 
 impl Config {
-    /// For nodes in one data centre: the defaults.
+    /// The defaults, for nodes in one data centre.
     #[must_use]
     pub const fn lan() -> Self {
         Self { drain_timeout: Duration::from_secs(10), max_waiters: 10_000, max_activations: 4_000_000 }
     }
 }
 
-/// What the table is told. Reports about activations that it does not hold are ignored.
+/// An input to [`Activations`]. Reports about unknown activations are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// Owners changed. Identities that this node no longer owns are drained. Ignored unless it is a newer topology.
     TopologyChanged(Arc<Rendezvous>),
     /// A caller needs the identity's activation.
     Requested(RequestId, Arc<ClusterIdentity>),
-    /// The same, but a new activation will do, unless others wait for it: the caller can queue messages while it
-    /// activates.
+    /// Like `Requested`, but accepts a grain that is still activating, unless other requests wait for it. The caller
+    /// can queue messages in the meantime.
     RequestedEarly(RequestId, Arc<ClusterIdentity>),
-    /// A request no longer waits and is not answered. An activation that it started goes on.
+    /// Cancels a request, which is then not answered. An activation that it started continues.
     Withdrawn(RequestId, Arc<ClusterIdentity>),
-    /// A member has this topology, and wants to know when this node has it. Its [clock](Activations::clock) was this.
+    /// A member asks this node to confirm once it has applied this topology. Includes the member's
+    /// [clock](Activations::clock).
     ConfirmationRequested(RequestId, MemberId, TopologyHash, ActivationEpoch),
     /// The answer of a member to [`Effect::AskConfirmation`].
     Confirmed(MemberId, Confirmation),
-    /// An activation of the identity with this stable hash has ended on another member, whose clock was this.
+    /// Another member deactivated the identity with this stable hash. Includes that member's clock.
     EndedElsewhere(MemberId, u64, ActivationId, ActivationEpoch),
     /// A spawned grain has activated.
     Activated(ActivationId),
     /// A spawned grain could not activate and is gone; no `Ended` follows.
     ActivationFailed(ActivationId, Unresolved),
-    /// A grain is gone.
+    /// A grain has stopped.
     Ended(ActivationId, DeactivationReason),
-    /// An activation was idle long enough, or its user wants it to end.
+    /// An activation reached its idle timeout, or the application asked to deactivate it.
     Deactivate(ActivationId, DeactivationReason),
-    /// The node leaves: refuse requests, drain everything, and give up what is left after this time.
+    /// The node is leaving: reject requests, drain all grains, and abandon those that remain after this grace period.
     ShutDown(Duration),
-    /// The node must not serve any more: refuse requests, and stop everything.
+    /// The node must stop serving: reject requests and stop all grains.
     Halt,
     /// A timer of [`Effect::SetTimer`] fired; ignored unless it is the latest.
     TimerFired(TimerEpoch),
 }
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Start a grain; report `Activated`, `ActivationFailed` or `Ended`.
     Spawn(Location, Arc<ClusterIdentity>),
     /// Answer a request.
     Answer(RequestId, Result<Location, Unresolved>),
-    /// Ask a member which topology it has applied, and give back [`Input::Confirmed`].
+    /// Ask a member which topology it has applied; report [`Input::Confirmed`].
     AskConfirmation(MemberId),
-    /// Answer a member's question.
+    /// Answer a member's confirmation request.
     Confirm(RequestId, Confirmation),
-    /// Let the grain handle what it has and end; report `Ended`.
+    /// Let the grain process its queued messages and stop; report `Ended`.
     Drain(ActivationId, DeactivationReason),
-    /// End the grain now, whatever it has not finished; report `Ended`.
+    /// Stop the grain immediately, dropping unfinished work; report `Ended`.
     Stop(ActivationId),
-    /// Tell every member that this activation is gone, so that no cache keeps it.
+    /// Notify every member that this activation is gone, to invalidate their caches.
     Announce(Location, Arc<ClusterIdentity>, DeactivationReason),
-    /// Give back `Input::TimerFired` after a time; the timer before it is void.
+    /// Set a timer that delivers `Input::TimerFired`. Replaces the previous timer.
     SetTimer(SetTimer),
 }
 
-/// What happened.
+/// An event emitted by [`Activations`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A grain activated.
     Started(Location, Arc<ClusterIdentity>),
-    /// A grain could not activate, or was ended before it had.
+    /// A grain failed to activate, or was stopped before it was active.
     NotStarted(ActivationId, Arc<ClusterIdentity>, Unresolved),
-    /// A grain that had started ended.
+    /// An active grain was deactivated.
     Terminated(Location, Arc<ClusterIdentity>, DeactivationReason),
     /// Requests wait for grains that other members still run, or may run.
     Waiting {
-        /// How many identities they are for.
+        /// The number of identities with waiting requests.
         identities: usize,
-        /// The members that have not confirmed the topology, or have not ended these grains.
+        /// The members that have not confirmed the topology, or have not deactivated these grains.
         members: Vec<MemberId>,
         /// Time since the topology changed.
         after: Duration,
     },
-    /// After a shutdown nothing is left. This many activations had not ended in time and were given up.
+    /// The shutdown is complete. This many activations did not stop in time and were abandoned.
     Drained(usize),
 }
 
@@ -162,7 +162,7 @@ enum Phase {
     /// No topology yet.
     Idle,
     Serving,
-    /// What has not ended was told to stop.
+    /// All remaining grains were ordered to stop.
     Halted,
     ShuttingDown {
         deadline: Timestamp,
@@ -171,7 +171,7 @@ enum Phase {
     Stopped,
 }
 
-/// The table. See the [module](self).
+/// The activation directory. See the [module](self).
 #[derive(Debug)]
 pub struct Activations {
     config: Config,
@@ -179,11 +179,11 @@ pub struct Activations {
     phase: Phase,
     rendezvous: Arc<Rendezvous>,
     table: Table,
-    /// The requests that wait for the end of an activation's [`State::Activating`] or [`State::Draining`].
+    /// The requests that wait for an activation to leave [`State::Activating`] or [`State::Draining`].
     waiters: HashMap<ActivationId, Vec<RequestId>, FnvBuildHasher>,
     next: NonZeroU64,
     handover: Handover,
-    /// Deadlines of drains; those that are met stay until they reach the front.
+    /// Drain deadlines. Entries of grains that have stopped are removed lazily, when they reach the front.
     draining: VecDeque<(Timestamp, ActivationId)>,
     alarm: Alarm,
 }
@@ -191,8 +191,8 @@ pub struct Activations {
 type Out = Outbox<Effect, Event>;
 
 impl Activations {
-    /// The empty table of one node, which refuses everything until its first topology. `since_1970` is the wall clock
-    /// at [`Timestamp::ZERO`]; it matters if this node forms the cluster.
+    /// Creates an empty directory, which rejects all requests until its first topology. `since_1970` is the wall-clock
+    /// time at [`Timestamp::ZERO`]; it matters only if this node forms the cluster.
     #[must_use]
     pub fn new(config: Config, me: MemberId, since_1970: Duration) -> Self {
         Self {
@@ -209,7 +209,7 @@ impl Activations {
         }
     }
 
-    /// Takes one input and leaves in `out` what follows from it.
+    /// Processes one input, appending effects and events to `out`.
     pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Out) {
         let touched = if cfg!(debug_assertions) { self.identity_of(&input) } else { None };
         self.handover.clock.advance(now);
@@ -288,7 +288,8 @@ impl Activations {
         self.table.len()
     }
 
-    /// Whether this node starts grains, since the other members know it, or has ended.
+    /// Whether the initial handover is over: the other members know this node and it may activate grains, or it is
+    /// stopping.
     #[must_use]
     pub const fn serves(&self) -> bool {
         self.handover.serves() || !matches!(self.phase, Phase::Idle | Phase::Serving)
@@ -306,12 +307,12 @@ impl Activations {
         self.table.len() == 0
     }
 
-    /// How many grains of each kind have started and not ended. Kinds that never had one are absent.
+    /// The number of active grains per kind. Kinds that never had one are omitted.
     pub fn started(&self) -> impl Iterator<Item = (&KindName, usize)> {
         self.table.started()
     }
 
-    /// What other members are asked to [confirm](Effect::AskConfirmation).
+    /// The topology that other members are asked to [confirm](Effect::AskConfirmation).
     #[must_use]
     pub const fn topology(&self) -> TopologyHash {
         self.handover.topology()
@@ -332,7 +333,7 @@ impl Activations {
         match self.phase {
             Phase::Idle => self.phase = Phase::Serving,
             Phase::Serving => {}
-            // Everything drains already, or stops.
+            // All grains are already draining or stopping.
             Phase::Halted | Phase::ShuttingDown { .. } | Phase::Stopped => return,
         }
         for activation in self.table.lost(&before, &self.rendezvous, self.me) {
@@ -354,7 +355,7 @@ impl Activations {
         }
     }
 
-    /// Looks again at requests that have waited for other members.
+    /// Retries requests that were waiting for other members.
     fn release(&mut self, held: Vec<Held>, out: &mut Out) {
         for Held { request, identity, early } in held {
             self.request(request, identity, early, out);
@@ -369,7 +370,7 @@ impl Activations {
         }
     }
 
-    /// The activation that may be called now. None: the request waits for it.
+    /// The activation to call now, or `None` if the request has to wait.
     fn locate(
         &mut self,
         request: RequestId,
@@ -400,7 +401,7 @@ impl Activations {
         };
         match slot.state {
             State::Active => Ok(Some(slot.location(self.me))),
-            // Not past those that wait.
+            // An early request must not overtake waiting ones.
             State::Activating if early && !self.waiters.contains_key(&slot.activation) => {
                 Ok(Some(slot.location(self.me)))
             }
@@ -437,7 +438,7 @@ impl Activations {
 
     fn activated(&mut self, activation: ActivationId, out: &mut Out) {
         let Some(slot) = self.table.of_activation_mut(activation) else { return };
-        // A grain that was told to drain before it had activated ends without having served a request.
+        // A grain that starts draining before it is active stops without serving a request.
         if slot.state == State::Activating {
             slot.state = State::Active;
             let (location, identity, kind) = (slot.location(self.me), Arc::clone(&slot.identity), slot.kind);
@@ -447,7 +448,7 @@ impl Activations {
         }
     }
 
-    /// Takes a grain that is gone out of the table, and starts the next if requests wait for it.
+    /// Removes a stopped grain, and starts a new activation if requests are waiting.
     fn remove(&mut self, activation: ActivationId, end: Result<DeactivationReason, Unresolved>, out: &mut Out) {
         let Some(slot) = self.table.remove(activation) else { return };
         let (location, has_started) = (slot.location(self.me), slot.has_started());
@@ -473,7 +474,7 @@ impl Activations {
         }
     }
 
-    /// Starts to drain, unless it drains already.
+    /// Starts draining, unless the grain is already draining.
     fn drain(&mut self, now: Timestamp, activation: ActivationId, reason: DeactivationReason, out: &mut Out) {
         if self.retire(activation, reason, out) {
             self.draining.push_back((now + self.config.drain_timeout, activation));
@@ -481,8 +482,8 @@ impl Activations {
         }
     }
 
-    /// Marks an activation as draining; returns false if it was already. Requests that wait are answered if this node
-    /// may not start the next activation.
+    /// Marks an activation as draining; returns false if it already was. Fails the waiting requests if this node may
+    /// not start the next activation.
     fn retire(&mut self, activation: ActivationId, reason: DeactivationReason, out: &mut Out) -> bool {
         let Some(slot) = self.table.of_activation_mut(activation) else { return false };
         let drained = matches!(slot.state, State::Draining { .. });
@@ -518,8 +519,8 @@ impl Activations {
         self.phase = Phase::ShuttingDown { deadline: now + grace, abandoned: 0 };
         let held = self.handover.take_held();
         self.release(held, out);
-        // The grace replaces the drain timeout, also for grains that drain already: they lost their owner when the node
-        // announced that it leaves.
+        // The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
+        // when the node announced that it is leaving.
         self.draining.clear();
         for activation in self.table.activations() {
             if self.retire(activation, DeactivationReason::ShuttingDown, out) {
@@ -532,7 +533,7 @@ impl Activations {
         if let Phase::ShuttingDown { deadline, abandoned } = &mut self.phase
             && *deadline <= now
         {
-            // What has not ended is stopped and no longer waited for.
+            // Stop and abandon the remaining grains.
             let left = self.table.activations();
             *abandoned = left.len();
             for activation in left {
@@ -557,8 +558,7 @@ impl Activations {
         self.draining.front().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
     }
 
-    /// Panics when the table contradicts itself; for tests. After each input, debug builds check the slots that it
-    /// names.
+    /// Panics if the state is inconsistent; for tests. Debug builds also check the affected slot after each input.
     pub fn check_invariants(&self) {
         self.table.check_counts();
         self.table.iter().for_each(|slot| self.check(slot));

@@ -1,8 +1,8 @@
-//! The clock that gives activations their epochs: microseconds since 1970, shared by the members.
+//! The cluster-wide clock that assigns activation epochs, in microseconds since 1970.
 //!
-//! It begins with the wall clock of the member that forms the cluster. Members send it with the questions and answers
-//! of the handover and with the news that an activation has ended, and the receiver goes forward to it. The wall clock
-//! of a newcomer is not used, so that a wrong one does not spoil the epochs of all.
+//! It starts from the wall clock of the member that forms the cluster. Members piggyback it on handover messages and
+//! deactivation announcements, and the receiver advances to it, as with a hybrid logical clock. The wall clock of a
+//! joining member is not used, so that a wrong clock cannot corrupt the cluster's epochs.
 
 use core::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::Timestamp;
 pub(super) struct Clock {
     /// The wall clock at [`Timestamp::ZERO`].
     wall: u64,
-    /// The shared clock at [`Timestamp::ZERO`]. `None`: it has not started.
+    /// The shared clock at [`Timestamp::ZERO`]; `None` until it has started.
     offset: Option<u64>,
     now: Timestamp,
-    /// Greater than all epochs that this node has given.
+    /// Greater than all epochs that this node has assigned.
     next: u64,
 }
 
 impl Clock {
-    /// In the year 148,000. A later time is an error of its sender, and ignored: from `u64::MAX` the clock could not go
-    /// on.
+    /// About the year 148,000. A later time is the sender's error and is ignored, because the clock could not advance
+    /// from `u64::MAX`.
     const LATEST: u64 = 1 << 62;
 
     pub(super) fn new(since_1970: Duration) -> Self {
@@ -34,7 +34,7 @@ impl Clock {
         self.now = now;
     }
 
-    /// Unless another member has a clock, the wall clock of this one becomes the shared clock.
+    /// Starts the shared clock from this node's wall clock, unless it was already received from another member.
     pub(super) const fn start(&mut self) {
         if self.offset.is_none() {
             self.offset = Some(self.wall);
@@ -45,7 +45,7 @@ impl Clock {
         self.offset.is_some()
     }
 
-    /// Goes forward to the clock of another member.
+    /// Advances to another member's clock, if that is ahead.
     pub(super) fn follow(&mut self, other: ActivationEpoch) {
         if (1..=Self::LATEST).contains(&other.get()) {
             let offset = other.get().saturating_sub(microseconds(self.now.since_origin()));

@@ -1,31 +1,32 @@
-//! Handover: a grain starts on its new owner only when its activation on the former one has ended.
+//! Handover: a grain activates on its new owner only after its activation on the previous owner has stopped.
 //!
 //! Each member computes the owner of an identity from its own topology, and topologies differ for a while. So members
 //! *confirm* to each other which topology they have applied.
 //!
 //! # Rules
-//! 1. A newcomer serves, which means that it starts grains, once every other member has confirmed the topology that it
-//!    has itself. From then on the others start none of its identities, since each knows it. If no member serves yet,
-//!    the oldest begins: its clock gives the first epochs.
-//! 2. The identities of a leaving member start elsewhere once it has confirmed the topology in which it leaves: then it
-//!    starts nothing any more.
-//! 3. With the confirmation a member lists the grains that it still runs and that are the receiver's. The receiver
-//!    starts none of them until it hears that the activation has ended.
+//! 1. A new member *serves*, that is, activates grains, once every other member has confirmed its current topology.
+//! From
+//!    then on the others know it and activate none of its identities. If no member serves yet, the oldest starts, and
+//!    its clock assigns the first epochs.
+//! 2. The identities of a leaving member activate elsewhere once it has confirmed the topology in which it is leaving.
+//!    After that it activates nothing.
+//! 3. A confirmation lists the sender's running grains that now belong to the receiver. The receiver activates none of
+//!    them until it learns that the old activation has stopped.
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
 //!
 //! # Why two members never run the same identity
-//! Two members that serve know each other. A member that has confirmed the topology of the first one knows it. It
-//! confirms to the second one only a topology with both, so the second one has to ask the first one, too.
+//! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It
+//! confirms only a topology with both to the second one, which therefore has to ask the first one too.
 //!
-//! Of two members that know each other, one comes first for an identity, A, and the other one, B, does not start it. If
-//! B runs it from before it knew A, it lists it, and A waits for its end. When A leaves, B waits until A has confirmed
-//! that, and for the end of what A lists.
+//! Of two members that know each other, one (A) ranks higher for an identity, and the other (B) does not activate it.
+//! If B activated it before it knew A, B lists it, and A waits for it to stop. When A leaves, B waits for A's
+//! confirmation and for the grains that A lists to stop.
 //!
-//! # What it does not cover
-//! Partitions; members that were declared dead and still run; grains that outlast the grace of a shutdown; newcomers
-//! that do not know each other yet when all other members are gone.
+//! # Limits
+//! The handover does not cover partitions, members that were declared dead but still run, grains that outlast the
+//! shutdown grace period, or new members that do not know each other yet when all other members are gone.
 //!
-//! The simulator checks it in random histories: see `docs/internals/simulation.md`.
+//! The simulator checks these rules in random histories: see `docs/internals/simulation.md`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -39,12 +40,12 @@ use super::clock::Clock;
 use crate::topology::Topology;
 use crate::{RequestId, Timestamp};
 
-/// What a member says of itself to another one.
+/// A member's answer to a confirmation request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Confirmation {
     /// The [`Topology::handover_hash`] that it has applied.
     pub topology: TopologyHash,
-    /// The activations that it still runs of identities that may be the receiver's, with the stable hash of each.
+    /// Its running activations whose identities may belong to the receiver, each with the identity's stable hash.
     pub running: Vec<(u64, ActivationId)>,
     /// The epoch that its next activation would have.
     pub clock: ActivationEpoch,
@@ -58,7 +59,7 @@ pub(super) struct Held {
     pub(super) early: bool,
 }
 
-/// What one member knows of the handover, and the requests that wait for it.
+/// One member's handover state, and the requests that wait for it.
 #[derive(Debug)]
 pub(super) struct Handover {
     me: MemberId,
@@ -70,13 +71,13 @@ pub(super) struct Handover {
     hash: TopologyHash,
     changed_at: Timestamp,
     peers: BTreeMap<MemberId, Peer>,
-    /// What has ended while members are asked: a confirmation that comes later may still list it.
+    /// Activations that stopped while confirmations were pending. A delayed confirmation may still list them.
     ended: BTreeSet<(MemberId, ActivationId)>,
-    /// By the stable hash of the identity.
+    /// Keyed by the stable hash of the identity.
     held: BTreeMap<u64, Vec<Held>>,
-    /// When members are asked again.
+    /// When to resend confirmation requests.
     ask_at: Option<Timestamp>,
-    /// The last question of each member that has a topology which this node does not have yet.
+    /// Each member's latest confirmation request for a topology that this node has not applied yet.
     questions: BTreeMap<MemberId, (RequestId, TopologyHash)>,
 }
 
@@ -90,7 +91,7 @@ struct Peer {
 }
 
 impl Handover {
-    /// How often a member that has not confirmed is asked again, in case a message was lost.
+    /// The interval for resending a confirmation request, in case a message was lost.
     const ASK_EVERY: Duration = Duration::from_millis(500);
 
     pub(super) fn new(me: MemberId, since_1970: Duration) -> Self {
@@ -124,8 +125,8 @@ impl Handover {
         self.judge();
     }
 
-    /// A confirmation counts if it is newer than the last one, and this node has the same topology and still asks.
-    /// Returns the requests to look at again.
+    /// Accepts a confirmation if it is no older than the previous one, matches this node's topology and is still
+    /// awaited. Returns the requests to retry.
     pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<Held> {
         self.clock.follow(confirmation.clock);
         let is_awaited = confirmation.topology == self.hash && self.ask_at.is_some();
@@ -138,8 +139,8 @@ impl Handover {
         self.take_held()
     }
 
-    /// A member asks whether this node has a topology. Returns the question to answer now: this one, or an earlier one
-    /// of the same member if this one has to wait.
+    /// Handles a confirmation request. Returns the request to answer now: this one, or, if it has to wait, the earlier
+    /// one from the same member that it replaces.
     pub(super) fn asked(&mut self, by: MemberId, request: RequestId, topology: TopologyHash) -> Option<RequestId> {
         if topology == self.hash {
             return Some(request);
@@ -147,7 +148,7 @@ impl Handover {
         self.questions.insert(by, (request, topology)).map(|(earlier, _)| earlier)
     }
 
-    /// The questions that can be answered now, and those of members that are gone.
+    /// Removes the confirmation requests that can be answered now, and those from members that are gone.
     pub(super) fn take_questions(&mut self) -> Vec<(MemberId, RequestId)> {
         let is_due = |by: &MemberId, topology| topology == self.hash || !self.peers.contains_key(by);
         let due = self.questions.iter().filter(|(by, (_, topology))| is_due(by, *topology));
@@ -158,19 +159,19 @@ impl Handover {
         due
     }
 
-    /// An activation has ended on another member. Returns the requests that have waited for that.
+    /// Records that an activation on another member has stopped. Returns the requests that waited for it.
     pub(super) fn ended(&mut self, on: MemberId, identity: u64, activation: ActivationId) -> Vec<Held> {
         if self.ask_at.is_some() {
             self.ended.insert((on, activation));
         }
-        // The news of an earlier activation may be late.
+        // The announcement may be a delayed one about an earlier activation.
         let is_listed = |peer: &&mut Peer| peer.running.get(&identity) == Some(&activation);
         let Some(peer) = self.peers.get_mut(&on).filter(is_listed) else { return Vec::new() };
         peer.running.remove(&identity);
         self.held.remove(&identity).unwrap_or_default()
     }
 
-    /// Keeps a request, unless `most` wait for the same identity.
+    /// Queues a request, unless `most` are already waiting for the same identity.
     pub(super) fn hold(&mut self, identity: u64, request: Held, most: usize) -> bool {
         let held = self.held.entry(identity).or_default();
         let has_room = held.len() < most;
@@ -198,8 +199,9 @@ impl Handover {
         core::mem::take(&mut self.held).into_values().flatten().collect()
     }
 
-    /// Which identities of this node `receiver` has to wait for. It asks a member that stays only once, and so hears of
-    /// all that it may ever own beside this one; it asks one that leaves after each change.
+    /// Selects the local identities that `receiver` has to wait for. It asks a member that stays only once, so that
+    /// answer covers every identity for which it outranks this node. It asks a leaving member after each topology
+    /// change.
     pub(super) fn is_receivers(&self, receiver: MemberId) -> impl Fn(&str, u64) -> bool {
         let topology = self.rendezvous.topology();
         let rendezvous = if topology.member(self.me).is_some() {
@@ -211,7 +213,7 @@ impl Handover {
         move |kind, identity| rendezvous.owner_of_key(kind, identity).is_some_and(|owner| owner.id == receiver)
     }
 
-    /// Whether no other member may run the identity, which this node owns.
+    /// Whether this node may activate an identity that it owns, because no other member can be running it.
     pub(super) fn may_start(&self, kind: &str, identity: u64) -> bool {
         let is_mine = |by: &Arc<Rendezvous>| by.owner_of_key(kind, identity).is_some_and(|owner| owner.id == self.me);
         self.serves
@@ -236,7 +238,7 @@ impl Handover {
         self.ask_at
     }
 
-    /// If it is time: the members whose confirmation is missing, or whose grains have to end.
+    /// If requests are due, the members to ask: those that have not confirmed, or whose grains have yet to stop.
     pub(super) fn ask(&mut self, now: Timestamp) -> Option<Vec<MemberId>> {
         let takes_part = self.rendezvous.topology().member(self.me).is_some();
         let waits = takes_part && (!self.serves || !self.held.is_empty());
@@ -256,7 +258,7 @@ impl Handover {
         Some(missing)
     }
 
-    /// Serves from now on if all have confirmed, and forgets earlier owners once all leaving members have.
+    /// Starts serving once all members have confirmed, and drops earlier owners once all leaving members have.
     fn judge(&mut self) {
         let topology = self.rendezvous.topology();
         let confirmed = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.confirmed == Some(self.hash));

@@ -1,8 +1,8 @@
 //! The lookups behind a PID cache.
 //!
-//! The cache itself is a concurrent map, which every request reads in place. A request that misses comes here. Requests
-//! for the same identity share a lookup. Each is answered once, unless it was [withdrawn](Input::Withdrawn). The answer
-//! of an owner that has left meanwhile is ignored.
+//! The cache itself is a concurrent map that every request reads directly; only misses reach this machine. Requests for
+//! the same identity share one lookup (single flight). Each is answered once, unless it was
+//! [withdrawn](Input::Withdrawn). An answer from an owner that has since left is ignored.
 //!
 //! Source: protoactor-go `cluster/pid_cache.go` and `cluster/default_context.go`, where each miss makes its own lookup.
 //!
@@ -41,14 +41,14 @@ use crate::{Member, Outbox, RequestId};
 #[cfg(test)]
 mod tests;
 
-/// Bounds of the lookups of one node.
+/// Limits on one node's lookups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// Requests that may wait for one lookup; the next is answered `Overloaded`. Default 10,000 (a guess), 8 bytes
-    /// each.
+    /// The maximum number of requests that wait for one lookup; further ones get `Overloaded`. Default 10,000
+    /// (estimate), at 8 bytes each.
     pub max_waiters: usize,
-    /// Lookups under way; a miss that needs one more is answered `Overloaded`. Default 100,000 (a guess: one second of
-    /// cold starts).
+    /// The maximum number of lookups in flight; a miss that needs another gets `Overloaded`. Default 100,000 (estimate:
+    /// one second of cold starts).
     pub max_lookups: usize,
 }
 
@@ -58,29 +58,29 @@ impl Default for Config {
     }
 }
 
-/// Tells a lookup from those before it for the same identity.
+/// Distinguishes a lookup from earlier ones for the same identity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LookupId(u64);
 
-/// What the lookups are told.
+/// An input to [`Lookups`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
     /// Owners have changed. Lookups that were sent to a member that has left fail.
     TopologyChanged(Arc<Rendezvous>),
     /// A request found nothing in the cache.
     Missed(RequestId, Arc<ClusterIdentity>),
-    /// A request no longer waits, and is not answered.
+    /// Cancels a request, which is then not answered.
     Withdrawn(RequestId, Arc<ClusterIdentity>),
     /// The outcome of an [`Effect::Resolve`].
     LookedUp(LookupId, Arc<ClusterIdentity>, Result<Location, Unresolved>),
 }
 
-/// What the shell has to do.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Ask the owner for the activation; report `LookedUp`.
     Resolve(LookupId, Arc<ClusterIdentity>, Member),
-    /// Put into the cache, over whatever is there.
+    /// Insert into the cache, replacing any existing entry.
     Insert(Arc<ClusterIdentity>, Location),
     /// Answer a request.
     Answer(RequestId, Result<Location, Unresolved>),
@@ -105,13 +105,13 @@ pub struct Lookups {
 type Out = Outbox<Effect, Infallible>;
 
 impl Lookups {
-    /// No lookups; every miss is refused as not started until the first topology.
+    /// Creates an empty set of lookups. Every miss fails as not started until the first topology.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self { config, rendezvous: Arc::default(), pending: HashMap::default(), last: LookupId::default() }
     }
 
-    /// Takes one input and leaves in `out` what follows from it.
+    /// Processes one input, appending effects to `out`.
     pub fn handle(&mut self, input: Input, out: &mut Out) {
         match input {
             Input::TopologyChanged(rendezvous) => self.change_topology(rendezvous, out),

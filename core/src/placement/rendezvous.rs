@@ -8,7 +8,7 @@
 //! ```text
 //!   member hash   h = mix(FNV-1a 64 of the member id, 16 bytes big-endian)            once per topology
 //!   key           k = ClusterIdentity::stable_hash: FNV-1a 64, length-prefixed fields
-//!   score         s = mix(k ^ h)                                                      the greatest owns
+//!   score         s = mix(k ^ h)                                                      the highest wins
 //!   weighted      -w / ln(u), u = ((s >> 12) + 0.5) / 2^52                            when weights differ
 //! ```
 //!
@@ -44,7 +44,7 @@ use gristmill_messages::{ClusterIdentity, MemberId, StableHasher};
 use crate::topology::Topology;
 use crate::{KindName, Member};
 
-/// The owners of all identities in one topology. Built once for it and shared.
+/// Computes the owners of identities in one topology. Built once per topology and shared.
 #[derive(Debug, Clone, Default)]
 pub struct Rendezvous {
     topology: Arc<Topology>,
@@ -83,7 +83,7 @@ impl Rendezvous {
         self.topology.members().get(self.kinds.get(kind)?.winner(key)?)
     }
 
-    /// Which identities of `kind` that `member` owned in `before` it has lost.
+    /// Determines which identities of `kind` that `member` owned in `before` now belong to others.
     ///
     /// An unchanged member loses identities only to members that are new or have changed. Only these are compared, so
     /// that a join costs two scores for each activation instead of one for each member.
@@ -117,13 +117,13 @@ impl Eq for Rendezvous {}
 /// See [`Rendezvous::losses`].
 #[derive(Debug)]
 pub(super) struct Losses {
-    /// The possible owners now, with the member itself if it still hosts the kind.
+    /// The candidates that can now be the owner, including the member itself if it still hosts the kind.
     rivals: Candidates,
     me: Option<usize>,
 }
 
 impl Losses {
-    /// Whether nothing can have been lost.
+    /// Whether the member cannot have lost any key.
     pub(super) fn is_none(&self) -> bool {
         matches!(*self.rivals.members, [only] if Some(only.index) == self.me)
     }
@@ -182,10 +182,10 @@ fn member_hash(id: MemberId) -> u64 {
     StableHasher::mix(StableHasher::new().u128(id.bits()).finish())
 }
 
-/// `-w / ln(u)` with the score as `u` in (0, 1), never 0 or 1. `libm` computes it, alike on every platform.
+/// `-w / ln(u)` with the score as `u` in (0, 1), never 0 or 1. `libm` gives the same result on every platform.
 fn weighted(score: u64, weight: NonZeroU32) -> f64 {
     const TWO_TO_52: f64 = 4_503_599_627_370_496.0;
-    // 52 bits and a half fit the 53 of an f64; with one more, the greatest score would round to 1.
+    // 52 bits plus the half fit the 53-bit mantissa; with one more bit, the highest score would round to 1.
     #[expect(clippy::cast_precision_loss, reason = "52 bits fit an f64")]
     let u = ((score >> 12) as f64 + 0.5) / TWO_TO_52;
     -f64::from(weight.get()) / libm::log(u)

@@ -1,4 +1,4 @@
-//! Placement in the messages of the wire contract. What a peer sent is checked here before it is believed.
+//! Wire encoding of placement messages, and validation of those from peers.
 
 use alloc::string::{String, ToString};
 
@@ -9,7 +9,7 @@ use super::{Confirmation, DeactivationReason, Location, Unresolved};
 use crate::Address;
 
 impl Location {
-    /// The activation with the address at which its member is reached.
+    /// Converts to a PID, given the address of the activation's member.
     #[must_use]
     pub fn to_pid(&self, address: &Address) -> actor::Pid {
         actor::Pid {
@@ -45,7 +45,7 @@ impl From<&Unresolved> for cluster::ActivationFailure {
             Unresolved::ActivationFailed(failure) => (Reason::ActivationFailed, failure.as_str()),
             Unresolved::NotStarted => (Reason::NotStarted, ""),
             Unresolved::Overloaded => (Reason::Overloaded, ""),
-            // No owner says this of itself.
+            // An owner never reports itself as unreachable.
             Unresolved::Unreachable(failure) => (Reason::Unspecified, failure.as_str()),
         };
         Self { reason: reason.into(), detail: detail.into() }
@@ -53,7 +53,7 @@ impl From<&Unresolved> for cluster::ActivationFailure {
 }
 
 impl From<cluster::ActivationFailure> for Unresolved {
-    /// A reason that this release does not know is a failed activation.
+    /// A reason unknown to this version becomes a failed activation.
     fn from(failure: cluster::ActivationFailure) -> Self {
         match failure.reason() {
             Reason::UnknownKind => Self::UnknownKind,
@@ -81,10 +81,10 @@ pub fn to_response(
     cluster::ActivationResponse { failed: failure.is_some(), pid, topology_hash: topology.get(), failure }
 }
 
-/// What the response to an `ActivationRequest` says.
+/// Decodes the response to an `ActivationRequest`.
 ///
 /// # Errors
-/// Neither an activation nor a reason in it, or one of them malformed: the peer's fault.
+/// The peer sent neither an activation nor a reason, or a malformed one.
 pub fn from_response(response: cluster::ActivationResponse) -> Result<Result<Location, Unresolved>, InvalidId> {
     match (response.pid, response.failure) {
         (_, Some(failure)) => Ok(Err(failure.into())),
@@ -119,7 +119,7 @@ impl TryFrom<cluster::TopologyConfirmation> for Confirmation {
     }
 }
 
-/// The announcement of the member that listens at `address` that an activation has ended. `clock` is the member's
+/// Encodes the announcement that an activation on the member at `address` has stopped. `clock` is that member's
 /// [clock](super::activations::Activations::clock).
 #[must_use]
 pub fn to_terminated(
@@ -133,10 +133,11 @@ pub fn to_terminated(
     cluster::ActivationTerminated { pid, cluster_identity, reason: reason.to_string(), clock: clock.get() }
 }
 
-/// Which activation has ended, and why, and the member's clock.
+/// Decodes an announcement into the stopped activation, its identity, the reason and the member's clock. A reason
+/// unknown to this version becomes `Unspecified`.
 ///
 /// # Errors
-/// Something is missing or malformed: the peer's fault. A reason that this release does not know is `Unspecified`.
+/// A field is missing or malformed.
 pub fn from_terminated(
     message: cluster::ActivationTerminated,
 ) -> Result<(Location, ClusterIdentity, DeactivationReason, ActivationEpoch), InvalidId> {

@@ -1,7 +1,7 @@
 use crate::Timestamp;
 
-/// How many retries a node may make because of an overload: one for every five requests, and ten a second, so that
-/// retries cannot keep alive the overload that they come from.
+/// Limits a node's retries after overload to one per five requests plus ten per second, so that retries cannot sustain
+/// the overload that caused them.
 ///
 /// Source: Kevin Oliver, "Retry Budgets" (Finagle's blog, 2016), with the same defaults.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -12,12 +12,12 @@ pub struct RetryBudget {
 impl RetryBudget {
     const REQUESTS_PER_RETRY: u64 = 5;
     const PER_SECOND: u64 = 10;
-    /// At the start.
+    /// The initial balance.
     const RESERVE: u64 = 100;
-    /// Saved up in quiet times, at most.
+    /// The maximum balance.
     const MOST: u64 = 1_000;
 
-    /// Takes one retry, if there is one left. `requests` is how many the node has made by `now`.
+    /// Takes one retry from the budget, if any is left. `requests` is the node's total number of requests so far.
     #[must_use]
     pub fn withdraw(&mut self, now: Timestamp, requests: u64) -> bool {
         let seconds = now.since(Timestamp::ZERO).as_secs();

@@ -6,10 +6,10 @@ use crate::placement::Unresolved;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotDeliveredReason {
-    /// The peer sent a reason that this release does not know. Retried.
+    /// The peer sent a reason unknown to this version. Retried.
     #[error("for an unknown reason")]
     Unspecified,
-    /// The activation has ended. Retried with a fresh reference.
+    /// The activation has stopped. Retried with a fresh reference.
     #[error("no such activation")]
     NoSuchActivation,
     /// The activation is stopping. Retried with a fresh reference.
@@ -18,10 +18,10 @@ pub enum NotDeliveredReason {
     /// A mailbox, queue or window was full. Retried.
     #[error("overloaded")]
     Overloaded,
-    /// It waited for too long in a queue. Never retried.
+    /// The message expired in a queue. Never retried.
     #[error("expired on its way")]
     Expired,
-    /// The receiver's release has no such system actor. Never retried.
+    /// The receiver's version has no such system actor. Never retried.
     #[error("unknown system actor")]
     UnknownActor,
     /// The member is shutting down. Retried with a fresh reference.
@@ -42,21 +42,21 @@ pub enum NotDeliveredReason {
     /// There is no connection to the member. Retried.
     #[error("the member cannot be reached")]
     Unreachable,
-    /// The grain has done nothing and asks for another attempt. Retried.
+    /// The grain did nothing and asked for a retry. Retried.
     #[error("the grain asks to try again")]
     TryAgain,
 }
 
-/// What to do after a failure.
+/// The retry strategy for a failure.
 #[derive(Clone, Copy)]
 pub(super) enum Next {
     /// Another attempt would fail in the same way.
     GiveUp,
-    /// Retry after a wait.
+    /// Retry after a backoff.
     BackOff,
-    /// The same without the cached reference.
+    /// Invalidate the cached location, and retry after a backoff.
     Refresh,
-    /// The same, but the first time at once.
+    /// Like `Refresh`, but without a backoff the first time.
     RefreshNow,
 }
 

@@ -11,43 +11,43 @@ use super::transcript::{ACCEPTOR, INITIATOR, Transcript};
 use super::{LocalPeer, Nonce, OLDEST_VERSION, Peer, Refusal, RefusalKind};
 use crate::{Address, Outbox};
 
-/// What a handshake is told.
+/// An input to a handshake.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Input {
-    /// Begin. The initiator sends its request; the acceptor waits for one anyway.
+    /// Starts the handshake. The initiator sends its request; the acceptor ignores this input.
     Start,
-    /// A frame came; `None` when this version does not know it.
+    /// A frame arrived; `None` if its type is unknown to this version.
     Received(Option<MessageType>),
     /// The answer to [`Effect::Admit`].
     Admission(Result<(), Refusal>),
-    /// The shell gives up, and the peer is told: the bytes were no frame, or a limit was reached.
+    /// The driver aborts and notifies the peer, because a frame was invalid or a limit was reached.
     Refuse(Refusal),
 }
 
-/// What a handshake wants done.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// Send this frame.
     Send(MessageType),
-    /// Say whether this peer, which proved the secret, is admitted.
+    /// Decide whether to admit this authenticated peer.
     Admit(Peer),
 }
 
-/// How a handshake ended. Nothing follows it.
+/// The final result of a handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The connection stands.
+    /// The connection is established.
     Established(Peer),
-    /// This side refuses the peer, and has told it.
+    /// This side rejected the peer and notified it.
     Refused(Refusal),
-    /// The peer refuses this side.
+    /// The peer rejected this side.
     RefusedByPeer(Refusal),
-    /// Another member of the cluster than the expected one listens here, and has proven the secret. This side has
-    /// refused it. Only for initiators.
+    /// An authenticated member other than the expected one listens at the address, and this side rejected it. Only
+    /// initiators emit this.
     MetAnother(Peer),
 }
 
-/// One handshake in plain text, of either side. By itself it speaks protocol 4: see [`Opening`](super::Opening).
+/// One side of a plaintext handshake. On its own it uses protocol 4; see [`Opening`](super::Opening).
 #[derive(Debug)]
 pub struct Handshake {
     pub(super) local: LocalPeer,
@@ -55,12 +55,12 @@ pub struct Handshake {
     versions: RangeInclusive<u32>,
 }
 
-/// What the first frames of both sides have said, of which nothing is proven yet.
+/// The unauthenticated content of both sides' first frames.
 #[derive(Debug)]
 pub(super) struct Greeted {
     pub(super) transcript: Transcript,
     pub(super) peer: Peer,
-    /// The acceptor is the member that the initiator has asked for.
+    /// The acceptor is the member that the initiator expects.
     pub(super) is_expected: bool,
 }
 
@@ -88,7 +88,7 @@ pub(super) enum State {
 }
 
 impl Handshake {
-    /// The side that connects. `expected`: refuse any other member.
+    /// Creates the connecting side. If `expected` is set, any other member is rejected.
     #[must_use]
     pub fn initiator(local: LocalPeer, lane: Lane, expected: Option<MemberId>, nonce: Nonce) -> Self {
         let request = ConnectRequest {
@@ -104,19 +104,19 @@ impl Handshake {
         Self { local, state: State::Initiating(request), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
-    /// The side that was connected to.
+    /// Creates the accepting side.
     #[must_use]
     pub const fn acceptor(local: LocalPeer, nonce: Nonce) -> Self {
         Self { local, state: State::AwaitingRequest(nonce), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
-    /// Takes one step. After the [`Event`], every input is ignored.
+    /// Processes one input. After the [`Event`], all inputs are ignored.
     pub fn handle(&mut self, input: Input, out: &mut Outbox<Effect, Event>) {
         let next = self.step(input, out);
         self.go_on(next, out);
     }
 
-    /// To be called before the first input.
+    /// Sets the supported versions. Must be called before the first input.
     pub(super) fn speak(&mut self, versions: RangeInclusive<u32>) {
         if let State::Initiating(request) = &mut self.state {
             (request.min_version, request.max_version) = versions.clone().into_inner();
@@ -163,7 +163,7 @@ impl Handshake {
                 })));
                 Err(Event::Established(peer))
             }
-            // The start of an acceptor, or an admission that was not asked for.
+            // Ignore the start of an acceptor, and an unsolicited admission.
             (state, Input::Start | Input::Admission(_)) => Ok(state),
             (state, Input::Received(Some(frame))) => self.received(state, frame, out),
             (_, Input::Received(None)) => Err(malformed("an unknown frame")),
@@ -174,7 +174,7 @@ impl Handshake {
         match (state, frame) {
             (State::AwaitingRequest(nonce), MessageType::ConnectRequest(request)) => {
                 let (mut challenge, greeted) = self.read_request(&request, nonce)?;
-                // Also for an initiator that expects another member, and so learns which one is here.
+                // Also sent to an initiator that expects another member, so that it learns which one is here.
                 challenge.proof = greeted.transcript.proof(ACCEPTOR, &self.local.secret).into();
                 out.effect(Effect::Send(MessageType::ConnectChallenge(challenge)));
                 Ok(State::AwaitingProof(greeted))
@@ -191,7 +191,7 @@ impl Handshake {
             (state, MessageType::ConnectResponse(response)) => match (state, Refusal::read(&response)) {
                 (State::AwaitingResponse(peer), None) => Err(Event::Established(peer)),
                 (State::AwaitingResponse(_), Some(refusal)) => Err(Event::RefusedByPeer(refusal)),
-                // A member that is blocked gives itself up, so a stranger must not be able to tell it so.
+                // A blocked member shuts down, so an unauthenticated peer must not be able to send `Blocked`.
                 (_, Some(refusal)) if refusal.kind != RefusalKind::Blocked => Err(Event::RefusedByPeer(refusal)),
                 _ => Err(malformed("accepted or blocked before anything was proven")),
             },
@@ -213,7 +213,7 @@ impl Handshake {
         request: &ConnectRequest,
         nonce: Nonce,
     ) -> Result<(ConnectChallenge, Greeted), Event> {
-        // The version first: the other fields may have another meaning in a later one.
+        // Check the version first, because other fields may change their meaning in later versions.
         let ((min, max), (oldest, newest)) =
             ((request.min_version, request.max_version), self.versions.clone().into_inner());
         let version = max.min(newest);
@@ -286,7 +286,7 @@ pub(super) fn malformed(detail: impl Display) -> Event {
     refused(RefusalKind::Malformed, detail)
 }
 
-/// Empty without a value, as on the wire.
+/// An absent value is an empty string on the wire.
 fn text(value: Option<&impl Display>) -> String {
     value.map(ToString::to_string).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The handshake of protocol 5, which encrypts, and the choice between it and the plain [`Handshake`].
+//! The encrypted handshake of protocol 5, and the negotiation between it and the plaintext [`Handshake`].
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -19,34 +19,34 @@ use crate::Outbox;
 /// The first version that encrypts.
 const ENCRYPTS: u32 = 5;
 
-/// What a node accepts and demands, beside the secret of its [`LocalPeer`].
+/// A node's security policy, in addition to the secret of its [`LocalPeer`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Policy {
-    /// A second secret, while the cluster changes from one to another. Peers of protocol 4 need the first.
+    /// A second accepted secret, for secret rotation. Peers of protocol 4 must use the primary one.
     pub former_secret: Secret,
-    /// The shell presents a certificate, and checks those of peers.
+    /// The driver presents a certificate and verifies those of peers (mTLS).
     pub has_certificate: bool,
-    /// Peers of protocol 4 are refused.
+    /// Rejects peers of protocol 4.
     pub requires_encryption: bool,
 }
 
-/// What the shell knows of a TLS session that it has set up.
+/// The properties of a TLS session that the driver has established.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Channel {
-    /// The `tls-exporter` of RFC 9266, which only the two ends of this session have.
+    /// The `tls-exporter` channel binding of RFC 9266, which only the two ends of this session know.
     pub binding: [u8; 32],
-    /// Whether the peer's certificate is one of the cluster, or why not. None if this node checks none.
+    /// The result of verifying the peer's certificate; `None` if this node does not verify certificates.
     pub certificate: Option<Result<(), String>>,
 }
 
-/// Opens one connection, of either side, in the newest protocol that both speak. It is driven as a [`Handshake`] is,
-/// but when it [wants TLS](Self::wants_tls), the shell sets that up instead of reading a frame.
+/// One side of a handshake in the newest protocol that both sides support. It is driven like a [`Handshake`], except
+/// that when it [wants TLS](Self::wants_tls), the driver sets up TLS instead of reading a frame.
 #[derive(Debug)]
 pub struct Opening {
-    /// Does all before the TLS session, and all after the proofs.
+    /// Handles the steps before the TLS session and after the proofs.
     handshake: Handshake,
-    /// None of them is empty.
+    /// The non-empty secrets.
     secrets: Vec<Secret>,
     encrypts: bool,
     is_initiator: bool,
@@ -60,7 +60,7 @@ pub struct Opening {
 /// | `AwaitingProof` | `Outside` |
 #[derive(Debug)]
 enum Phase {
-    /// The [`Handshake`] has the state. In the other phases it has none.
+    /// The [`Handshake`] holds the state. In the other phases it is inactive.
     Outside,
     AwaitingTls(Box<Greeted>),
     AwaitingProof(Box<Greeted>, Channel),
@@ -69,13 +69,13 @@ enum Phase {
 type Out = Outbox<Effect, Event>;
 
 impl Opening {
-    /// The side that connects. `expected`: refuse any other member.
+    /// Creates the connecting side. If `expected` is set, any other member is rejected.
     #[must_use]
     pub fn initiator(local: LocalPeer, policy: &Policy, lane: Lane, expected: Option<MemberId>, nonce: Nonce) -> Self {
         Self::new(Handshake::initiator(local, lane, expected, nonce), policy, true)
     }
 
-    /// The side that was connected to.
+    /// Creates the accepting side.
     #[must_use]
     pub fn acceptor(local: LocalPeer, policy: &Policy, nonce: Nonce) -> Self {
         Self::new(Handshake::acceptor(local, nonce), policy, false)
@@ -85,7 +85,7 @@ impl Opening {
         let own = &handshake.local.secret;
         let secrets: Vec<_> = [own, &policy.former_secret].into_iter().filter(|it| !it.is_empty()).cloned().collect();
         let encrypts = !secrets.is_empty() || policy.has_certificate || policy.requires_encryption;
-        // Any stranger can compute the proof of protocol 4 for an empty secret.
+        // Anyone can compute the proof of protocol 4 for an empty secret.
         let is_strict = policy.requires_encryption || encrypts && own.is_empty();
         handshake.speak(if is_strict { ENCRYPTS } else { OLDEST_VERSION }..=VERSION);
         Self { handshake, secrets, encrypts, is_initiator, phase: Phase::Outside }
@@ -97,13 +97,13 @@ impl Opening {
         self.is_initiator
     }
 
-    /// Whether the shell has to set up TLS now, and to call [`encrypted`](Self::encrypted) then.
+    /// Whether the driver must now set up TLS and then call [`encrypted`](Self::encrypted).
     #[must_use]
     pub const fn wants_tls(&self) -> bool {
         matches!(self.phase, Phase::AwaitingTls(_))
     }
 
-    /// Takes one step. After the [`Event`], every input is ignored.
+    /// Processes one input. After the [`Event`], all inputs are ignored.
     pub fn handle(&mut self, input: Input, out: &mut Out) {
         let next = match (replace(&mut self.phase, Phase::Outside), input) {
             (Phase::Outside, input) => match self.greet(&input, out) {
@@ -115,14 +115,14 @@ impl Opening {
             }
             (phase, Input::Start | Input::Admission(_)) => return self.phase = phase,
             (_, Input::Refuse(refusal)) => Err(Event::Refused(refusal)),
-            // A refusal, or a frame out of turn.
+            // A refusal, or an unexpected frame.
             (_, Input::Received(Some(frame))) => self.handshake.received(State::Ended, frame, out),
             (_, Input::Received(None)) => Err(malformed("an unknown frame")),
         };
         self.handshake.go_on(next, out);
     }
 
-    /// The TLS session stands, and carries all further frames.
+    /// Reports that the TLS session is established. It carries all further frames.
     pub fn encrypted(&mut self, channel: Channel, out: &mut Out) {
         let mut greeted = match replace(&mut self.phase, Phase::Outside) {
             Phase::AwaitingTls(greeted) => greeted,
@@ -135,7 +135,7 @@ impl Opening {
         self.phase = Phase::AwaitingProof(greeted, channel);
     }
 
-    /// Takes the first frame of a peer with which this side encrypts. None for any other input.
+    /// Handles the first frame of a peer with which this side will encrypt. Returns `None` for any other input.
     fn greet(&mut self, input: &Input, out: &mut Out) -> Option<Next> {
         let (Input::Received(Some(frame)), true) = (input, self.encrypts) else { return None };
         let greeted = match (&self.handshake.state, frame) {
@@ -177,16 +177,16 @@ impl Opening {
         if self.is_initiator {
             return if is_expected { Ok(State::AwaitingResponse(peer)) } else { Err(Event::MetAnother(peer)) };
         }
-        // Also for an initiator that expects another member, and so learns which one is here.
+        // Also sent to an initiator that expects another member, so that it learns which one is here.
         out.effect(proof(&transcript, ACCEPTOR, shared));
         self.handshake.ask_admission(peer, is_expected, out)
     }
 
-    /// Whether the peer belongs to the cluster, by its certificate or by the secret that is returned.
+    /// Authenticates the peer by its certificate or by a shared secret, which is returned.
     fn check(&self, transcript: &Transcript, channel: &Channel, proofs: &[u8]) -> Result<Option<&Secret>, Event> {
         let (label, side) =
             if self.is_initiator { (ACCEPTOR, "listening node") } else { (INITIATOR, "connecting node") };
-        // No more guesses than a member has secrets.
+        // Allow no more guesses than a member has secrets.
         let mut proofs = proofs.chunks(PROOF).take(3);
         if !proofs.next().is_some_and(|first| transcript.verify(label, &Secret::default(), first)) {
             return Err(malformed("it was altered or replayed, or a proxy has opened its TLS"));
@@ -202,7 +202,7 @@ impl Opening {
     }
 }
 
-/// One proof without a secret, by which both sides compare what they have seen, and one for each secret.
+/// One proof without a secret, which verifies that both sides saw the same transcript, plus one per secret.
 fn proof<'a>(transcript: &Transcript, label: &[u8], secrets: impl IntoIterator<Item = &'a Secret>) -> Effect {
     let secrets = once(Secret::default()).chain(secrets.into_iter().cloned());
     let proof = secrets.flat_map(|secret| transcript.proof(label, &secret)).collect();

@@ -3,46 +3,46 @@ use core::fmt;
 
 use gristmill_messages::remote::{ConnectResponse, connect_response};
 
-/// Characters of a refusal's detail that are sent and kept, at most.
+/// The maximum length of a refusal's detail, in characters.
 const MAX_DETAIL: usize = 256;
 
-/// Why one side does not want the connection.
+/// The rejection of a connection by one side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {detail}")]
 pub struct Refusal {
     /// The reason.
     pub kind: RefusalKind,
-    /// For humans; at most 256 characters.
+    /// A human-readable detail of at most 256 characters.
     pub detail: String,
 }
 
-/// The reason of a [`Refusal`].
+/// The reason for a [`Refusal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RefusalKind {
     /// No protocol version in common. Permanent.
     Version,
-    /// Another cluster. Permanent.
+    /// The cluster names differ. Permanent.
     ClusterName,
-    /// Another secret. Permanent.
+    /// The secrets differ. Permanent.
     Secret,
-    /// The member is quarantined or was declared dead: it must come back under a new `MemberId`. Permanent.
+    /// The member is quarantined or was declared dead, and must rejoin under a new `MemberId`. Permanent.
     Blocked,
-    /// The frame was not the one expected, or its content makes no sense. Permanent: it is a defect.
+    /// A frame was unexpected or invalid. Permanent, because it indicates a bug.
     Malformed,
-    /// Another member than the expected one answers here, or the node itself. Permanent for this expectation.
+    /// The address belongs to an unexpected member, or to the node itself. Permanent for the same expected member.
     WrongMember,
-    /// The node is shutting down. The one that starts in its place may accept.
+    /// The node is shutting down. Its replacement may accept the connection.
     ShuttingDown,
     /// The node has too many connections. Retry with backoff.
     Overloaded,
     /// A reason that this version does not know. Retry with backoff.
     Other,
-    /// A certificate is missing, or is not one of the cluster. Permanent, until it is replaced.
+    /// A certificate is missing or is not trusted by the cluster. Permanent until the certificate is replaced.
     Certificate,
 }
 
-/// Each kind but `Other`, on the wire and in words.
+/// The wire value and the description of each kind except `Other`.
 const KINDS: [(RefusalKind, i32, &str); 9] = {
     use connect_response::Refusal as Wire;
     [
@@ -54,7 +54,7 @@ const KINDS: [(RefusalKind, i32, &str); 9] = {
         (RefusalKind::WrongMember, Wire::WrongMember as i32, "another member"),
         (RefusalKind::ShuttingDown, Wire::ShuttingDown as i32, "shutting down"),
         (RefusalKind::Overloaded, Wire::Overloaded as i32, "overloaded"),
-        // The generated enum is exhaustive, and so gets no variant.
+        // The generated enum is exhaustive, so adding a variant would be a breaking change.
         (RefusalKind::Certificate, 10, "no valid certificate"),
     ]
 };

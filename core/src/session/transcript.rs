@@ -6,19 +6,19 @@ use sha2::Sha256;
 
 use super::Secret;
 
-/// Each side proves under a label of its own, so that no proof can be sent back.
+/// Each side uses its own label, so that a proof cannot be reflected.
 pub(super) const INITIATOR: &[u8] = b"gristmill handshake, initiator";
 pub(super) const ACCEPTOR: &[u8] = b"gristmill handshake, acceptor";
 
-/// Bytes of a proof.
+/// The length of a proof in bytes.
 pub(super) const PROOF: usize = 32;
 
-/// The frames of both sides. Each field is preceded by its length, so that no two transcripts have the same bytes.
+/// The frames of both sides. Each field is length-prefixed, so that different transcripts have different bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Transcript(Vec<u8>);
 
 impl Transcript {
-    /// All of the request, and all of the challenge but its proof.
+    /// Covers the whole request, and the challenge except for its proof.
     pub(super) fn new(request: &ConnectRequest, challenge: &ConnectChallenge) -> Self {
         let mut transcript = Self(Vec::with_capacity(256));
         transcript.field(request.cluster_name.as_bytes());

@@ -1,23 +1,23 @@
 use core::time::Duration;
 
-/// Times and bounds of one topic.
+/// Timeouts and limits of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
-    /// How long a member stays subscribed without renewing; its node renews three times in that span. Default 30 s (a
-    /// guess). Shorter costs renewals, longer keeps delivering to dead subscribers.
+    /// How long a member stays subscribed without renewing. A node renews three times per lease. Default 30 s
+    /// (estimate). Shorter costs more renewals; longer keeps delivering to dead subscribers.
     pub lease: Duration,
-    /// How long subscribers have to take a publication. Default 3 s: less than the 5 s for which a
-    /// publisher waits for its receipt. Shorter gives up on slow ones, longer keeps publishers waiting for dead ones.
+    /// How long subscribers have to accept a publication. Default 3 s, less than the 5 s that a publisher waits for its
+    /// receipt. Shorter gives up on slow subscribers; longer keeps publishers waiting for dead ones.
     pub delivery_timeout: Duration,
-    /// Subscribers; one more is answered `Overloaded`. Default 10,000 (a guess).
+    /// The maximum number of subscribers; further ones get `Overloaded`. Default 10,000 (estimate).
     pub max_subscribers: usize,
-    /// Publications under way; one more is answered `Overloaded`. Default 16,384, as many as the calls that one
-    /// connection can have under way.
+    /// The maximum number of publications in flight; further ones get `Overloaded`. Default 16,384, the limit of calls
+    /// in flight on one connection.
     pub max_publications: usize,
 }
 
 impl Config {
-    /// For nodes in one data centre: the defaults.
+    /// The defaults, for nodes in one data centre.
     #[must_use]
     pub const fn lan() -> Self {
         Self {

@@ -20,7 +20,7 @@ impl From<&Subscriber> for cluster::SubscriberIdentity {
 impl TryFrom<cluster::SubscriberIdentity> for Subscriber {
     type Error = InvalidId;
 
-    /// A single actor of another node is no subscriber: its node's delivery is, under the member id.
+    /// A remote actor cannot subscribe directly. Its node subscribes for it, under the member id.
     fn try_from(subscriber: cluster::SubscriberIdentity) -> Result<Self, InvalidId> {
         match subscriber.identity {
             Some(Identity::MemberId(member)) => Ok(Self::Member(member.parse()?)),
@@ -59,7 +59,7 @@ impl From<cluster::DeliveryStatus> for DeliveryStatus {
 }
 
 impl From<&PublishReceipt> for cluster::PublishResponse {
-    /// `Ok` even if some subscribers did not get it: the receipt names them.
+    /// The status is `Ok` even if some subscribers did not receive the publication; the receipt lists them.
     fn from(receipt: &PublishReceipt) -> Self {
         let report = |(subscriber, status): &(Subscriber, DeliveryStatus)| cluster::SubscriberDeliveryReport {
             subscriber: Some(subscriber.into()),
@@ -77,7 +77,7 @@ impl From<&PublishReceipt> for cluster::PublishResponse {
 impl TryFrom<cluster::PublishResponse> for PublishReceipt {
     type Error = InvalidId;
 
-    /// A status that this release does not know is [`DeliveryStatus::Failed`].
+    /// A status unknown to this version becomes [`DeliveryStatus::Failed`].
     fn try_from(response: cluster::PublishResponse) -> Result<Self, InvalidId> {
         let failed = response.failed.into_iter().map(|report| {
             let status = cluster::DeliveryStatus::try_from(report.status);

@@ -6,51 +6,50 @@ use gristmill_messages::{InvalidId, MemberId, TopologyHash, TopologyVersion, clu
 use super::Topology;
 use crate::Member;
 
-/// A topology that a peer sent and that is none. The peer's fault; nothing was changed, and asking the same peer again
-/// helps only after it has changed.
+/// A peer sent an invalid topology. Nothing was changed; a retry helps only after that peer's topology has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidTopology {
-    /// More members than any cluster has.
+    /// The number of members exceeds the limit.
     #[error("{count} members, {max} at most", max = Topology::MAX_MEMBERS)]
     TooManyMembers {
-        /// How many came.
+        /// The received number.
         count: usize,
     },
-    /// More blocked members than any node keeps.
+    /// The number of blocked members exceeds the limit.
     #[error("{count} blocked members, {max} at most", max = Topology::MAX_BLOCKED)]
     TooManyBlocked {
-        /// How many came.
+        /// The received number.
         count: usize,
     },
-    /// One member hosts more kinds than any node does.
+    /// A member's number of kinds exceeds the limit.
     #[error("member {member} hosts {count} kinds, {max} at most", max = Topology::MAX_KINDS)]
     TooManyKinds {
-        /// Which, as it was sent.
+        /// The id of the member.
         member: MemberId,
-        /// How many came.
+        /// The received number.
         count: usize,
     },
-    /// A member or blocked id is none.
+    /// The id of a member or a blocked member is invalid.
     #[error(transparent)]
     Id(#[from] InvalidId),
-    /// The members do not hash to what the sender says: it computes the hash in another way, so that none of its
-    /// requests would ever find its topology current here.
+    /// The stated hash does not match the members. The sender computes the hash differently, so its topology would
+    /// never be recognised as current here.
     #[error("the topology is said to hash to {stated}, and hashes to {computed}")]
     HashMismatch {
-        /// What came with it.
+        /// The hash that the peer sent.
         stated: TopologyHash,
-        /// What it is.
+        /// The hash of the received members.
         computed: TopologyHash,
     },
 }
 
 impl Topology {
-    /// Members that are taken from the wire, at most: as many as any membership may be configured for.
+    /// The maximum number of members accepted from a peer, which is also the upper limit for `max_members`.
     pub const MAX_MEMBERS: usize = 65_536;
-    /// Blocked members that are taken from the wire, at most: the same.
+    /// The maximum number of blocked members accepted from a peer, which is also the upper limit for `max_quarantined`.
     pub const MAX_BLOCKED: usize = 65_536;
-    /// Kinds of one member that are taken from the wire, at most.
+    /// The maximum number of kinds per member accepted from a peer.
     pub const MAX_KINDS: usize = 1_024;
 }
 
@@ -70,8 +69,7 @@ impl From<&Topology> for cluster::ClusterTopology {
 impl TryFrom<cluster::ClusterTopology> for Topology {
     type Error = InvalidTopology;
 
-    /// Keeps the sender's version. `joined` and `left` are not read: they tell of a step that the receiver did not
-    /// make.
+    /// Keeps the sender's version. Ignores `joined` and `left`, which are relative to the sender's previous topology.
     fn try_from(wire: cluster::ClusterTopology) -> Result<Self, InvalidTopology> {
         if wire.members.len() > Self::MAX_MEMBERS {
             return Err(InvalidTopology::TooManyMembers { count: wire.members.len() });

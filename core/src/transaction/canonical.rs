@@ -1,8 +1,8 @@
 //! A canonical encoding, so that equal messages have equal bytes wherever calls are compared.
 //!
 //! prost writes the entries of a `HashMap` in an order that differs between equal maps. On the wire a map looks like a
-//! repeated field, whose order matters, and prost has no reflection. So the type's decoder is asked: a field is a map
-//! if an entry that is sent twice is kept once.
+//! repeated field, whose order matters, and prost has no reflection. So this module probes the type's decoder: a field
+//! is a map if a duplicated entry is decoded only once.
 
 #[cfg(test)]
 mod tests;
@@ -14,18 +14,18 @@ use core::ops::Range;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
-/// prost decodes no deeper message.
+/// prost's recursion limit.
 const MAX_DEPTH: usize = 100;
 
-/// Two entries of a new `HashMap` swap about every other time.
+/// The number of decodes used to detect a `HashMap`, whose two entries swap order about half of the time.
 const ORDER_PROBES: usize = 64;
 
-/// Encodes a message with the entries of its hash maps sorted by key. A message without one is encoded as by prost.
+/// Encodes a message with the entries of its hash maps sorted by key. Without hash maps, the result equals prost's.
 pub fn encode_canonical<M: Message + Default>(message: &M) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     let recode = |probe: &[u8]| M::decode(probe).ok().map(|message| message.encode_to_vec());
     sort_maps(&mut bytes, |path, [first, second]| {
-        // The order of a `BTreeMap` stays, since stored ids depend on it.
+        // Keep the order of a `BTreeMap`, because stored ids depend on it.
         let pair = nest(path, &[first, second]);
         let once = recode(&pair);
         is_map(path, first, recode) && (0..ORDER_PROBES).any(|_| recode(&pair) != once)
@@ -33,7 +33,7 @@ pub fn encode_canonical<M: Message + Default>(message: &M) -> Vec<u8> {
     bytes
 }
 
-/// As [`encode_canonical`] for a type without a default. It sorts all maps, and leaves other values in the message.
+/// Like [`encode_canonical`], for a type without a default. Sorts all maps, and overwrites the message's content.
 pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
     let mut bytes = message.encode_to_vec();
     let mut recode = |probe: &[u8]| {
@@ -46,8 +46,8 @@ pub fn into_canonical<M: Message>(message: &mut M) -> Vec<u8> {
 
 /// Sorts the entries of the maps in an encoded message.
 ///
-/// `is_map` gets the field numbers that lead to a field which looks like an unsorted map, and two of its entries. It is
-/// asked once for each path.
+/// `is_map` receives the path of field numbers to a field that looks like an unsorted map, and two of its entries. It
+/// is called once per path.
 pub fn sort_maps(message: &mut [u8], is_map: impl FnMut(&[u32], [&[u8]; 2]) -> bool) {
     Sorter { is_map, path: Vec::new(), known: BTreeMap::new() }.sort(message);
 }
@@ -77,7 +77,7 @@ type MapKey<'a> = (i64, &'a [u8]);
 
 impl<F: FnMut(&[u32], [&[u8]; 2]) -> bool> Sorter<F> {
     fn sort(&mut self, message: &mut [u8]) {
-        // Most text and bytes are no message. If they look like one, `is_map` denies that they have maps.
+        // Most strings and byte fields do not parse as messages. For those that do, `is_map` returns false.
         let Some(fields) = fields(message).filter(|_| self.path.len() < MAX_DEPTH) else { return };
         for run in fields.chunk_by(|one, other| one.number == other.number) {
             self.path.extend(run.first().map(|field| field.number));
@@ -131,7 +131,7 @@ fn nest(path: &[u32], entries: &[&[u8]]) -> Vec<u8> {
     values.concat()
 }
 
-/// None if this is no entry of a map.
+/// The key of a map entry; `None` if the bytes are not one.
 fn map_key(entry: &[u8]) -> Option<MapKey<'_>> {
     let fields = fields(entry).filter(|fields| fields.iter().all(|field| field.number <= 2))?;
     match fields.into_iter().find(|field| field.number == 1).map(|field| field.value) {
@@ -141,7 +141,7 @@ fn map_key(entry: &[u8]) -> Option<MapKey<'_>> {
     }
 }
 
-/// None if the bytes are no message.
+/// The fields of a message; `None` if the bytes are not one.
 fn fields(message: &[u8]) -> Option<Vec<Field>> {
     let (mut fields, mut rest) = (Vec::new(), message);
     while !rest.is_empty() {

@@ -1,9 +1,9 @@
-//! Stored calls as they were read, and the row changes that send, move and remove them.
+//! Durable calls as read from storage, and the row changes that send, move and remove them.
 //!
-//! A change that depends on a call that was read must fail if anyone else has changed that call since. A storage can
-//! only check that a key exists, so each change of a call removes a key: the call's own in an inbox, and its `D` key in
-//! the schedule. A call that is rewritten moves to another such key. A turn that cancels or replaces a scheduled call
-//! does so whatever is stored, and is fenced only by the version of the grain's record.
+//! A change that depends on a read must fail if the call was modified since. A storage backend can only check that a
+//! key exists, so each change of a call removes a key: the call's own key in an inbox, or its `D` key in the schedule.
+//! A rewritten call moves to a new such key. A turn that cancels or replaces a scheduled call does so unconditionally,
+//! and is fenced only by the version of the grain's record.
 
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry as MapEntry;
@@ -27,21 +27,21 @@ pub struct Entry {
     pub key: Bytes,
     /// The value of its row.
     pub call: StoredCall,
-    /// Version 0.1.1 has left an attempt marker behind it.
+    /// The call is followed by an attempt marker that version 0.1.1 wrote.
     pub(super) has_marker: bool,
 }
 
-/// What a durable call is waiting for.
+/// The status of a durable call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DurableCallStatus {
-    /// It can run as soon as its grain gets to it.
+    /// The call is ready to run.
     Waiting,
-    /// Its method has failed, or a process has died while running it. It will be retried.
+    /// Its method failed, or a process crashed while running it. It will be retried.
     Failing,
-    /// Its time has not come yet.
+    /// The call is not due yet.
     Scheduled,
-    /// Its grain has rejected it. It is a dead letter, and stays until it is retried or removed.
+    /// A dead letter: its grain rejected it. It is kept until it is retried or removed.
     Refused,
 }
 
@@ -51,7 +51,7 @@ pub(super) enum Row {
     Call(Entry),
     /// An attempt marker without its call, or a row that belongs to no grain.
     Orphan(Bytes),
-    /// A value that is no call, with the grain in its key.
+    /// A value that does not decode as a call, with the grain from its key.
     Malformed(Bytes, Bytes, ClusterIdentity),
 }
 
@@ -59,9 +59,9 @@ pub(super) enum Row {
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub(super) rows: BTreeMap<Bytes, RowChange>,
-    /// Calls for inboxes, in their order, by the prefix of the inbox.
+    /// Calls to append, in order, each with the key prefix of its inbox.
     pub(super) appended: Vec<(Bytes, Bytes)>,
-    /// By `S` key.
+    /// Keyed by `S` key.
     pub(super) schedule: BTreeMap<Bytes, ScheduleChange>,
     /// The size of the keys and values.
     pub(super) bytes: usize,
@@ -75,12 +75,12 @@ pub(super) struct ScheduleChange {
     pub(super) cancels: Option<String>,
 }
 
-/// What the storage has under an `S` key.
+/// The stored content of an `S` key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stored {
-    /// It has to be read before the commit, to find its `D` row.
+    /// Must be read before the commit, to find its `D` row.
     Unknown,
-    /// A call with this time, or none. It is overwritten in any case.
+    /// A call with this time, or none. It is overwritten unconditionally.
     Read(Option<u64>),
     /// A call with this time, on which the commit depends.
     Taken(u64),
@@ -92,7 +92,7 @@ impl Entry {
         Row::all(rows).filter_map(|row| if let Row::Call(entry) = row { Some(entry) } else { None })
     }
 
-    /// What it is waiting for.
+    /// The status of the call at time `now`.
     #[must_use]
     pub fn status(&self, now: u64) -> DurableCallStatus {
         if Table::DeadLetters.has(&self.key) {
@@ -106,7 +106,7 @@ impl Entry {
         }
     }
 
-    /// The changes that discard the call, for an operator.
+    /// The changes for an operator's command to discard the call.
     #[must_use]
     pub fn discard(&self) -> Vec<(Bytes, RowChange)> {
         let mut changes = Changes::default();
@@ -114,7 +114,7 @@ impl Entry {
         changes.take_rows()
     }
 
-    /// The changes that let the call run now, for an operator. A dead letter starts over at the end of its inbox.
+    /// The changes for an operator's command to run the call now. A dead letter restarts at the end of its inbox.
     #[must_use]
     pub fn retry(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let (mut changes, call) = (Changes::default(), self.call.clone());
@@ -199,7 +199,7 @@ impl Changes {
         }
     }
 
-    /// Replaces a call without letting another one pass it, and returns it as it will be stored.
+    /// Replaces a call, keeping its position, and returns it as it will be stored.
     pub(super) fn rewrite(&mut self, entry: &Entry, mut call: StoredCall) -> Entry {
         self.remove(entry);
         let key = if entry.is_scheduled() {
@@ -214,7 +214,7 @@ impl Changes {
         Entry { key, call, has_marker: false }
     }
 
-    /// Moves a value that is no call to the dead letters, as the message of a call without a method.
+    /// Moves a malformed value to the dead letters, as the message of a call without a method.
     pub(super) fn quarantine(&mut self, key: Bytes, value: Bytes, grain: &ClusterIdentity, now: u64) -> StoredCall {
         let id = u128::from_be_bytes(super::format::hash_128(&[&key]));
         let refusal = format!("the stored row {} is not a call", key.escape_ascii());
@@ -224,7 +224,7 @@ impl Changes {
         call
     }
 
-    /// The grains that calls are sent to, each once.
+    /// The distinct targets of the appended calls.
     pub(super) fn targets(&self) -> Vec<ClusterIdentity> {
         let mut inboxes: Vec<_> = self.appended.iter().map(|(inbox, _)| inbox).collect();
         inboxes.sort_unstable();
@@ -232,7 +232,7 @@ impl Changes {
         inboxes.into_iter().filter_map(|inbox| Some(keys::parse(inbox)?.0)).collect()
     }
 
-    /// The changes for the storage. No part of the schedule may be [`Stored::Unknown`].
+    /// The row changes to commit. No part of the schedule may be [`Stored::Unknown`].
     pub(super) fn to_rows(&self) -> Vec<(Bytes, RowChange)> {
         let mut rows = self.rows.clone();
         for (key, change) in &self.schedule {
@@ -246,7 +246,7 @@ impl Changes {
         take(self).to_rows()
     }
 
-    /// A later change of the same call keeps what the first one knows about the storage.
+    /// A later change of the same call keeps the first change's knowledge of the stored row.
     fn change_schedule(&mut self, key: Bytes, change: ScheduleChange) {
         match self.schedule.entry(key) {
             MapEntry::Vacant(place) => drop(place.insert(change)),
@@ -284,7 +284,7 @@ pub(super) fn due_row(call: &StoredCall) -> RowChange {
     RowChange::Set(encoded(&call.sequence.unwrap_or_default()))
 }
 
-/// The time to which a due call moves when it is rewritten: just before its own, so that it stays the first.
+/// The new time of a due call that is rewritten: just before the old one, so that it stays first.
 const fn another_time(time: u64) -> u64 {
     if time == 0 { 1 } else { time - 1 }
 }

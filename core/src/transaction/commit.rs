@@ -1,4 +1,4 @@
-//! What a storage backend is asked to change.
+//! The changes that a storage backend commits.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use gristmill_messages::ClusterIdentity;
 /// Keys and values, as a scan returns them.
 pub type Rows = Vec<(Bytes, Bytes)>;
 
-/// What is stored of a grain.
+/// The persisted state of a grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// Changes with each write. Below 2^63, so that it fits a `BIGINT`.
@@ -24,18 +24,18 @@ pub struct Record {
 pub struct StateChange {
     /// The grain that the record belongs to.
     pub grain: ClusterIdentity,
-    /// The version that has to be stored, or `None` if there has to be no record. Otherwise the commit is refused.
+    /// The expected stored version, or `None` if no record may exist. On a mismatch the commit is rejected.
     pub old: Option<u64>,
-    /// What takes its place.
+    /// The new state.
     pub new: NewState,
 }
 
-/// What a [`StateChange`] leaves behind.
+/// The result of a [`StateChange`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewState {
     /// This record.
     Record(Record),
-    /// The old record with this version. There is an old one.
+    /// The existing record, with this new version. Only used if a record exists.
     Version(u64),
     /// No record.
     Nothing,
@@ -44,21 +44,21 @@ pub enum NewState {
 /// A change of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowChange {
-    /// A new row. The commit is refused if there is one with this key.
+    /// Inserts a row. The commit is rejected if the key exists.
     Add(Bytes),
-    /// A new row, whose key continues with 8 bytes: a number, the most significant byte first. It is greater than that
-    /// of each row that was appended before, anywhere in the storage, and never comes back. Of several in one commit,
-    /// a later one has a greater number.
+    /// Inserts a row whose key is extended by an 8-byte big-endian sequence number. The number is greater than that of
+    /// every row appended earlier, anywhere in the storage, and is never reused. Within one commit, later appends get
+    /// greater numbers.
     Append(Bytes),
-    /// Takes the row away. The commit is refused if there is none.
+    /// Deletes the row. The commit is rejected if it does not exist.
     Remove,
-    /// This row, whatever there was.
+    /// Inserts or overwrites the row (an upsert).
     Set(Bytes),
-    /// No row, whatever there was.
+    /// Deletes the row if it exists.
     Clear,
 }
 
-/// In which order rows are read.
+/// The order in which rows are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// The lowest key first.
@@ -67,18 +67,18 @@ pub enum Order {
     Descending,
 }
 
-/// The changes of one commit. `S` is an SQL statement of the user.
+/// The changes of one commit. `S` is a user's SQL statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write<S> {
     /// The record, with the version that it must have.
     pub state: Option<StateChange>,
     /// No key occurs twice, except with [`RowChange::Append`].
     pub rows: Vec<(Bytes, RowChange)>,
-    /// These run last, in their order.
+    /// Executed last, in order.
     pub statements: Vec<S>,
 }
 
-/// The state that a turn leaves. The commit gives it a version.
+/// The state after a turn. The commit assigns its version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewData {
     /// An encoded state.

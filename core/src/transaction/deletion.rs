@@ -19,7 +19,7 @@ pub(super) const PAGE: usize = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Deletion {
-    /// What has not been read yet.
+    /// The key ranges that remain to be read.
     pub(super) ranges: Vec<Range<Bytes>>,
 }
 
@@ -49,11 +49,11 @@ impl Deletion {
         for (key, value) in rows {
             let is_foreign =
                 Table::Due.has(&key) && !keys::parse_due(&key).is_some_and(|(_, of)| schedule.contains(&of));
-            // The call that deletes the grain is removed already.
+            // The call that deletes the grain is already removed.
             if is_foreign || changes.rows.contains_key(&key) || changes.schedule.contains_key(&key) {
                 continue;
             }
-            // A call that someone moves meanwhile, to a key that was not read, has to fail the commit.
+            // The commit must fail if a call is concurrently moved to a key that was not read.
             let can_move =
                 Table::Due.has(&key) || !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
             changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
@@ -67,7 +67,7 @@ impl Deletion {
     }
 }
 
-/// A call that the grain has scheduled is cancelled instead. One that is retried has its own id in its key.
+/// A call that the grain scheduled itself is cancelled instead. A retried call is recognised by its own id in its key.
 fn needs_fallback(entry: &Entry, grain: &ClusterIdentity) -> bool {
     let was_received = !entry.is_scheduled() || entry.key.ends_with(&entry.call.id);
     was_received && entry.call.or.as_ref().is_some_and(|or| !or.is_for(grain))

@@ -33,10 +33,10 @@ pub struct StoredCall {
     /// The time for which it was scheduled; 0 if it was not.
     #[prost(uint64, tag = "7")]
     pub due: u64,
-    /// How often its method has failed.
+    /// The number of times its method has failed.
     #[prost(uint32, tag = "8")]
     pub failures: u32,
-    /// How often a process has died while it ran this call.
+    /// The number of times a process crashed while running this call.
     #[prost(uint32, tag = "9")]
     pub deaths: u32,
     /// The fallback, which is sent if this call is rejected.
@@ -54,16 +54,16 @@ pub struct StoredCall {
     /// The W3C `traceparent` of the sender; may be empty.
     #[prost(string, tag = "14")]
     pub traceparent: String,
-    /// None in rows that version 0.1.1 has written or rewritten. The same holds for the fields below.
+    /// The sending grain. It and the fields below are absent in rows that version 0.1.1 wrote or rewrote.
     #[prost(message, optional, tag = "16")]
     pub sender: Option<ClusterIdentity>,
     /// The error of the last attempt.
     #[prost(string, tag = "17")]
     pub last_error: String,
-    /// The attempt marker: the id of the member that has begun to run the call. Empty if there is none.
+    /// The attempt marker: the id of the member that started running the call. Empty if there is none.
     #[prost(bytes = "bytes", tag = "18")]
     pub running_on: Bytes,
-    /// The end of the backoff after a process has died.
+    /// The end of the backoff after a process crash.
     #[prost(uint64, tag = "19")]
     pub paused_until: u64,
     /// In the schedule, its order among calls with the same time.
@@ -94,7 +94,7 @@ pub struct Sequence {
     /// The epoch of the activation.
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
-    /// Counts within the activation.
+    /// A counter within the activation.
     #[prost(uint64, tag = "2")]
     pub number: u64,
 }
@@ -125,7 +125,7 @@ pub struct StoredAnswer {
     pub details: BTreeMap<String, String>,
 }
 
-/// A wake. The grain scans its schedule if calls are listed, and otherwise its inbox.
+/// A wake-up message. The grain scans its schedule if calls are listed, and otherwise its inbox.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Due {
     /// Some of the grain's `D` rows that are due.

@@ -1,7 +1,8 @@
-//! Calls with an idempotency key. The commit of such a call adds its answer, which duplicates get.
+//! Calls with an idempotency key. The commit of such a call stores its answer, which is returned to duplicates.
 //!
-//! A keyed call keeps its position in the mailbox while its answer is looked up, so that no later call passes it. One
-//! lookup covers all keyed calls in the mailbox. A lookup only saves work: the commit fails if the key has an answer.
+//! A keyed call keeps its position in the mailbox during the lookup of its answer, so that no later call overtakes it.
+//! One lookup covers all keyed calls in the mailbox. The lookup is only an optimisation: the commit fails if the key
+//! already has an answer.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,10 +20,10 @@ use super::format::{StoredAnswer, encoded, hash_128};
 use super::interface::{Outcome, Rejection, Verdict};
 use super::keys::{self, Table};
 
-/// The length of a key together with its method. A much longer row key would not fit into an index of PostgreSQL.
+/// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
 pub const MAX_KEY_BYTES: usize = 1_000;
 
-/// An idempotency key, with the call that it was given for.
+/// An idempotency key, with the hash of its call's message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdempotencyKey {
     /// The key of the answer's row.
@@ -40,7 +41,7 @@ pub(super) struct Lookups {
 }
 
 impl IdempotencyKey {
-    /// None if the key is too long.
+    /// Returns `None` if the key is too long.
     #[must_use]
     pub fn new(grain: &ClusterIdentity, method: &str, key: &str, message: &[u8]) -> Option<Self> {
         (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
@@ -106,14 +107,14 @@ impl Lookups {
         }
     }
 
-    /// The stored answer, or that there is none. The latter is used once, since the call then adds an answer.
+    /// Takes a lookup result. A miss is valid only once, because the call then stores an answer.
     pub(super) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
         let (answer, calls) = self.found.remove(&key.row)?;
         if answer.is_some() && calls > 1 {
             self.found.insert(key.row.clone(), (answer.clone(), calls - 1));
         }
         if self.found.is_empty() {
-            // Frees the last node.
+            // Free the map's last node.
             self.found = BTreeMap::new();
         }
         Some(answer)

@@ -1,7 +1,7 @@
 //! The inputs, effects and events of a [`Machine`](super::Machine).
 //!
-//! `C` is a caller that waits for a reply, `S` an SQL statement, and `E` an error of the storage. The machine only
-//! passes them on.
+//! `C` is a caller that waits for a reply, `S` an SQL statement, and `E` a storage error. The machine treats them as
+//! opaque.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::format::{Due, StoredAnswer, StoredCall};
 use super::idempotency::IdempotencyKey;
 use super::turn::Transaction;
 
-/// What a machine may know of the world while it handles an input.
+/// The external state that a machine may read while it handles an input.
 #[derive(Clone, Copy)]
 pub struct Environment<'a> {
     /// The wall clock, in milliseconds since 1970.
@@ -27,12 +27,12 @@ pub struct Environment<'a> {
     pub is_alive: &'a dyn Fn(MemberId) -> bool,
 }
 
-/// What has happened to an activation.
+/// An input to the machine of an activation.
 #[derive(Debug)]
 pub enum Input<C, S, E> {
-    /// The grain has been told to look for durable calls.
+    /// The grain was notified to check for durable calls.
     Wake(Due),
-    /// The time of [`Effect::SetTimer`] has passed.
+    /// The timer of [`Effect::SetTimer`] has fired.
     Timer,
     /// The ticket of [`Effect::Enqueue`] is first in the mailbox. It stays there as long as the answer is
     /// [`Effect::RunTurn`] or [`Effect::Pause`].
@@ -42,9 +42,9 @@ pub enum Input<C, S, E> {
     LookUp(Vec<IdempotencyKey>),
     /// A call with an idempotency key is first in the mailbox.
     KeyedCall(IdempotencyKey, C),
-    /// A method has ended. A turn that is not transactional has no transaction.
+    /// A method has finished. A non-transactional turn has no transaction.
     TurnEnded(C, Outcome, Option<Box<Transaction<S>>>),
-    /// A turn that is not transactional waits until this state and these index entries are stored.
+    /// A non-transactional turn waits until this state and these index entries are stored.
     Save(C, NewData, Vec<(Bytes, RowChange)>),
     /// The answer to [`Effect::Flush`].
     Flush,
@@ -54,38 +54,38 @@ pub enum Input<C, S, E> {
     Scanned(Scan, Result<Rows, E>),
     /// The version of the grain's record, if it has one.
     Loaded(Load, Result<Option<u64>, E>),
-    /// The activation ends. Turns that have ended are still committed, and attempt markers are removed.
+    /// The grain is deactivating. Finished turns are still committed, and attempt markers are removed.
     Close,
-    /// As `Close`, but the process ends too, so that attempt markers stay.
+    /// Like `Close`, but the process is exiting too, so attempt markers stay.
     Abort,
 }
 
-/// How a method has ended.
+/// The outcome of a method.
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// With a reply.
+    /// It returned a reply.
     Returned {
         /// The name of the message.
         name: String,
         /// Its bytes.
         data: Payload,
     },
-    /// With an error that is final.
+    /// It returned a permanent error.
     Rejected(Rejection),
-    /// With another error, a panic or a timeout.
+    /// It returned another error, panicked or timed out.
     Failed(String),
-    /// With an error, after the storage had failed to read. This does not count as an attempt.
+    /// It returned an error after a failed storage read. This does not count as an attempt.
     Interrupted,
 }
 
-/// An error with which a grain would answer again.
+/// A permanent error, which the grain would return again on a retry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rejection {
-    /// The code as it is sent.
+    /// The error code, as on the wire.
     pub code: String,
-    /// The text for people.
+    /// The human-readable message.
     pub message: String,
-    /// The details for programs.
+    /// The machine-readable details.
     pub details: BTreeMap<String, String>,
 }
 
@@ -96,13 +96,13 @@ pub enum CommitError<E> {
     Conflict(E),
     /// Nothing was stored.
     NotStored(E),
-    /// It may have been stored, or may still be.
+    /// The commit may have been applied, or may still be.
     Unknown(E),
-    /// The database has rejected a statement of the user. Nothing was stored, and the turn has this outcome instead.
+    /// The database rejected a user's statement. Nothing was stored, and the turn has this outcome instead.
     Statement(E, Outcome),
 }
 
-/// The purpose of a scan. One of each is in flight at most.
+/// The purpose of a scan. At most one of each is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scan {
     /// The next calls of the inbox.
@@ -121,18 +121,18 @@ pub enum Load {
     /// The grain reads its state: see [`Machine::begin_load`](super::Machine::begin_load). The number counts the
     /// commits before the load.
     Grain(u64),
-    /// Whether the activation is stale. The number is the same.
+    /// Checks whether the activation is stale. The number is as for `Grain`.
     Check(u64),
-    /// Whether a save with an unknown outcome was stored.
+    /// Determines whether a save with an unknown outcome was applied.
     Resolve,
 }
 
-/// What the driver has to do.
+/// An action for the driver to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect<C, S, E> {
     /// Lets the turns run that are ready, so that they share a commit, and then answers with [`Input::Flush`].
     Flush,
-    /// Stores all changes or none.
+    /// Stores all changes atomically.
     Commit(Write<S>),
     /// Reads the first rows of each range, up to a limit for each, in ascending order.
     Scan(Scan, Vec<Range<Bytes>>, usize),
@@ -148,21 +148,21 @@ pub enum Effect<C, S, E> {
     RunKeyed(C),
     /// Answers a caller.
     Reply(C, Verdict<E>),
-    /// Answers with [`Input::Timer`] after so many milliseconds.
+    /// Delivers [`Input::Timer`] after this many milliseconds.
     SetTimer(u64),
-    /// Tells a grain to scan its inbox. The message may be lost.
+    /// Notifies a grain to scan its inbox. The message may be lost.
     WakeGrain(ClusterIdentity),
     /// Before the next turn, waits until the machine is [settled](super::Machine::is_settled) and creates the grain
     /// again: its memory has changes that were rolled back.
     Reload,
-    /// Ends the activation, without `on_deactivate`.
+    /// Deactivates the grain, without calling `on_deactivate`.
     Deactivate,
 }
 
-/// What a caller is told.
+/// The result reported to a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict<E> {
-    /// The result of its own turn or save stands.
+    /// The result of its own turn or save is final.
     Confirmed,
     /// Its idempotency key has this answer.
     Duplicate(Box<StoredAnswer>),
@@ -170,28 +170,28 @@ pub enum Verdict<E> {
     KeyReused,
     /// The storage has failed with this error.
     Failed(E),
-    /// Nothing of the call was stored, since the activation is stale or has lost an earlier commit.
+    /// Nothing of the call was stored, because the activation is stale or an earlier commit failed.
     Aborted,
 }
 
-/// What an activation reports.
+/// An event emitted by the machine of an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event<E> {
-    /// A commit has stored this about a call.
+    /// A commit changed the status of a durable call.
     Call(CallEvent),
-    /// A commit has failed, and the activation ends.
+    /// A commit failed, and the grain is deactivated.
     CommitFailed(E),
-    /// Another version of the record was found, and the activation ends.
+    /// Another version of the record was found, and the grain is deactivated.
     FoundStale,
     /// Durable calls could not be read, and wait for the next wake.
     ScanFailed(E),
 }
 
-/// What has become of a durable call. It is reported when it is stored.
+/// A status change of a durable call, reported once it is committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)] // the fields describe the call
 pub enum CallEvent {
-    /// It has failed, and is retried after so many milliseconds.
+    /// The call failed, and is retried after `backoff` milliseconds.
     Retried { target: ClusterIdentity, method: String, error: String, backoff: u64 },
     /// It was rejected or has expired, and its fallback is sent.
     FellBack { target: ClusterIdentity, method: String, error: String },

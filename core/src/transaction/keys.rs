@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `Q` slot, grain, number | [`StoredCall`](super::StoredCall): the inbox of a grain |
 //! | the same, then 2 and a revision of 4 bytes | the same call after it was rewritten |
-//! | `S` slot, grain, id | [`StoredCall`](super::StoredCall): what a grain has scheduled, or will retry |
+//! | `S` slot, grain, id | [`StoredCall`](super::StoredCall): a call that a grain has scheduled, or will retry |
 //! | `D` slot, time, grain, id | the order among equal times: the `S` rows of a slot by time |
 //! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](super::StoredAnswer) |
 //! | `R` slot, grain, id of the call | [`StoredCall`](super::StoredCall): a dead letter |
@@ -12,8 +12,8 @@
 //! | `I` … | an index entry |
 //! | a `Q` or `S` key, then 1 | empty: an attempt marker, which only version 0.1.1 writes |
 //!
-//! A grain is its kind and its name. Each name ends with a zero byte, which no name contains. Numbers and times have 8
-//! bytes, big-endian, and ids 16.
+//! A grain is encoded as its kind and its name. Each name ends with a zero byte, which no name contains. Numbers and
+//! times have 8 bytes, big-endian; ids have 16.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -114,7 +114,7 @@ pub fn due_until(slot: u8, time: u64) -> Range<Bytes> {
     start..end
 }
 
-/// The grain in a key of a [`Table`] other than `Due`, and what follows it. None if it is no valid grain.
+/// Splits a key of a [`Table`] other than `Due` into the grain and the rest. `None` if the grain is invalid.
 #[must_use]
 pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
     let mut parts = key.get(2..)?.splitn(3, |byte| *byte == 0);
@@ -135,7 +135,7 @@ pub(super) fn next_revision(key: &[u8]) -> Bytes {
     [call, &[2], &revision.wrapping_add(1).to_be_bytes()].concat().into()
 }
 
-/// The attempt marker that version 0.1.1 puts behind a call.
+/// The key of the attempt marker that version 0.1.1 writes after a call.
 #[must_use]
 pub fn marker(call: &[u8]) -> Bytes {
     [call, &[1]].concat().into()

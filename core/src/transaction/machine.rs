@@ -26,15 +26,15 @@ use crate::Outbox;
 /// The outbox of a [`Machine`].
 pub type Out<C, S, E> = Outbox<Effect<C, S, E>, Event<E>>;
 
-/// A caller, and what it is told if nothing fails.
+/// A caller, and its result if nothing fails.
 type Waiter<C, E> = (C, Verdict<E>);
 
-/// Decides what an activation stores and when, which durable calls it runs, and what its callers are told.
+/// Decides what an activation commits and when, which durable calls it runs, and what its callers receive.
 ///
-/// The next turn may begin before the last one is stored. If a commit fails, the activation ends, and nothing that has
-/// run on top of that commit is stored or confirmed.
+/// Commits are pipelined: the next turn may begin before the last one is stored. If a commit fails, the grain is
+/// deactivated, and nothing that ran on top of that commit is stored or confirmed.
 ///
-/// `C` is a caller, `S` an SQL statement, and `E` an error of the storage.
+/// `C` is a caller, `S` an SQL statement, and `E` a storage error.
 #[derive(Debug)]
 pub struct Machine<C, S, E> {
     grain: Arc<ClusterIdentity>,
@@ -44,28 +44,28 @@ pub struct Machine<C, S, E> {
     pipeline: Pipeline<Waiter<C, E>, S>,
     /// The error of a save whose outcome is being resolved.
     unresolved: Option<Box<E>>,
-    /// What has begun the running turn.
+    /// The cause of the running turn.
     running: Option<Box<Cause>>,
     /// A save of the running turn has finished, so that earlier commits have too.
     has_saved: bool,
-    /// The memory of the grain is not what is stored.
+    /// The grain's in-memory state differs from the stored state.
     is_void: bool,
     lookups: Lookups,
     /// None unless a check of the version is in flight.
     checks: Option<Box<Checks<C, E>>>,
-    /// For the next call that the grain schedules.
+    /// The sequence of the next call that the grain schedules.
     sequence: Sequence,
     /// None until the first wake.
     calls: Option<Box<Calls>>,
 }
 
-/// Only ever moves down this list.
+/// Transitions only go down this list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
     Open,
-    /// No turn begins, but those that have ended are committed.
+    /// No new turn begins, but finished turns are committed.
     Closed,
-    /// Only attempt markers are still removed.
+    /// Nothing is committed except the removal of attempt markers.
     Broken,
 }
 
@@ -73,7 +73,7 @@ enum Status {
 #[derive(Debug)]
 struct Checks<C, E> {
     in_flight: Vec<Waiter<C, E>>,
-    /// These have found their answer after that check began.
+    /// Duplicates whose answer was found after that check began.
     next: Vec<Waiter<C, E>>,
 }
 
@@ -83,7 +83,7 @@ struct Calls {
     inbox: Inbox,
     schedule: Schedule,
     has_ticket: bool,
-    /// Since when the ticket has been first in the mailbox.
+    /// When the ticket became first in the mailbox.
     slice: Option<u64>,
 }
 
@@ -108,13 +108,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn handle(&mut self, environment: Environment<'_>, input: Input<C, S, E>, out: &mut Out<C, S, E>) {
         let now = environment.now;
         match input {
             Input::Wake(due) if self.is_open() => {
                 let calls = self.calls.get_or_insert_default();
-                // The sweeper sends a wake of its own for the inbox.
+                // The sweeper sends a separate wake for the inbox.
                 calls.inbox.has_more |= due.calls.is_empty();
                 calls.schedule.wake(&self.grain, due.calls);
             }
@@ -168,7 +168,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.pipeline.is_full()
     }
 
-    /// Whether the grain has loaded the version of its record. It must, before it reads rows or tables.
+    /// Whether the grain has loaded the version of its record, which it must do before it reads rows or tables.
     #[must_use]
     pub const fn knows_version(&self) -> bool {
         self.version.is_known()
@@ -195,7 +195,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         is_done
     }
 
-    /// The row changes that are not known to be stored, the oldest first.
+    /// The row changes that are not known to be stored, oldest first.
     pub fn pending_rows(&self) -> impl Iterator<Item = &BTreeMap<Bytes, RowChange>> {
         self.pipeline.batches().map(|batch| &batch.changes.rows)
     }
@@ -205,7 +205,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.pipeline.batches().take(1).flat_map(|batch| &batch.waiters).map(|(caller, _)| caller)
     }
 
-    /// Whether the commit in flight is a [save](Input::Save), which needs no transactions of the storage.
+    /// Whether the commit in flight is a [save](Input::Save), which does not need a transactional backend.
     #[must_use]
     pub fn is_saving(&self) -> bool {
         self.pipeline.batches().next().is_some_and(|batch| batch.kind == Kind::Save)
@@ -217,7 +217,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.pipeline.waiters().chain(duplicates).map(|(caller, _)| caller)
     }
 
-    /// Starts whatever can start.
+    /// Starts all work that is ready.
     fn advance(&mut self, now: u64, out: &mut Out<C, S, E>) {
         self.discard_batches(out);
         if self.is_open() {
@@ -304,7 +304,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Answers these callers after a load, which begins after this call, has shown that the activation is not stale.
+    /// Answers these callers once a load that starts after this call has shown that the activation is not stale.
     fn check(&mut self, waiters: Vec<Waiter<C, E>>, out: &mut Out<C, S, E>) {
         match &mut self.checks {
             Some(checks) => checks.next.extend(waiters),
@@ -315,7 +315,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Ends the activation. It commits nothing more.
+    /// Deactivates the grain and prevents further commits.
     fn shut(&mut self, out: &mut Out<C, S, E>) {
         if replace(&mut self.status, Status::Broken) != Status::Broken {
             out.effect(Effect::Deactivate);

@@ -1,4 +1,4 @@
-//! Group commit: the changes of an activation that are not known to be stored, in their order.
+//! Group commit: the ordered changes of an activation that are not known to be stored.
 //!
 //! One commit is in flight at a time. Turns that end meanwhile form the next batch, so that a busy grain waits neither
 //! for the disk nor for the network.
@@ -32,12 +32,12 @@ pub(super) struct Pipeline<W, S> {
     stored: u64,
 }
 
-/// What happens to the first batch. The phases follow each other in this order, and some are skipped.
+/// The phase of the first batch. Phases occur in this order, and some may be skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Nothing is in flight.
     Idle,
-    /// It still takes turns.
+    /// The batch still accepts turns.
     Flushing,
     /// Rows that it replaces are being read.
     Preparing,
@@ -54,10 +54,10 @@ pub(super) struct Batch<W, S> {
     /// The grain needs a record even if it has saved no state.
     pub(super) needs_record: bool,
     pub(super) deletion: Option<Box<Deletion>>,
-    /// It has changes on which the replies of later turns depend.
+    /// The batch has changes on which the replies of later turns depend.
     pub(super) has_turn: bool,
     pub(super) waiters: Vec<W>,
-    /// Reported once it is stored.
+    /// Emitted once the batch is stored.
     pub(super) events: Vec<CallEvent>,
 }
 
@@ -65,15 +65,15 @@ pub(super) struct Batch<W, S> {
 pub(super) enum Kind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
-    /// One turn with SQL or a deletion, and what has begun it. The database may reject it without failing others.
+    /// One turn with SQL or a deletion, and its cause. The database may reject it without failing other turns.
     Exclusive(Option<Box<Cause>>),
     /// A save outside of a transaction. The activation survives its failure, unless it is stale.
     Save,
-    /// Removes an attempt marker of an activation that ends. It does not depend on the state.
+    /// Removes an attempt marker during deactivation. It does not depend on the state.
     Release,
 }
 
-/// What has begun a turn, other than an ordinary call.
+/// The cause of a turn, other than an ordinary call.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Durable(Box<Entry>),
@@ -89,7 +89,7 @@ impl<W, S> Pipeline<W, S> {
         self.batches.is_empty()
     }
 
-    /// Whether so much waits that the grain has to wait too.
+    /// Whether the pipeline is full, so that the grain has to wait (backpressure).
     pub(super) fn is_full(&self) -> bool {
         let turns: usize = self.batches.iter().map(|batch| batch.waiters.len()).sum();
         turns >= MAX_TURNS || self.batches.back().is_some_and(|last| last.changes.bytes >= MAX_BYTES)
@@ -146,7 +146,7 @@ impl<W, S> Pipeline<W, S> {
         self.batches.iter().rev().find_map(|batch| batch.changes.rows.get(key))
     }
 
-    /// The oldest first.
+    /// The batches, oldest first.
     pub(super) fn batches(&self) -> impl Iterator<Item = &Batch<W, S>> {
         self.batches.iter()
     }

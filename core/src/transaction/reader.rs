@@ -1,12 +1,12 @@
-//! Hands the durable calls of an inbox or a schedule to the grain in their order, and detects poison messages.
+//! Delivers the durable calls of an inbox or a schedule to the grain in order, and detects poison messages.
 //!
-//! Calls are read in pages, and the next page only when the last one is stored. The first page of an activation has one
-//! call, and each further one twice as many.
+//! Calls are read in pages, and the next page only once the previous one is committed. An activation's first page has
+//! one call, and each further page twice as many.
 //!
-//! A poison message kills its process, for example by exhausting its memory, so it cannot record its own failure. A
-//! suspect call is therefore marked with the id of the member, in a commit just before its turn. If a later activation
-//! finds the marker of a member that is gone, that counts as a death. The call keeps its position until it has caused
-//! [`MAX_DEATHS`]. An activation that ends while its process lives removes its markers.
+//! A poison message crashes its process, for example by exhausting memory, so it cannot record its own failure. A
+//! suspect call is therefore marked with the member's id, in a commit just before its turn. If a later activation finds
+//! the marker of a member that is gone, that counts as a crash (a *death*). The call keeps its position until it has
+//! caused [`MAX_DEATHS`]. A grain that deactivates normally removes its markers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -22,10 +22,10 @@ use super::interface::Environment;
 use super::pipeline::{Batch, Kind, Pipeline};
 use super::retry::{self, MAX_DEATHS};
 
-/// The number of calls in a page, at most.
+/// The maximum number of calls in a page.
 pub const MAX_WINDOW: usize = 128;
 
-/// The first call of an activation is suspect if it has waited this long: it may have killed the last process.
+/// The first call of an activation is suspect if it has waited this long, because it may have crashed the last process.
 const SUSPECT_AGE: u64 = 1_000;
 
 const DEATH: &str = "its process has ended while it was handled";
@@ -34,7 +34,7 @@ const DEATH: &str = "its process has ended while it was handled";
 pub(super) struct Reader {
     /// The number of pages that were read.
     pages: u32,
-    /// A call has run without killing the process.
+    /// A call has run without crashing the process.
     pub(super) has_run: bool,
     ready: VecDeque<Entry>,
     is_running: bool,
@@ -100,7 +100,7 @@ impl Reader {
         batch
     }
 
-    /// Takes a page, and returns the calls that have to be read again. None if they wait for the end of a backoff.
+    /// Accepts a page, and returns the calls that have to be read again; `None` if they are waiting for a backoff.
     pub(super) fn admit<W, S>(
         &mut self,
         mut page: Vec<Entry>,
@@ -126,7 +126,7 @@ impl Reader {
         }
     }
 
-    /// Does not run a call, which a turn has cancelled or scheduled again.
+    /// Skips a call that a turn has cancelled or rescheduled.
     pub(super) fn forget(&mut self, key: &Bytes) {
         self.ready.retain(|entry| entry.key != key);
     }
@@ -149,7 +149,7 @@ impl Reader {
         }
     }
 
-    /// False if the call waits for the end of a backoff.
+    /// Returns false if the call is waiting for a backoff.
     fn admit_suspect<W, S>(
         &mut self,
         entry: &Entry,
@@ -158,7 +158,7 @@ impl Reader {
         pipeline: &mut Pipeline<W, S>,
     ) -> bool {
         let mut call = entry.call.clone();
-        // A later end was computed by a clock that is ahead.
+        // Ignore a later `paused_until`, which comes from a clock that is ahead.
         if (now + 1..=now + pause(&call)).contains(&call.paused_until) {
             return false;
         }
@@ -183,7 +183,7 @@ impl Reader {
     }
 }
 
-/// The backoff after a death. The jitter separates a poison message from calls that have run concurrently with it.
+/// The backoff after a crash. The jitter separates a poison message from calls that ran concurrently with it.
 fn pause(call: &StoredCall) -> u64 {
     let backoff = retry::backoff(call.deaths.saturating_sub(1));
     backoff + backoff * u64::from(call.id.last().copied().unwrap_or_default()) / 256

@@ -1,4 +1,4 @@
-//! What becomes of a durable call that did not succeed: a retry with backoff, its fallback, or a dead letter.
+//! Handles an unsuccessful durable call: a retry with backoff, its fallback, or a dead letter.
 
 use alloc::string::String;
 
@@ -8,7 +8,7 @@ use super::format::{Sequence, StoredCall, encoded};
 use super::interface::CallEvent;
 use super::keys::Table;
 
-/// The number of recorded deaths after which a call is rejected. Attempts without a marker are not recorded.
+/// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
 pub const MAX_DEATHS: u32 = 8;
 
 /// The backoff after the first failure. It doubles with each one.
@@ -19,7 +19,7 @@ const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
 /// How long a call with a fallback is tried.
 const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
 
-/// The length at which an error is cut off in a call that is retried.
+/// The length to which the stored error of a retried call is truncated.
 const MAX_ERROR_BYTES: usize = 1_000;
 
 pub(super) fn backoff(failures: u32) -> u64 {
@@ -31,7 +31,7 @@ pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
     call.or.is_some() && time.saturating_sub(call.waits_since()) > FALLBACK_TIMEOUT
 }
 
-/// Moves a call whose method has failed to the schedule of its target, so that later calls pass it.
+/// Moves a failed call to the schedule of its target, so that it does not block later calls.
 pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64, sequence: Sequence) -> CallEvent {
     if is_expired(&entry.call, now) {
         return reject(changes, entry, error, now);

@@ -1,8 +1,8 @@
 //! Reads the scheduled calls of a grain that are due, by time and then in the order in which they were scheduled.
 //!
-//! A wake names only some of them, so the grain lists all itself. They are both among its own `S` rows and among the
-//! due `D` rows of its slot, and either range may be long. The two are scanned in turn until one ends, which costs at
-//! most a small multiple of the shorter one. The calls are then read by key, a page at a time.
+//! A wake names only some of them, so the grain lists them itself. They appear both among its own `S` rows and among
+//! the due `D` rows of its slot, and either range may be long. The two ranges are scanned alternately until one ends,
+//! which costs at most a small multiple of the shorter one. The calls are then read by key, a page at a time.
 //!
 //! A call to the grain itself runs from the schedule, so that it can be cancelled until its turn begins. A call to
 //! another grain moves to the inbox of its target.
@@ -31,7 +31,7 @@ const FIRST_PAGE: usize = 32;
 
 const MAX_PAGE: usize = 1_024;
 
-/// The sweeper may have passed a time that is closer than this when its call is stored.
+/// A call due within this time gets a local timer, because the sweeper may pass its time before it is stored.
 const TIMER_HORIZON: u64 = 1_000;
 
 /// Keeps a call that schedules itself for now from spinning.
@@ -43,7 +43,7 @@ const MAX_AGENDA: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pub(super) reader: Reader,
-    /// A wake has come since the last listing began.
+    /// A wake has arrived since the last listing began.
     is_woken: bool,
     has_timer: bool,
     /// The `D` rows of that wake, by time and `S` key. They reveal rows whose call is gone.
@@ -53,7 +53,7 @@ pub(super) struct Schedule {
     step: Step,
 }
 
-/// Sorts as the calls have to run.
+/// Sorts in execution order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     time: u64,
@@ -72,7 +72,7 @@ enum Step {
 
 #[derive(Debug)]
 struct Listing {
-    /// The rest of the `S` range and of the `D` range, with what each has yielded.
+    /// The remainders of the `S` range and the `D` range, each with its results so far.
     sides: [(Range<Bytes>, BTreeSet<Position>); 2],
     pages: usize,
     is_scanning: bool,
@@ -82,14 +82,14 @@ struct Listing {
     hints: BTreeSet<(u64, Bytes)>,
 }
 
-/// The delay after which a grain looks for a call that it has just stored. None if the sweeper finds it in time.
+/// The delay after which a grain checks for a call that it has just stored; `None` if the sweeper will find it in time.
 pub(super) fn timer_for(time: u64, now: u64) -> Option<u64> {
     let delay = time.saturating_sub(now);
     (delay < TIMER_HORIZON).then(|| (delay + 1).max(MIN_TIMER))
 }
 
 impl Schedule {
-    /// False if the timer is set already.
+    /// Returns false if the timer is already set.
     pub(super) const fn set_timer(&mut self) -> bool {
         !replace(&mut self.has_timer, true)
     }
@@ -173,13 +173,13 @@ impl Schedule {
         }
     }
 
-    /// No call may pass those that were not read, so the next wake starts over.
+    /// No call may overtake those that were not read, so the next wake starts over.
     pub(super) fn scan_failed(&mut self) {
         self.step = Step::Idle;
         self.agenda.clear();
     }
 
-    /// A turn has cancelled this call or scheduled it again. What was read of it is out of date.
+    /// Discards what was read of a call that a turn has cancelled or rescheduled.
     pub(super) fn forget(&mut self, key: &Bytes) {
         self.reader.forget(key);
         if let Step::Reading(positions) = &mut self.step {
@@ -213,7 +213,7 @@ impl Schedule {
             let is_listed = rows.remove(&due).is_some();
             let found = [keys::marker(&key), key].into_iter().rev().filter_map(|key| rows.get_key_value(&key));
             match Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next() {
-                // An earlier activation has removed its marker meanwhile. No later call may pass it.
+                // An earlier activation has removed its marker meanwhile. No later call may overtake it.
                 Some(Row::Call(entry)) if !is_listed && sequence.is_some() && entry.call.next < time => {
                     self.agenda.extend([Position::from(entry)].into_iter().chain(&mut positions));
                 }
@@ -236,7 +236,7 @@ impl Schedule {
     }
 }
 
-/// Whether a turn has changed the schedule whose SQL may be rejected. No call may pass those that it has cancelled.
+/// Whether a turn whose SQL may be rejected has changed the schedule. No call may overtake those that it cancelled.
 fn may_be_rejected<W, S>(pipeline: &Pipeline<W, S>) -> bool {
     pipeline.batches().any(|batch| matches!(batch.kind, Kind::Exclusive(_)) && !batch.changes.schedule.is_empty())
 }
@@ -266,7 +266,7 @@ impl Listing {
         Some((vec![range.clone()], self.limit()))
     }
 
-    /// Returns the agenda when one of the ranges has ended.
+    /// Returns the due calls once one of the ranges has ended.
     fn scanned(&mut self, grain: &ClusterIdentity, rows: Rows) -> Option<BTreeSet<Position>> {
         let (is_last, own) = (rows.len() < self.limit(), Table::Schedule.of_grain(grain));
         let (range, found) = self.sides.get_mut(self.pages % 2)?;

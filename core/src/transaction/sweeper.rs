@@ -1,8 +1,8 @@
-//! Wakes the grains of a slot that have durable calls waiting, since a wake was lost or a scheduled call is due.
+//! Wakes the grains of a slot that have pending durable calls, because a wake was lost or a scheduled call is due.
 //!
-//! It changes no call, so two sweepers of a slot do no harm. Its work in a tick is bounded whatever the backlog: one
-//! cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A third cursor reads
-//! each `D` row once when it becomes due, so that a backlog delays no call that is due later.
+//! The sweeper modifies no calls, so two sweepers of one slot are harmless. Its work per tick is bounded regardless of
+//! the backlog: one cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A
+//! third cursor reads each `D` row once when it becomes due, so that a backlog does not delay newly due calls.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -32,26 +32,26 @@ const NEW_PAGE: usize = 512;
 /// The number of such pages in a tick.
 const MAX_NEW_PAGES: usize = 16;
 
-/// A younger call is left to the wake that its sender has sent.
+/// A more recent call is left to its sender's wake.
 const WAKE_TIMEOUT: u64 = 500;
 
-/// What a [`Sweeper`] or an [`Upkeep`](super::Upkeep) asks for. Each but a wake gets one [`Response`].
+/// An action requested by a [`Sweeper`] or an [`Upkeep`](super::Upkeep). Each except a wake gets one [`Response`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Reads the first rows of each range, up to a limit for each.
     Scan(Vec<Range<Bytes>>, usize),
     /// Reads a record.
     Load(ClusterIdentity),
-    /// Stores all changes or none.
+    /// Stores all changes atomically.
     Commit(Write<Infallible>),
-    /// Tells a grain to look for durable calls. The message may be lost.
+    /// Notifies a grain to check for durable calls. The message may be lost.
     Wake(ClusterIdentity, Due),
 }
 
 /// The input of a [`Sweeper`] or an [`Upkeep`](super::Upkeep).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// Comes about once a second, while no request is in flight.
+    /// Arrives about once per second, while no request is in flight.
     Tick,
     /// The rows of a scan.
     Scanned(Rows),
@@ -72,7 +72,7 @@ pub struct Sweeper {
     step: Step,
     /// Where the next tick continues among the inboxes.
     inboxes: Option<Bytes>,
-    /// The same among the overdue rows.
+    /// Where the next tick continues among the overdue rows.
     overdue: Option<Bytes>,
     /// Each `D` row before this key was read at least once.
     seen: Bytes,
@@ -90,20 +90,20 @@ enum Step {
 }
 
 impl Sweeper {
-    /// A sweeper that has seen nothing.
+    /// Creates a sweeper that starts at the beginning of the slot.
     #[must_use]
     pub fn new(slot: u8) -> Self {
         let seen = Table::Due.of_slot(slot).start;
         Self { slot, step: Step::Idle, inboxes: None, overdue: None, seen, oldest: None, orphans: Vec::new() }
     }
 
-    /// Since when the oldest call has waited that the last tick has seen.
+    /// The time since which the oldest call seen in the last tick has been waiting.
     #[must_use]
     pub const fn oldest(&self) -> Option<u64> {
         self.oldest
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
         match (response, core::mem::replace(&mut self.step, Step::Idle)) {
             (Response::Tick, _) => {
@@ -154,14 +154,14 @@ impl Sweeper {
         }
     }
 
-    /// Looks at the first call of each inbox. Returns the number of inboxes.
+    /// Checks the first call of each inbox. Returns the number of inboxes.
     fn wake_inboxes(&mut self, rows: Rows, now: u64, out: &mut Out) -> usize {
         let mut grains = 0;
         for (key, value) in rows {
             if self.inboxes.as_ref().is_some_and(|cursor| key < cursor) {
                 continue;
             }
-            // The key decides, so that a damaged value hides no other row. Markers are empty.
+            // Use the key, so that a corrupt value hides no other row. Markers are empty.
             let Some((grain, rest)) = keys::parse(&key).filter(|_| !value.is_empty()) else {
                 self.inboxes = Some(keys::after(&key));
                 continue;
@@ -191,7 +191,7 @@ impl Sweeper {
                     .extend((!self.orphans.iter().any(|(other, _)| *other == key)).then_some((key, RowChange::Clear)));
                 continue;
             };
-            // The upkeep reports the age of these rows: only a call knows when it was sent.
+            // The upkeep reports the age of these rows, because only the call itself records when it was sent.
             grains.entry(prefix).or_insert_with(|| (grain, Due::default())).1.calls.push(call);
         }
         grains.into_values().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));

@@ -34,7 +34,7 @@ pub struct Transaction<S> {
     bytes: usize,
 }
 
-/// What a turn does with a durable call.
+/// An operation of a turn on a durable call.
 #[derive(Debug, Clone)]
 pub enum Outgoing {
     /// Appends it to the inbox of its target.
@@ -51,7 +51,7 @@ pub enum Limit {
     /// Too many calls.
     #[error("a turn sends at most {MAX_CALLS} calls")]
     Calls,
-    /// Too many rows and statements, or too large ones.
+    /// Too many rows and statements, or too many bytes.
     #[error("a turn has at most {MAX_CHANGES} rows and statements, of {MAX_BYTES} bytes: use several")]
     Changes,
 }
@@ -89,7 +89,7 @@ impl<S> Transaction<S> {
         Ok(())
     }
 
-    /// Adds a statement of so many bytes.
+    /// Adds a statement of the given size.
     ///
     /// # Errors
     /// The turn has too many changes.

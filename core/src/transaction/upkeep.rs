@@ -1,7 +1,7 @@
-//! Periodic passes over the rows of a slot, for the work that needs no activation.
+//! Background maintenance: periodic passes over the rows of a slot, for work that needs no activation.
 //!
-//! A long pass keeps its cursor in a record, so that the next owner of the slot continues it.
-//! Each commit has the version of that record as a condition, which fences a former owner and its late commits.
+//! A long pass checkpoints its cursor in a record, so that the next owner of the slot can continue it. Each commit is
+//! conditional on the version of that record, which fences a former owner and its late commits.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -30,7 +30,7 @@ const LONG_PASS: u64 = 5_000;
 /// How long the answer to a call with an idempotency key is kept.
 const ANSWER_RETENTION: u64 = 24 * 60 * 60 * 1_000;
 
-/// What a pass does.
+/// A maintenance job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
     /// Every 30 minutes: removes the answers that are older than a day.
@@ -52,7 +52,7 @@ pub struct Census {
     pub scheduled: u64,
     #[prost(uint64, tag = "4")]
     pub refused: u64,
-    /// Since when the oldest call that is waiting or failing has waited.
+    /// The time since which the oldest waiting or failing call has been waiting.
     #[prost(uint64, optional, tag = "5")]
     pub oldest: Option<u64>,
 }
@@ -63,7 +63,7 @@ pub struct Upkeep {
     job: Job,
     slot: u8,
     random: u64,
-    /// The version of the record, or that there is none. None if it has to be loaded.
+    /// The version of the record, if it exists. The outer `None` means that it has to be loaded.
     version: Option<Option<u64>>,
     /// The record has a cursor, which has to be removed at the end of the pass.
     has_stored_cursor: bool,
@@ -101,7 +101,7 @@ enum Step {
     Committing(Box<Page>, u64),
 }
 
-/// What follows from a page.
+/// The result of processing a page.
 #[derive(Debug)]
 struct Page {
     progress: Progress,
@@ -135,7 +135,7 @@ impl Upkeep {
         Self { job, slot, random, version: None, has_stored_cursor: false, progress, step: Step::Idle }
     }
 
-    /// The result of the last pass, or more if the current pass has found more.
+    /// The counts of the last pass, or those of the current pass where they are higher.
     #[must_use]
     pub fn census(&self) -> Census {
         let Progress { counting, counted, .. } = &self.progress;
@@ -148,7 +148,7 @@ impl Upkeep {
         }
     }
 
-    /// Takes one input.
+    /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
         match (response, replace(&mut self.step, Step::Idle)) {
             (Response::Tick, _) if self.version.is_none() => {
@@ -160,7 +160,7 @@ impl Upkeep {
                 self.version = Some(record.as_ref().map(|record| record.version));
                 let stored = record.and_then(|record| Progress::decode(record.data).ok()).unwrap_or_default();
                 self.has_stored_cursor = !stored.cursor.is_empty();
-                // After a failed commit, this member knows more recent passes than a record that is rarely written.
+                // After a failed commit, this member's progress may be newer than the rarely written record.
                 if self.has_stored_cursor || stored.started >= self.progress.started {
                     self.progress = stored;
                 }

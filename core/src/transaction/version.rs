@@ -1,23 +1,23 @@
-//! The version of a grain's record, by which an activation finds out that it is stale.
+//! The version of a grain's record, which lets an activation detect that it is stale.
 //!
-//! A commit of an earlier activation that was given up may still be applied after this one has loaded the state. The
-//! first commit of this activation either detects that or prevents it. Until then, an activation that is being called
-//! checks the version again whenever its age has doubled.
+//! A timed-out commit of an earlier activation may still be applied after this one has loaded the state. The first
+//! commit of this activation either detects or prevents that. Until then, an activation that receives calls rechecks
+//! the version whenever its age has doubled.
 
 use gristmill_messages::{ClusterIdentity, StableHasher};
 
 use super::commit::{NewData, NewState, Record, StateChange};
 
-/// The age of an activation at the first check. Storage backends take about as long to give up a commit.
+/// The age of an activation at the first check. Storage backends take about as long to time out a commit.
 const FIRST_CHECK: u64 = 2_000;
 
 #[derive(Debug)]
 pub(super) struct Version {
-    /// The stored version, or that there is no record. None as long as the grain has read nothing.
+    /// The stored version, if a record exists. The outer `None` means that the grain has read nothing yet.
     known: Option<Option<u64>>,
     /// The version before the last commit.
     previous: Option<u64>,
-    /// The version that the commit in flight leaves.
+    /// The version after the commit in flight.
     pending: Option<Option<u64>>,
     /// The number of commits that had the version as a condition.
     commits: u64,
@@ -39,7 +39,7 @@ impl Version {
         self.commits
     }
 
-    /// Takes the result of a load that began after so many commits. False if someone else has changed the record.
+    /// Handles a load that began after `commits` commits. Returns false if another writer has changed the record.
     pub(super) fn loaded(&mut self, commits: u64, found: Option<u64>, now: u64) -> bool {
         if self.known.is_none() {
             (self.known, self.unfenced) = (Some(found), Some((now, now)));
@@ -73,7 +73,7 @@ impl Version {
         Some(StateChange { grain: grain.clone(), old, new })
     }
 
-    /// Whether this is the version that the commit in flight leaves.
+    /// Whether `found` is the version after the commit in flight.
     pub(super) fn is_pending(&self, found: Option<u64>) -> bool {
         self.pending == Some(found)
     }
@@ -92,7 +92,8 @@ impl Version {
         self.pending = None;
     }
 
-    /// The commit in flight was not stored so far, but may still be. False if someone else has changed the record.
+    /// Abandons the commit in flight, which may still be applied. Returns false if another writer has changed the
+    /// record.
     pub(super) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
         (self.pending, self.unfenced) = (None, Some((now, now)));
         self.known == Some(found)

@@ -10,13 +10,13 @@ use crate::KindName;
 use crate::placement::rendezvous::Losses;
 use crate::placement::{Location, Rendezvous};
 
-/// Where an activation is in its life.
+/// The lifecycle state of an activation.
 ///
 /// | state | legal next states |
 /// | --- | --- |
 /// | `Activating` | `Active`, `Draining`, gone |
 /// | `Active` | `Draining`, gone |
-/// | `Draining` | gone; a new `Activating` takes the slot when some wait |
+/// | `Draining` | gone; a new `Activating` takes the slot if requests are waiting |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Activating,
@@ -53,10 +53,10 @@ struct Kind {
     started: usize,
 }
 
-/// The slots, found by activation and by identity.
+/// The slots, indexed by activation and by identity.
 ///
-/// The first table has the slots by activation, the second has the activations by a hash of the identity. The hash
-/// includes the id of this member, so that names cannot be chosen to collide.
+/// The first table maps activations to slots; the second maps identity hashes to activations. The hash is salted with
+/// this member's id, so that names cannot be chosen to collide.
 #[derive(Debug)]
 pub(super) struct Table {
     me: MemberId,
@@ -158,7 +158,7 @@ impl Table {
     }
 
     fn kind(&mut self, name: &str) -> u32 {
-        // A node hosts a handful of kinds; comparing them in a line costs less than hashing one.
+        // A node hosts only a few kinds, so a linear search is cheaper than hashing.
         let position = self.kinds.iter().position(|kind| kind.name.as_str() == name).unwrap_or_else(|| {
             self.kinds.push(Kind { name: name.into(), started: 0 });
             self.kinds.len() - 1

@@ -1,4 +1,4 @@
-//! How the first batch of the pipeline is prepared and committed, and what follows from the outcome.
+//! Prepares and commits the first batch of the pipeline, and handles the outcome.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -62,7 +62,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 let (cause, waiters) = (cause.take(), take(&mut batch.waiters));
                 self.version.revert();
                 self.pipeline.finish(false);
-                // No turn has run on top of it. It ends as if its method had returned this error.
+                // No turn has run on top of this one. Treat it as if its method had returned this error.
                 self.record(cause, outcome, None, now);
                 if let Some(calls) = &mut self.calls {
                     // Calls that it has cancelled are still due.
@@ -86,7 +86,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Takes the version that was loaded after a save had an unknown outcome. None if that has failed too.
+    /// Handles the version loaded after a save with an unknown outcome; `None` if that load failed too.
     pub(super) fn resolved(&mut self, found: Option<Option<u64>>, now: u64, out: &mut Out<C, S, E>) {
         let Some(error) = self.unresolved.take() else { return };
         match found {
@@ -160,7 +160,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 }
 
 impl<W, S> Batch<W, S> {
-    /// Takes the stored rows of the calls that the batch schedules or cancels.
+    /// Records the stored rows of the calls that the batch schedules or cancels.
     fn found_scheduled(&mut self, grain: &ClusterIdentity, rows: Rows) {
         for entry in Entry::all(rows) {
             if entry.has_marker {

@@ -1,4 +1,4 @@
-//! How turns begin and end.
+//! The start and end of turns.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -19,7 +19,7 @@ use crate::transaction::pipeline::{Batch, Cause, Kind};
 use crate::transaction::retry;
 use crate::transaction::turn::{Outgoing, Transaction};
 
-/// How long durable calls may run in a row, in milliseconds, before the callers in the mailbox get their turn.
+/// The time slice for consecutive durable calls, in milliseconds, before they yield to other calls in the mailbox.
 const SLICE: u64 = 10;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
@@ -114,7 +114,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Some(Cause::Keyed(key)) => {
                 let Some(answer) = key.answer(outcome, now) else { return };
                 let batch = self.pipeline.open(kind);
-                // An answer would keep the name of a grain that is deleted.
+                // A stored answer would retain the name of the deleted grain.
                 if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
                     batch.changes.put(key.row.clone(), RowChange::Add(answer));
                 }
@@ -166,7 +166,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    /// Adds to the last batch.
+    /// Adds a transaction to the last batch.
     fn record_transaction(&mut self, transaction: Transaction<S>) {
         let Transaction { state, mut rows, statements, mut calls, deletes, changes, .. } = transaction;
         let Some(batch) = self.pipeline.last() else { return };
