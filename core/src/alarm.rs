@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use gristmill_messages::number;
 
-use crate::Timestamp;
+use crate::time::Timestamp;
 
 number! {
     /// The sequence number of a machine's timer. Only the latest timer is valid.

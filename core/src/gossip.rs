@@ -78,7 +78,8 @@ pub use interface::{DeltaRefusal, Effect, Event, Input, SetRefusal};
 pub use message::{Delta, DeltaAck, DeltaId, GossipEntry, GossipKey, GossipValue, Sequence, StateDigest};
 
 use crate::alarm::Alarm;
-use crate::{RequestId, Timestamp};
+use crate::outbox::{Outbox, RequestId};
+use crate::time::Timestamp;
 use peers::{Outstanding, Peers};
 use state::{State, Watermark};
 
@@ -94,7 +95,7 @@ pub const STORAGE: &str = "gristmill:storage";
 /// The key under which each member publishes the settings that must match across the cluster.
 pub const SETTINGS: &str = "gristmill:settings";
 
-type Outbox = crate::Outbox<Effect, Event>;
+type GossipOut = Outbox<Effect, Event>;
 
 /// The gossip state machine of one member.
 #[derive(Debug)]
@@ -156,7 +157,7 @@ impl Gossip {
 
     /// Processes one input. While the machine is not running, it rejects deltas, member lists and writes as not
     /// started, and ignores all other inputs except `Start`.
-    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Outbox) {
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut GossipOut) {
         if self.running {
             self.handle_running(now, input, out);
         } else {
@@ -174,7 +175,7 @@ impl Gossip {
         assert!(!self.peers.contains(self.me), "a member does not gossip with itself");
     }
 
-    fn handle_stopped(&mut self, now: Timestamp, input: Input, out: &mut Outbox) {
+    fn handle_stopped(&mut self, now: Timestamp, input: Input, out: &mut GossipOut) {
         let reason = DeltaRefusal::NotStarted;
         match input {
             Input::Start => {
@@ -190,7 +191,7 @@ impl Gossip {
         }
     }
 
-    fn handle_running(&mut self, now: Timestamp, input: Input, out: &mut Outbox) {
+    fn handle_running(&mut self, now: Timestamp, input: Input, out: &mut GossipOut) {
         match input {
             Input::Start => {}
             Input::Stop => {
@@ -219,13 +220,13 @@ impl Gossip {
         }
     }
 
-    fn set_timer(&mut self, now: Timestamp, out: &mut Outbox) {
+    fn set_timer(&mut self, now: Timestamp, out: &mut GossipOut) {
         if let Some(timer) = self.alarm.wake_at(now, Some(now + self.config.interval)) {
             out.effect(Effect::SetTimer(timer));
         }
     }
 
-    fn round(&mut self, now: Timestamp, out: &mut Outbox) {
+    fn round(&mut self, now: Timestamp, out: &mut GossipOut) {
         for _ in 0..self.config.fanout.get() {
             let Some(to) = self.peers.next(now) else { break };
             self.send(now, to, out);
@@ -233,7 +234,7 @@ impl Gossip {
         self.set_timer(now, out);
     }
 
-    fn send(&mut self, now: Timestamp, to: MemberId, out: &mut Outbox) {
+    fn send(&mut self, now: Timestamp, to: MemberId, out: &mut GossipOut) {
         let Some(peer) = self.peers.get_mut(to) else { return };
         let chunk = self.state.chunk(to, peer.acknowledged, &self.config);
         self.delta = DeltaId::new(self.delta.get().saturating_add(1));
@@ -253,7 +254,7 @@ impl Gossip {
         out.effect(Effect::Send { to, delta });
     }
 
-    fn set(&mut self, key: GossipKey, value: Option<GossipValue>, out: &mut Outbox) {
+    fn set(&mut self, key: GossipKey, value: Option<GossipValue>, out: &mut GossipOut) {
         let held = self.state.entry(self.me, key.as_str());
         if held.and_then(|held| held.value.as_ref()) == value.as_ref() {
             return;
@@ -272,12 +273,12 @@ impl Gossip {
         out.event(Event::SetRefused { key, reason });
     }
 
-    fn write(&mut self, key: GossipKey, value: Option<GossipValue>, out: &mut Outbox) {
+    fn write(&mut self, key: GossipKey, value: Option<GossipValue>, out: &mut GossipOut) {
         self.sequence = self.sequence.next();
         self.take(GossipEntry { member: self.me, key, sequence: self.sequence, value }, None, out);
     }
 
-    fn take(&mut self, entry: GossipEntry, learned_from: Option<MemberId>, out: &mut Outbox) {
+    fn take(&mut self, entry: GossipEntry, learned_from: Option<MemberId>, out: &mut GossipOut) {
         let GossipEntry { member, key, sequence, value } = entry.clone();
         let had_value = self.value(member, key.as_str()).is_some();
         if self.state.offer(entry, learned_from) {
@@ -289,7 +290,7 @@ impl Gossip {
         }
     }
 
-    fn members_changed(&mut self, members: Vec<MemberId>, out: &mut Outbox) {
+    fn members_changed(&mut self, members: Vec<MemberId>, out: &mut GossipOut) {
         let others = members.into_iter().filter(|&member| member != self.me).collect();
         for member in self.peers.replace(&others) {
             let Some(entries) = self.state.purge(member) else { continue };
@@ -300,7 +301,7 @@ impl Gossip {
         }
     }
 
-    fn requested(&mut self, now: Timestamp, request: RequestId, delta: Delta, out: &mut Outbox) {
+    fn requested(&mut self, now: Timestamp, request: RequestId, delta: Delta, out: &mut GossipOut) {
         let Delta { from, id, digest, full_state_wanted, entries } = delta;
         let sender_is_done = entries.is_empty();
         for entry in entries {
@@ -320,7 +321,7 @@ impl Gossip {
         }
     }
 
-    fn answered(&mut self, now: Timestamp, from: MemberId, ack: DeltaAck, out: &mut Outbox) {
+    fn answered(&mut self, now: Timestamp, from: MemberId, ack: DeltaAck, out: &mut GossipOut) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(delta) = peer.outstanding.take_if(|outstanding| outstanding.id == ack.id) else { return };
         peer.acknowledged = peer.acknowledged.max(delta.up_to);
@@ -354,7 +355,7 @@ impl Gossip {
     }
 
     /// Starts resending the full state to `peer`.
-    fn start_over(&mut self, now: Timestamp, peer: MemberId, out: &mut Outbox) {
+    fn start_over(&mut self, now: Timestamp, peer: MemberId, out: &mut GossipOut) {
         let Some(known) = self.peers.get_mut(peer) else { return };
         self.state.forget_source(peer);
         if known.start_over(now) {
@@ -363,7 +364,7 @@ impl Gossip {
     }
 }
 
-fn refuse(request: RequestId, from: MemberId, reason: DeltaRefusal, out: &mut Outbox) {
+fn refuse(request: RequestId, from: MemberId, reason: DeltaRefusal, out: &mut GossipOut) {
     out.effect(Effect::Answer { request, answer: Err(reason) });
     out.event(Event::Refused { from, reason });
 }

@@ -47,7 +47,7 @@ pub use crate::placement::Unresolved;
 pub use budget::RetryBudget;
 pub use reason::NotDeliveredReason;
 
-use crate::Timestamp;
+use crate::time::Timestamp;
 use reason::Next;
 
 /// The backoff between attempts.

@@ -80,7 +80,7 @@ use core::fmt;
 
 use gristmill_messages::{MemberId, remote::Lane};
 
-use crate::Address;
+use crate::member::Address;
 
 /// The protocol version of this build.
 pub const VERSION: u32 = 5;

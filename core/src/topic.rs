@@ -45,7 +45,8 @@ use core::cmp::Ordering;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
-use crate::{Outbox, RequestId, Timestamp};
+use crate::outbox::{Outbox, RequestId};
+use crate::time::Timestamp;
 
 mod config;
 mod wire;

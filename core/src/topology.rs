@@ -18,7 +18,8 @@ use gristmill_messages::{MemberId, StableHasher, TopologyHash, TopologyVersion};
 
 pub use wire::InvalidTopology;
 
-use crate::{Member, Timestamp};
+use crate::member::Member;
+use crate::time::Timestamp;
 
 /// An immutable snapshot of the active and blocked members as one node sees them.
 ///

@@ -38,6 +38,7 @@ mod inbox;
 mod interface;
 pub mod keys;
 mod machine;
+mod outcome;
 mod pipeline;
 mod reader;
 mod retry;
@@ -54,10 +55,9 @@ pub use self::changes::{DurableCallStatus, Entry};
 pub use self::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
 pub use self::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
 pub use self::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
-pub use self::interface::{
-    CallEvent, CommitError, Effect, Environment, Event, Input, Load, Outcome, Rejection, Scan, Verdict,
-};
+pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, Scan};
 pub use self::machine::{Machine, Out};
+pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
 pub use self::pipeline::{MAX_BYTES, MAX_TURNS};
 pub use self::reader::MAX_WINDOW;
 pub use self::retry::MAX_DEATHS;

@@ -1,7 +1,8 @@
 use alloc::string::String;
 use core::fmt;
 
-use crate::{ClusterIdentity, StableHasher};
+use crate::cluster::ClusterIdentity;
+use crate::hash::StableHasher;
 
 /// Why a [`ClusterIdentity`] is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -4,8 +4,8 @@ use gristmill_messages::MemberId;
 
 use super::Gossip;
 use super::message::{Delta, DeltaAck, DeltaId, GossipKey, GossipValue, Sequence};
-use crate::RequestId;
 use crate::alarm::{SetTimer, TimerEpoch};
+use crate::outbox::RequestId;
 use crate::request::NotDeliveredReason;
 
 /// An input to [`Gossip`](super::Gossip).

@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::message::DeltaId;
 use super::state::{Revision, Watermark};
-use crate::Timestamp;
+use crate::time::Timestamp;
 
 /// The replication state of one peer.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use core::ops::Bound;
 
 use gristmill_messages::MemberId;
 
-use super::Config;
+use super::config::Config;
 use super::message::{Delta, GossipEntry, GossipKey, GossipValue, StateDigest};
 
 /// A position in this node's log.

@@ -1,5 +1,7 @@
 //! Membership settings and their validation.
 
+pub(super) mod timing;
+
 use core::time::Duration;
 
 use crate::topology::Topology;

@@ -1,5 +1,8 @@
 //! The state that all parts of the machine share, and the sending of messages.
 
+pub(super) mod broadcast_queue;
+mod timer_queue;
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -8,12 +11,33 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::agenda::Agenda;
-use super::news::News;
-use super::record::Record;
+use super::config::Config;
+use super::protocol::event::Event;
+use super::protocol::message::{Body, Effect, Message, ProbeSequence};
+use super::protocol::stats::Stats;
 use super::table::Table;
-use super::{Body, Config, Effect, Message, Outbox, Phase, ProbeSequence, Stats};
-use crate::Timestamp;
+use super::table::record::Record;
+use crate::outbox::Outbox;
+use crate::time::Timestamp;
+use broadcast_queue::News;
+use timer_queue::Agenda;
+
+pub(super) type MembershipOut = Outbox<Effect, Event>;
+
+/// The lifecycle phase of this node. A stopped machine cannot be restarted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Phase {
+    /// Not started yet.
+    Idle,
+    /// Contacting the seeds.
+    Joining,
+    /// A full member.
+    Up,
+    /// Draining, then gossiping that it has left.
+    Leaving,
+    /// Left, fenced, declared dead, or never joined.
+    Stopped,
+}
 
 /// A scheduled task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +75,7 @@ pub(super) struct Context {
     pub(super) agenda: Agenda<Task>,
     pub(super) stats: Stats,
     pub(super) rng: Xoshiro256PlusPlus,
-    pub(super) out: Outbox,
+    pub(super) out: MembershipOut,
 }
 
 impl Context {

@@ -6,26 +6,23 @@
 //! A refused connection is stronger evidence than a timeout, because the host is up and the process is not. A firewall
 //! can also refuse connections, so two members must observe it.
 
+mod breaker;
+pub(super) mod isolation;
+pub(super) mod suspicion;
+pub(super) mod tombstones;
+
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{Incarnation, MemberId, number};
+use gristmill_messages::{Incarnation, MemberId};
 
 use super::context::{Context, Task};
-use super::record::Stage;
-use super::{Body, Evidence, PingOutcome, QuarantineReason};
-use crate::{MemberStatus, Timestamp};
-
-number! {
-    /// The sequence number of a ping sent by this node.
-    ProbeSequence
-}
-
-impl ProbeSequence {
-    /// Marks a ping that is not a probe and has no timeout.
-    pub(super) const POLL: Self = Self(0);
-}
+use super::protocol::event::{Evidence, QuarantineReason};
+use super::protocol::message::{Body, PingOutcome, ProbeSequence};
+use super::table::record::{Record, Stage};
+use crate::member::MemberStatus;
+use crate::time::Timestamp;
 
 /// The conclusion that the detector draws from a probe or a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +100,7 @@ impl Detector {
 
     /// Pings a member outside the probe cycle. A missing ack has no effect.
     pub(super) fn ping(&mut self, member: MemberId, cx: &mut Context) {
-        self.last.0 += 1;
+        self.last = self.last.next();
         cx.send(member, Body::Ping { sequence: self.last });
     }
 
@@ -211,7 +208,7 @@ impl Detector {
             }
         }
         if self.relays.len() < Self::MAX_RELAYS {
-            self.last.0 += 1;
+            self.last = self.last.next();
             self.relays.insert(self.last, relay);
             // Time out early enough for the report to reach the origin before its own timeout.
             cx.agenda.schedule(Task::RelayTimeout(self.last), cx.now + cx.config.probe_timeout * 4 / 5);
@@ -311,7 +308,7 @@ impl Detector {
     }
 
     fn begin(&mut self, member: MemberId, cx: &Context) -> ProbeSequence {
-        self.last.0 += 1;
+        self.last = self.last.next();
         let probe = Probe { member, version: version(member, cx), started: cx.now, helpers: None };
         self.probes.insert(self.last, probe);
         self.last
@@ -320,7 +317,7 @@ impl Detector {
     pub(super) fn ask_helpers(&mut self, sequence: ProbeSequence, refused: bool, cx: &mut Context) -> Option<Finding> {
         let probe = self.probes.get_mut(&sequence)?;
         let (target, started) = (probe.member, probe.started);
-        let able = |record: &super::Record| record.id() != target && record.status() == MemberStatus::Up;
+        let able = |record: &Record| record.id() != target && record.status() == MemberStatus::Up;
         let helpers = cx.random_members(cx.config.indirect_probes, able);
         if helpers.is_empty() {
             return self.failed(sequence, cx);

@@ -44,29 +44,22 @@
 //! Keep-majority of Pekko's `SplitBrainResolver` (`cluster/sbr/DowningStrategy.scala`), where the minority also waits
 //! for a stable view before it stops.
 
+pub(super) mod lease;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
-use super::context::{Context, Task};
-use super::suspicion::Suspicions;
-use super::{Body, Config, Downing, Phase, ProbeSequence};
-use crate::{MemberStatus, Timestamp};
-
-/// The details of a self-fencing: the node stopped because it could not reach a majority.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fence {
-    /// The members that counted toward the majority, ascending. Includes this node only if it had settled and was not
-    /// leaving.
-    pub members: Vec<MemberId>,
-    /// The members that it could not reach, ascending.
-    pub unreachable: Vec<MemberId>,
-    /// When it lost the majority, on its own clock.
-    pub since: Timestamp,
-}
+use super::config::Downing;
+use super::config::timing::{POLLED_AT_ONCE, POLLS};
+use super::context::{Context, Phase, Task};
+use super::detector::suspicion::Suspicions;
+use super::protocol::event::Fence;
+use super::protocol::message::{Body, ProbeSequence};
+use crate::member::MemberStatus;
+use crate::time::Timestamp;
 
 /// How a member counts toward the majority. See the [module](self).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,9 +107,6 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    const POLLS: u8 = 3;
-    /// Members polled per probe timeout: 128 small messages per second with the default timing.
-    const POLLED_AT_ONCE: usize = 64;
     /// The number of unreachable members that are probed indirectly per round.
     const CHECKED_AT_ONCE: usize = 8;
 
@@ -132,7 +122,7 @@ impl Partition {
             }
         } else if !is_up && !self.is_dead(member) {
             let counted = self.members.remove(&member).is_some();
-            let was_unreachable = self.unanswered.remove(&member).is_some_and(|polls| polls >= Self::POLLS);
+            let was_unreachable = self.unanswered.remove(&member).is_some_and(|polls| polls >= POLLS);
             if counted && (was_unreachable || self.has_lost_others(cx)) {
                 self.members.insert(member, Standing::Dead(cx.now));
             }
@@ -169,7 +159,7 @@ impl Partition {
 
     /// Requests a confirmation from the members that have not confirmed the current view.
     pub(super) fn ask(&mut self, cx: &mut Context) {
-        if self.members.len() > Self::POLLED_AT_ONCE || self.members.values().all(|standing| standing.view() == 0) {
+        if self.members.len() > POLLED_AT_ONCE || self.members.values().all(|standing| standing.view() == 0) {
             return;
         }
         for member in self.unconfirmed(cx).collect::<Vec<_>>() {
@@ -326,8 +316,7 @@ impl Partition {
             |member: &MemberId| *member != cx.me() && !suspicions.contains(*member) && !self.is_dead(*member);
         let in_turn = in_turn.copied().filter(is_polled);
         let suspects = suspicions.suspects().filter(|member| self.members.contains_key(member));
-        let polled: Vec<_> =
-            suspects.take(Self::POLLED_AT_ONCE / 2).chain(in_turn).take(Self::POLLED_AT_ONCE).collect();
+        let polled: Vec<_> = suspects.take(POLLED_AT_ONCE / 2).chain(in_turn).take(POLLED_AT_ONCE).collect();
         self.cursor = polled.last().copied();
         for member in polled {
             let unanswered = self.unanswered.entry(member).or_default();
@@ -341,7 +330,7 @@ impl Partition {
     }
 
     fn is_lost(&self, member: MemberId, suspicions: &Suspicions) -> bool {
-        let is_silent = self.unanswered.get(&member).is_some_and(|polls| *polls >= Self::POLLS);
+        let is_silent = self.unanswered.get(&member).is_some_and(|polls| *polls >= POLLS);
         is_silent || suspicions.contains(member) || self.is_dead(member)
     }
 }
@@ -362,46 +351,4 @@ fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> b
         }
         2 * here > counted || 2 * here == counted && oldest.is_some_and(|(_, is_here)| is_here)
     })
-}
-
-impl Config {
-    /// How long a node must lack a majority before it fences itself. With the default timing this is 2 s for up to 10
-    /// members, 4 s for 100 and 6 s for 1,000. It is at least 500 ms, because a busy machine may stall that long.
-    pub(super) fn fence_after(&self, members: usize) -> Duration {
-        (self.probe_interval * 2).mul_f64(spread(members)).max(Duration::from_millis(500))
-    }
-
-    /// The time added to a suspicion so that the minority stops first: its fence time, plus the possible difference
-    /// between the two sides in detecting the partition.
-    pub(super) fn takeover_margin(&self, members: usize) -> Duration {
-        if self.downing == Downing::Off {
-            return Duration::ZERO;
-        }
-        self.fence_after(members) + self.probe_interval.mul_f64(spread(members)) + self.polls(members)
-    }
-
-    /// How long it takes to find out which members are unreachable.
-    fn polls(&self, members: usize) -> Duration {
-        let rounds = members.div_ceil(Partition::POLLED_AT_ONCE).max(1) * usize::from(Partition::POLLS);
-        self.probe_timeout * u32::try_from(rounds).unwrap_or(u32::MAX)
-    }
-
-    /// The time from the first suspicion to the eviction of a member that all others accuse.
-    pub(super) fn suspicion_time(&self, members: usize) -> Duration {
-        self.suspicion_timeout(members) + self.takeover_margin(members)
-    }
-
-    /// The time after which a new member settles. By then, any partition that began before its join has been detected.
-    fn settle_after(&self, members: usize) -> Duration {
-        self.fence_after(members) + (self.probe_interval * 3).mul_f64(spread(members))
-    }
-
-    /// A node in a connected cluster receives a probe ack within this time.
-    pub(super) fn quiet_after(&self) -> Duration {
-        self.probe_interval * 2 + self.probe_timeout
-    }
-}
-
-fn spread(members: usize) -> f64 {
-    libm::log10(members.max(10) as f64)
 }

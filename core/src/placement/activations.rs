@@ -46,10 +46,13 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
-use super::handover::{Handover, Held};
-use super::{Confirmation, DeactivationReason, Location, Rendezvous, Unresolved};
+use super::handover::{Confirmation, Handover, Held};
+use super::rendezvous::Rendezvous;
+use super::{DeactivationReason, Location, Unresolved};
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
-use crate::{KindName, Outbox, RequestId, Timestamp};
+use crate::member::KindName;
+use crate::outbox::{Outbox, RequestId};
+use crate::time::Timestamp;
 
 mod table;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use gristmill_messages::ActivationEpoch;
 
-use crate::Timestamp;
+use crate::time::Timestamp;
 
 #[derive(Debug)]
 pub(super) struct Clock {

@@ -5,9 +5,8 @@
 //!
 //! # Rules
 //! 1. A new member *serves*, that is, activates grains, once every other member has confirmed its current topology.
-//! From
-//!    then on the others know it and activate none of its identities. If no member serves yet, the oldest starts, and
-//!    its clock assigns the first epochs.
+//!    From then on the others know it and activate none of its identities. If no member serves yet, the oldest starts,
+//!    and its clock assigns the first epochs.
 //! 2. The identities of a leaving member activate elsewhere once it has confirmed the topology in which it is leaving.
 //!    After that it activates nothing.
 //! 3. A confirmation lists the sender's running grains that now belong to the receiver. The receiver activates none of
@@ -35,10 +34,11 @@ use core::time::Duration;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 
-use super::Rendezvous;
 use super::clock::Clock;
+use super::rendezvous::Rendezvous;
+use crate::outbox::RequestId;
+use crate::time::Timestamp;
 use crate::topology::Topology;
-use crate::{RequestId, Timestamp};
 
 /// A member's answer to a confirmation request.
 #[derive(Debug, Clone, PartialEq, Eq)]

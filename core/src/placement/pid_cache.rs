@@ -35,8 +35,10 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ClusterIdentity, MemberId, TopologyVersion};
 use hashbrown::HashMap;
 
-use super::{Location, Rendezvous, Unresolved};
-use crate::{Member, Outbox, RequestId};
+use super::rendezvous::Rendezvous;
+use super::{Location, Unresolved};
+use crate::member::Member;
+use crate::outbox::{Outbox, RequestId};
 
 #[cfg(test)]
 mod tests;

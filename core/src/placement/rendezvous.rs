@@ -41,8 +41,8 @@ use core::num::NonZeroU32;
 
 use gristmill_messages::{ClusterIdentity, MemberId, StableHasher};
 
+use crate::member::{KindName, Member};
 use crate::topology::Topology;
-use crate::{KindName, Member};
 
 /// Computes the owners of identities in one topology. Built once per topology and shared.
 #[derive(Debug, Clone, Default)]

@@ -5,8 +5,9 @@ use alloc::string::{String, ToString};
 use gristmill_messages::cluster::activation_failure::Reason;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, InvalidId, TopologyHash, actor, cluster};
 
-use super::{Confirmation, DeactivationReason, Location, Unresolved};
-use crate::Address;
+use super::handover::Confirmation;
+use super::{DeactivationReason, Location, Unresolved};
+use crate::member::Address;
 
 impl Location {
     /// Converts to a PID, given the address of the activation's member.

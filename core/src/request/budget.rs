@@ -1,4 +1,4 @@
-use crate::Timestamp;
+use crate::time::Timestamp;
 
 /// Limits a node's retries after overload to one per five requests plus ten per second, so that retries cannot sustain
 /// the overload that caused them.

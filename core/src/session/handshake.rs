@@ -7,9 +7,11 @@ use gristmill_messages::MemberId;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::{ConnectChallenge, ConnectProof, ConnectRequest, ConnectResponse, Lane};
 
+use super::refusal::{Refusal, RefusalKind};
 use super::transcript::{ACCEPTOR, INITIATOR, Transcript};
-use super::{LocalPeer, Nonce, OLDEST_VERSION, Peer, Refusal, RefusalKind};
-use crate::{Address, Outbox};
+use super::{LocalPeer, Nonce, OLDEST_VERSION, Peer};
+use crate::member::Address;
+use crate::outbox::Outbox;
 
 /// An input to a handshake.
 #[derive(Debug, Clone, PartialEq)]

@@ -11,10 +11,11 @@ use gristmill_messages::MemberId;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::{ConnectChallenge, ConnectProof, ConnectRequest, Lane};
 
-use super::handshake::{Greeted, Next, State, malformed, refused};
+use super::handshake::{Effect, Event, Greeted, Handshake, Input, Next, State, malformed, refused};
+use super::refusal::RefusalKind;
 use super::transcript::{ACCEPTOR, INITIATOR, PROOF, Transcript};
-use super::{Effect, Event, Handshake, Input, LocalPeer, Nonce, OLDEST_VERSION, RefusalKind, Secret, VERSION};
-use crate::Outbox;
+use super::{LocalPeer, Nonce, OLDEST_VERSION, Secret, VERSION};
+use crate::outbox::Outbox;
 
 /// The first version that encrypts.
 const ENCRYPTS: u32 = 5;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use gristmill_messages::{InvalidId, MemberId, TopologyHash, TopologyVersion, cluster};
 
 use super::Topology;
-use crate::Member;
+use crate::member::Member;
 
 /// A peer sent an invalid topology. Nothing was changed; a retry helps only after that peer's topology has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

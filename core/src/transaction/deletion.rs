@@ -10,8 +10,8 @@ use gristmill_messages::ClusterIdentity;
 
 use super::changes::{Changes, Entry};
 use super::commit::{RowChange, Rows};
-use super::interface::CallEvent;
 use super::keys::{self, Table};
+use super::outcome::CallEvent;
 use super::retry;
 
 /// The number of rows that are read from one range at a time.

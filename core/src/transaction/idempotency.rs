@@ -17,8 +17,8 @@ use prost::Message as _;
 
 use super::commit::Rows;
 use super::format::{StoredAnswer, encoded, hash_128};
-use super::interface::{Outcome, Rejection, Verdict};
 use super::keys::{self, Table};
+use super::outcome::{Outcome, Rejection, Verdict};
 
 /// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
 pub const MAX_KEY_BYTES: usize = 1_000;

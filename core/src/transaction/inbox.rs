@@ -9,8 +9,9 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use super::changes::Row;
 use super::commit::{RowChange, Rows};
-use super::interface::{CallEvent, Environment};
+use super::interface::Environment;
 use super::keys::Table;
+use super::outcome::CallEvent;
 use super::pipeline::Pipeline;
 use super::reader::Reader;
 

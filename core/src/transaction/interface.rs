@@ -4,18 +4,17 @@
 //! opaque.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
 
 use bytes::Bytes;
-use gristmill_messages::{ClusterIdentity, MemberId, Payload};
+use gristmill_messages::{ClusterIdentity, MemberId};
 
 use super::commit::{NewData, RowChange, Rows, Write};
-use super::format::{Due, StoredAnswer, StoredCall};
+use super::format::{Due, StoredCall};
 use super::idempotency::IdempotencyKey;
+use super::outcome::{CallEvent, Outcome, Verdict};
 use super::turn::Transaction;
 
 /// The external state that a machine may read while it handles an input.
@@ -58,35 +57,6 @@ pub enum Input<C, S, E> {
     Close,
     /// Like `Close`, but the process is exiting too, so attempt markers stay.
     Abort,
-}
-
-/// The outcome of a method.
-#[derive(Debug, Clone)]
-pub enum Outcome {
-    /// It returned a reply.
-    Returned {
-        /// The name of the message.
-        name: String,
-        /// Its bytes.
-        data: Payload,
-    },
-    /// It returned a permanent error.
-    Rejected(Rejection),
-    /// It returned another error, panicked or timed out.
-    Failed(String),
-    /// It returned an error after a failed storage read. This does not count as an attempt.
-    Interrupted,
-}
-
-/// A permanent error, which the grain would return again on a retry.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rejection {
-    /// The error code, as on the wire.
-    pub code: String,
-    /// The human-readable message.
-    pub message: String,
-    /// The machine-readable details.
-    pub details: BTreeMap<String, String>,
 }
 
 /// Why a commit was not confirmed.
@@ -159,21 +129,6 @@ pub enum Effect<C, S, E> {
     Deactivate,
 }
 
-/// The result reported to a caller.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict<E> {
-    /// The result of its own turn or save is final.
-    Confirmed,
-    /// Its idempotency key has this answer.
-    Duplicate(Box<StoredAnswer>),
-    /// Its idempotency key was used for another message.
-    KeyReused,
-    /// The storage has failed with this error.
-    Failed(E),
-    /// Nothing of the call was stored, because the activation is stale or an earlier commit failed.
-    Aborted,
-}
-
 /// An event emitted by the machine of an activation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event<E> {
@@ -185,32 +140,6 @@ pub enum Event<E> {
     FoundStale,
     /// Durable calls could not be read, and wait for the next wake.
     ScanFailed(E),
-}
-
-/// A status change of a durable call, reported once it is committed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // the fields describe the call
-pub enum CallEvent {
-    /// The call failed, and is retried after `backoff` milliseconds.
-    Retried { target: ClusterIdentity, method: String, error: String, backoff: u64 },
-    /// It was rejected or has expired, and its fallback is sent.
-    FellBack { target: ClusterIdentity, method: String, error: String },
-    /// It was rejected, and has no fallback.
-    DeadLettered { target: ClusterIdentity, sender: Option<ClusterIdentity>, method: String, error: String },
-    /// A turn has cancelled a call, given by its method or name, that was not scheduled.
-    CancelMissed { grain: ClusterIdentity, call: String },
-}
-
-impl CallEvent {
-    pub(super) fn quarantined(call: StoredCall) -> Self {
-        Self::DeadLettered { target: call.target(), sender: None, method: call.method, error: call.refusal }
-    }
-}
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
-    }
 }
 
 impl fmt::Debug for Environment<'_> {

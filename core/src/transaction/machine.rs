@@ -17,11 +17,12 @@ use super::commit::{RowChange, Rows};
 use super::format::Sequence;
 use super::idempotency::{IdempotencyKey, Lookups};
 use super::inbox::Inbox;
-use super::interface::{Effect, Environment, Event, Input, Load, Scan, Verdict};
+use super::interface::{Effect, Environment, Event, Input, Load, Scan};
+use super::outcome::Verdict;
 use super::pipeline::{Cause, Kind, Phase, Pipeline};
 use super::schedule::Schedule;
 use super::version::Version;
-use crate::Outbox;
+use crate::outbox::Outbox;
 
 /// The outbox of a [`Machine`].
 pub type Out<C, S, E> = Outbox<Effect<C, S, E>, Event<E>>;

@@ -13,7 +13,7 @@ use super::changes::{Changes, Entry};
 use super::commit::{NewData, RowChange};
 use super::deletion::Deletion;
 use super::idempotency::IdempotencyKey;
-use super::interface::CallEvent;
+use super::outcome::CallEvent;
 
 /// The number of turns that may wait for a commit.
 pub const MAX_TURNS: usize = 10_000;

@@ -5,8 +5,8 @@ use alloc::string::String;
 use super::changes::{Changes, Entry, Stored};
 use super::commit::RowChange;
 use super::format::{Sequence, StoredCall, encoded};
-use super::interface::CallEvent;
 use super::keys::Table;
+use super::outcome::CallEvent;
 
 /// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
 pub const MAX_DEATHS: u32 = 8;

@@ -21,8 +21,9 @@ use prost::Message as _;
 use super::changes::{Entry, Row};
 use super::commit::{RowChange, Rows};
 use super::format::{DueCall, Sequence, StoredCall};
-use super::interface::{CallEvent, Environment};
+use super::interface::Environment;
 use super::keys::{self, Table};
+use super::outcome::CallEvent;
 use super::pipeline::{Kind, Pipeline};
 use super::reader::Reader;
 

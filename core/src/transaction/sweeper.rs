@@ -16,9 +16,9 @@ use prost::Message as _;
 
 use super::commit::{Record, RowChange, Rows, Write};
 use super::format::{Due, DueCall, StoredCall};
-use super::interface::CallEvent;
 use super::keys::{self, Table};
-use crate::Outbox;
+use super::outcome::CallEvent;
+use crate::outbox::Outbox;
 
 /// The number of inboxes, and of overdue rows, that a tick visits.
 const PAGE: usize = 128;

@@ -17,8 +17,8 @@ use prost::Message;
 use super::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
 use super::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
 use super::format::{StoredAnswer, encoded};
-use super::interface::CallEvent;
 use super::keys::{self, Table};
+use super::outcome::CallEvent;
 use super::retry;
 use super::sweeper::{Out, Request, Response};
 

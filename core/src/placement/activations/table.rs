@@ -6,9 +6,9 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, StableHasher};
 use hashbrown::HashTable;
 
-use crate::KindName;
-use crate::placement::rendezvous::Losses;
-use crate::placement::{Location, Rendezvous};
+use crate::member::KindName;
+use crate::placement::Location;
+use crate::placement::rendezvous::{Losses, Rendezvous};
 
 /// The lifecycle state of an activation.
 ///

@@ -9,7 +9,8 @@ use gristmill_messages::ClusterIdentity;
 use super::{Machine, Out, Status};
 use crate::transaction::changes::{Entry, Stored};
 use crate::transaction::commit::{RowChange, Rows, Write};
-use crate::transaction::interface::{CallEvent, CommitError, Effect, Event, Load, Scan, Verdict};
+use crate::transaction::interface::{CommitError, Effect, Event, Load, Scan};
+use crate::transaction::outcome::{CallEvent, Verdict};
 use crate::transaction::pipeline::{Batch, Kind, Phase};
 use crate::transaction::{deletion, keys, schedule};
 

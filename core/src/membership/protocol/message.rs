@@ -5,13 +5,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::MemberId;
+use gristmill_messages::{MemberId, number};
 
-use super::detector::ProbeSequence;
-use super::record::Record;
-use super::table::TableDigest;
 use crate::alarm::{SetTimer, TimerEpoch};
-use crate::{Address, RequestId};
+use crate::member::Address;
+use crate::membership::table::TableDigest;
+use crate::membership::table::record::Record;
+use crate::outbox::RequestId;
 
 /// An input to the membership machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,6 +161,16 @@ pub enum ContactFailure {
     Refused(String),
     /// The address is an alias of this node's own.
     Itself,
+}
+
+number! {
+    /// The sequence number of a ping sent by this node.
+    ProbeSequence
+}
+
+impl ProbeSequence {
+    /// Marks a ping that is not a probe and has no timeout.
+    pub(crate) const POLL: Self = Self(0);
 }
 
 /// The outcome of an indirect ping.

@@ -7,8 +7,9 @@ use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
-use super::{Evidence, Fence};
-use crate::{Address, Member, MemberStatus, Timestamp};
+use crate::member::{Address, Member, MemberStatus};
+use crate::membership::table::RefusedBecause;
+use crate::time::Timestamp;
 
 /// An event emitted by the membership machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,6 +92,29 @@ pub enum Event {
     NotStarted,
 }
 
+/// The evidence for an accusation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Evidence {
+    /// The member answered neither the accuser's direct nor its indirect pings.
+    ProbeUnanswered,
+    /// The member's host refused the accuser's connection.
+    ConnectionRefused,
+    /// Another node reported the accusation; only that node knows the evidence.
+    Reported,
+}
+
+/// The details of a self-fencing: the node stopped because it could not reach a majority.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fence {
+    /// The members that counted toward the majority, ascending. Includes this node only if it had settled and was not
+    /// leaving.
+    pub members: Vec<MemberId>,
+    /// The members that it could not reach, ascending.
+    pub unreachable: Vec<MemberId>,
+    /// When it lost the majority, on its own clock.
+    pub since: Timestamp,
+}
+
 /// Why a member was declared dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum QuarantineReason {
@@ -136,17 +160,6 @@ pub struct Quarantine {
     pub reason: QuarantineReason,
     /// The end of the quarantine, on this node's clock.
     pub until: Timestamp,
-}
-
-/// Why a status transition was rejected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum RefusedBecause {
-    /// Dead and removed are final for an id.
-    Final,
-    /// A member never goes back to an earlier stage.
-    Backward,
-    /// The member table has reached `max_members`.
-    TableFull,
 }
 
 /// Why a node failed to join. A new attempt needs a new machine and a new id.

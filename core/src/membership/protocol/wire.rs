@@ -18,11 +18,12 @@ use gristmill_messages::{Incarnation, InvalidId, MemberId};
 use wire::membership_message::Body as WireBody;
 use wire::{MemberStatus, join_response::Answer, ping_report::Outcome};
 
-use super::{
-    BUCKETS, Body, Claim, Config, JoinAnswer, Message, PingOutcome, ProbeSequence, Record, Stage, TableDigest, Verdict,
-};
+use super::message::{Body, JoinAnswer, Message, PingOutcome, ProbeSequence};
+use crate::member::{Address, KindName, Member};
+use crate::membership::config::Config;
+use crate::membership::table::record::{Claim, Record, Stage, Verdict};
+use crate::membership::table::{BUCKETS, TableDigest};
 use crate::topology::Topology;
-use crate::{Address, KindName, Member};
 
 /// Limits on a peer's input: far above what a cluster needs, and far below what could do harm.
 const MAX_RECORDS: usize = Config::MOST_MEMBERS;

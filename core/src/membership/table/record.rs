@@ -6,7 +6,7 @@ use core::cmp::Ordering;
 
 use gristmill_messages::{Incarnation, MemberId};
 
-use crate::{Member, MemberStatus};
+use crate::member::{Member, MemberStatus};
 
 /// The lifecycle stage that a member reports for itself. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -15,11 +15,11 @@ use alloc::vec::Vec;
 
 use gristmill_messages::MemberId;
 
-use super::Body;
-use super::context::Context;
-use super::record::Record;
-use super::table::{BUCKETS, TableDigest, bucket};
-use crate::Timestamp;
+use crate::membership::context::Context;
+use crate::membership::protocol::message::Body;
+use crate::membership::table::record::Record;
+use crate::membership::table::{BUCKETS, TableDigest, bucket};
+use crate::time::Timestamp;
 
 /// Rate-limits table comparisons. Digests differ briefly everywhere while updates are in flight, so comparisons are
 /// rare, and rarer still while this node has pending broadcasts.

@@ -28,18 +28,18 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
-use super::context::{Context, Task};
-use super::detector::Detector;
-use super::partition::{Fence, Partition};
-use super::{Config, ProbeSequence};
-use crate::Timestamp;
+use super::Partition;
+use crate::membership::context::{Context, Task};
+use crate::membership::detector::Detector;
+use crate::membership::protocol::event::Fence;
+use crate::membership::protocol::message::ProbeSequence;
+use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     until: Timestamp,
     /// An ack for a ping after this sequence number proves that this node was reachable after this time.
     mark: (ProbeSequence, Timestamp),
@@ -57,7 +57,7 @@ impl Lease {
     /// The number of members to ping when the lease is about to expire.
     const A_FEW: usize = 3;
 
-    pub(super) const fn until(&self) -> Timestamp {
+    pub(crate) const fn until(&self) -> Timestamp {
         self.until
     }
 
@@ -71,12 +71,12 @@ impl Lease {
     }
 
     /// Starts the lease when this node has joined.
-    pub(super) fn begin(&mut self, detector: &Detector, cx: &mut Context) {
+    pub(crate) fn begin(&mut self, detector: &Detector, cx: &mut Context) {
         self.extend(cx.now, detector, cx);
     }
 
     /// Handles an ack.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         from: MemberId,
         ping: ProbeSequence,
@@ -103,7 +103,7 @@ impl Lease {
 
     /// Discards earlier pings after this node has refuted a suspicion. Only acks for later pings show that the
     /// refutation arrived.
-    pub(super) fn suspected(&mut self, detector: &Detector, cx: &mut Context) {
+    pub(crate) fn suspected(&mut self, detector: &Detector, cx: &mut Context) {
         self.mark = (detector.last(), cx.now);
         if let Some(ended) = &mut self.ended {
             ended.answered.clear();
@@ -112,7 +112,7 @@ impl Lease {
     }
 
     /// Runs when the lease is about to expire or has expired. Returns an error if this node must stop.
-    pub(super) fn due(
+    pub(crate) fn due(
         &mut self,
         partition: &Partition,
         detector: &mut Detector,
@@ -163,20 +163,5 @@ impl Ended {
         let have_all = cx.table.living().all(|record| has_answered(record.id()));
         let had_time = cx.now.since(self.noticed_at) >= cx.config.probe_timeout;
         (have_all || had_time) && partition.has_majority(has_answered) && !self.may_be_replaced(cx)
-    }
-}
-
-impl Config {
-    /// How long a node that may have been replaced waits for an answer: the time that a cut-off member of a small
-    /// cluster takes to fence itself.
-    fn alone_after(&self) -> Duration {
-        self.quiet_after() + self.fence_after(1)
-    }
-
-    /// The lease duration: three quarters of the minimum suspicion timeout. With the default timing it is 6.4 s for up
-    /// to 10 members and 32 s for 1,000, about the time that a cut-off node takes to stop; with
-    /// [`Downing::Off`](crate::membership::Downing) it is 3 s.
-    fn lease(&self, members: usize) -> Duration {
-        self.suspicion_time(members) * 3 / 4
     }
 }

@@ -11,7 +11,7 @@ use gristmill_messages::MemberId;
 /// SWIM section 4.1: updates are piggybacked on all messages, the least transmitted first, each a bounded number of
 /// times. Anti-entropy repairs an update whose transmissions are all lost.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(crate) struct News {
     sent: BTreeMap<MemberId, (bool, u32)>,
     /// Suspicions come last, so that a storm of them cannot starve refutations.
     order: BTreeSet<(bool, u32, MemberId)>,
@@ -19,28 +19,28 @@ pub(super) struct News {
 
 impl News {
     /// Queues the record of `member`, resetting its transmission count.
-    pub(super) fn add(&mut self, member: MemberId, is_suspicion: bool) {
+    pub(crate) fn add(&mut self, member: MemberId, is_suspicion: bool) {
         self.remove(member);
         self.insert(member, is_suspicion, 0);
     }
 
-    pub(super) fn remove(&mut self, member: MemberId) {
+    pub(crate) fn remove(&mut self, member: MemberId) {
         if let Some((is_suspicion, sent)) = self.sent.remove(&member) {
             self.order.remove(&(is_suspicion, sent, member));
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.sent.is_empty()
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = MemberId> + '_ {
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.sent.keys().copied()
     }
 
     /// Selects up to `limit` members that are not in `skip`. Each counts as transmitted, and leaves the queue after
     /// `retransmits` transmissions.
-    pub(super) fn pick(&mut self, limit: usize, retransmits: u32, skip: &[MemberId]) -> Vec<MemberId> {
+    pub(crate) fn pick(&mut self, limit: usize, retransmits: u32, skip: &[MemberId]) -> Vec<MemberId> {
         let waiting = self.order.iter().filter(|(_, _, member)| !skip.contains(member));
         let chosen: Vec<_> = waiting.take(limit).copied().collect();
         for (is_suspicion, sent, member) in &chosen {

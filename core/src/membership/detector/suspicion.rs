@@ -7,21 +7,11 @@ use core::time::Duration;
 use gristmill_messages::{Incarnation, MemberId};
 
 use super::breaker::Breaker;
-use super::context::{Context, Task};
-use super::record::Claim;
-use super::{Config, Event, QuarantineReason};
-use crate::Timestamp;
-
-/// The evidence for an accusation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Evidence {
-    /// The member answered neither the accuser's direct nor its indirect pings.
-    ProbeUnanswered,
-    /// The member's host refused the accuser's connection.
-    ConnectionRefused,
-    /// Another node reported the accusation; only that node knows the evidence.
-    Reported,
-}
+use crate::membership::config::Config;
+use crate::membership::context::{Context, Task};
+use crate::membership::protocol::event::{Event, Evidence, QuarantineReason};
+use crate::membership::table::record::Claim;
+use crate::time::Timestamp;
 
 /// One member's report that it suspects another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -64,7 +54,7 @@ impl Explanation {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Suspicions {
+pub(crate) struct Suspicions {
     /// When this node learned of each active suspicion, adjusted for local stalls.
     running: BTreeMap<MemberId, Timestamp>,
     breaker: Breaker,
@@ -72,23 +62,23 @@ pub(super) struct Suspicions {
 }
 
 impl Suspicions {
-    pub(super) fn suspects(&self) -> impl Iterator<Item = MemberId> + '_ {
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.running.keys().copied()
     }
 
-    pub(super) fn contains(&self, member: MemberId) -> bool {
+    pub(crate) fn contains(&self, member: MemberId) -> bool {
         self.running.contains_key(&member)
     }
 
-    pub(super) const fn are_deaths_halted(&self) -> bool {
+    pub(crate) const fn are_deaths_halted(&self) -> bool {
         self.breaker.is_halted()
     }
 
-    pub(super) fn explain(&self, member: MemberId) -> Option<&Explanation> {
+    pub(crate) fn explain(&self, member: MemberId) -> Option<&Explanation> {
         self.explanations.iter().find(|(id, _)| *id == member).map(|(_, explanation)| explanation)
     }
 
-    pub(super) fn begin(&mut self, member: MemberId, cx: &mut Context) {
+    pub(crate) fn begin(&mut self, member: MemberId, cx: &mut Context) {
         self.running.insert(member, cx.now);
         if let Some(record) = cx.table.get(member) {
             self.breaker.suspected(cx.now, record.member().address.clone());
@@ -104,7 +94,7 @@ impl Suspicions {
         self.explanations.push_back((member, Explanation { refuted_before, ..Explanation::default() }));
     }
 
-    pub(super) fn accused(&mut self, member: MemberId, accusation: Accusation) {
+    pub(crate) fn accused(&mut self, member: MemberId, accusation: Accusation) {
         let of_member = self.explanations.iter_mut().find(|(id, _)| *id == member);
         if let Some((_, Explanation { accusations, .. })) = of_member
             && accusations.len() < Explanation::MAX_ACCUSATIONS
@@ -116,7 +106,7 @@ impl Suspicions {
     }
 
     /// Ends the suspicion of a member. Returns whether there was one.
-    pub(super) fn end(&mut self, member: MemberId, outcome: SuspicionOutcome, cx: &mut Context) -> bool {
+    pub(crate) fn end(&mut self, member: MemberId, outcome: SuspicionOutcome, cx: &mut Context) -> bool {
         cx.agenda.cancel(Task::Suspicion(member));
         let ended = self.running.remove(&member).is_some();
         if ended {
@@ -133,7 +123,7 @@ impl Suspicions {
     }
 
     /// Schedules the timeout of a suspicion from its number of accusers. The deadline only ever moves earlier.
-    pub(super) fn schedule_end(&self, member: MemberId, cx: &mut Context) {
+    pub(crate) fn schedule_end(&self, member: MemberId, cx: &mut Context) {
         if let (Some(since), Some(record)) = (self.running.get(&member), cx.table.get(member)) {
             let lasts = lasts(&cx.config, cx.table.size(), self.running.len(), record.accusers().len());
             // A deadline in the past would be mistaken for a local stall.
@@ -144,7 +134,7 @@ impl Suspicions {
     }
 
     /// Restarts all suspicion timeouts, because this node could not receive refutations.
-    pub(super) fn restart(&mut self, cx: &mut Context) {
+    pub(crate) fn restart(&mut self, cx: &mut Context) {
         for (member, since) in &mut self.running {
             *since = cx.now;
             cx.agenda.cancel(Task::Suspicion(*member));
@@ -155,12 +145,12 @@ impl Suspicions {
     }
 
     /// Excludes the duration of a local stall.
-    pub(super) fn postpone(&mut self, by: Duration) {
+    pub(crate) fn postpone(&mut self, by: Duration) {
         self.running.values_mut().for_each(|since| *since = *since + by);
     }
 
     /// Updates the circuit breaker, and emits an event when it suspends or resumes evictions.
-    pub(super) fn review_deaths(&mut self, cx: &mut Context) {
+    pub(crate) fn review_deaths(&mut self, cx: &mut Context) {
         if self.breaker.review(cx.now, &cx.config, cx.table.size()) {
             let suspects = self.running.len();
             let halted = self.breaker.is_halted();
@@ -172,7 +162,7 @@ impl Suspicions {
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.running.clear();
     }
 }

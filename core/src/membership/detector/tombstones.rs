@@ -9,23 +9,23 @@ use alloc::vec::Vec;
 
 use gristmill_messages::MemberId;
 
-use super::context::{Context, Task};
-use super::{Event, Quarantine, QuarantineReason};
-use crate::MemberStatus;
+use crate::member::MemberStatus;
+use crate::membership::context::{Context, Task};
+use crate::membership::protocol::event::{Event, Quarantine, QuarantineReason};
 
 #[derive(Debug, Default)]
-pub(super) struct Departed {
+pub(crate) struct Departed {
     /// Why each dead member was declared dead.
     dead: BTreeMap<MemberId, QuarantineReason>,
 }
 
 impl Departed {
-    pub(super) fn reason(&self, member: MemberId) -> Option<QuarantineReason> {
+    pub(crate) fn reason(&self, member: MemberId) -> Option<QuarantineReason> {
         self.dead.get(&member).copied()
     }
 
     /// The dead members whose ids are blocked, sorted by id.
-    pub(super) fn quarantined(&self, cx: &Context) -> Vec<Quarantine> {
+    pub(crate) fn quarantined(&self, cx: &Context) -> Vec<Quarantine> {
         let quarantine = |(id, reason): (&MemberId, &QuarantineReason)| {
             let until = cx.agenda.deadline(Task::Expire(*id))?;
             Some(Quarantine { member: cx.table.get(*id)?.member().clone(), reason: *reason, until })
@@ -34,7 +34,7 @@ impl Departed {
     }
 
     /// Adds a member that has left (`None`) or is dead. Expires the oldest dead member if there are too many.
-    pub(super) fn add(&mut self, member: MemberId, reason: Option<QuarantineReason>, cx: &mut Context) {
+    pub(crate) fn add(&mut self, member: MemberId, reason: Option<QuarantineReason>, cx: &mut Context) {
         cx.agenda.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl);
         let Some(reason) = reason else {
             self.dead.remove(&member);
@@ -50,7 +50,7 @@ impl Departed {
     }
 
     /// Expires a member in two steps: first its record, then its id. Returns whether it still had a record.
-    pub(super) fn expire(&mut self, member: MemberId, cx: &mut Context) -> bool {
+    pub(crate) fn expire(&mut self, member: MemberId, cx: &mut Context) -> bool {
         let Some(record) = cx.table.get(member).cloned() else {
             cx.table.forget(member);
             return false;
@@ -66,7 +66,7 @@ impl Departed {
         true
     }
 
-    pub(super) fn check_invariants(&self, cx: &Context) {
+    pub(crate) fn check_invariants(&self, cx: &Context) {
         let dead = cx.table.others().iter().filter(|record| record.status() == MemberStatus::Dead);
         assert!(dead.map(|record| record.id()).eq(self.dead.keys().copied()), "each death has a reason");
     }

@@ -3,24 +3,25 @@
 use alloc::string::{String, ToString};
 use core::time::Duration;
 
-use super::context::{Context, Task};
-use super::departed::Departed;
-use super::join::Joining;
-use super::partition::Partition;
-use super::{JoinAnswer, Phase, Record};
+use super::Joining;
+use crate::membership::context::{Context, Phase, Task};
+use crate::membership::detector::tombstones::Departed;
+use crate::membership::partition::Partition;
+use crate::membership::protocol::message::JoinAnswer;
+use crate::membership::table::record::Record;
 
 /// The state that the answer to a join request depends on.
 #[derive(Debug)]
-pub(super) struct Admission<'a> {
-    pub(super) cx: &'a Context,
-    pub(super) joining: &'a Joining,
-    pub(super) partition: &'a Partition,
-    pub(super) departed: &'a Departed,
+pub(crate) struct Admission<'a> {
+    pub(crate) cx: &'a Context,
+    pub(crate) joining: &'a Joining,
+    pub(crate) partition: &'a Partition,
+    pub(crate) departed: &'a Departed,
 }
 
 impl Admission<'_> {
     /// The rejection to send, or `None` if the joiner is admitted.
-    pub(super) fn refusal(&self, joiner: &Record) -> Option<JoinAnswer> {
+    pub(crate) fn refusal(&self, joiner: &Record) -> Option<JoinAnswer> {
         match self.cx.phase {
             Phase::Up if self.partition.is_losing() || self.cx.may_be_forgotten => return Some(JoinAnswer::Undecided),
             Phase::Up => {}

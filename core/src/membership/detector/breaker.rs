@@ -4,8 +4,9 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
-use super::Config;
-use crate::{Address, Timestamp};
+use crate::member::Address;
+use crate::membership::config::Config;
+use crate::time::Timestamp;
 
 /// Trips when too large a share of the members became suspect within eight probe intervals, or when suspicions and
 /// refutations exceed the capacity of gossip, so that refutations arrive too late. Resets when both have fallen to half

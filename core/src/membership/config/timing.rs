@@ -1,0 +1,66 @@
+//! Timeouts derived from the settings and the cluster size, shared by suspicion, fencing and the lease.
+
+use core::time::Duration;
+
+use super::{Config, Downing};
+
+/// The number of consecutive missed polls after which a member is unreachable.
+pub(crate) const POLLS: u8 = 3;
+
+/// Members polled per probe timeout: 128 small messages per second with the default timing.
+pub(crate) const POLLED_AT_ONCE: usize = 64;
+
+impl Config {
+    /// How long a node must lack a majority before it fences itself. With the default timing this is 2 s for up to 10
+    /// members, 4 s for 100 and 6 s for 1,000. It is at least 500 ms, because a busy machine may stall that long.
+    pub(crate) fn fence_after(&self, members: usize) -> Duration {
+        (self.probe_interval * 2).mul_f64(spread(members)).max(Duration::from_millis(500))
+    }
+
+    /// The time added to a suspicion so that the minority stops first: its fence time, plus the possible difference
+    /// between the two sides in detecting the partition.
+    pub(crate) fn takeover_margin(&self, members: usize) -> Duration {
+        if self.downing == Downing::Off {
+            return Duration::ZERO;
+        }
+        self.fence_after(members) + self.probe_interval.mul_f64(spread(members)) + self.polls(members)
+    }
+
+    /// How long it takes to find out which members are unreachable.
+    pub(crate) fn polls(&self, members: usize) -> Duration {
+        let rounds = members.div_ceil(POLLED_AT_ONCE).max(1) * usize::from(POLLS);
+        self.probe_timeout * u32::try_from(rounds).unwrap_or(u32::MAX)
+    }
+
+    /// The time from the first suspicion to the eviction of a member that all others accuse.
+    pub(crate) fn suspicion_time(&self, members: usize) -> Duration {
+        self.suspicion_timeout(members) + self.takeover_margin(members)
+    }
+
+    /// The time after which a new member settles. By then, any partition that began before its join has been detected.
+    pub(crate) fn settle_after(&self, members: usize) -> Duration {
+        self.fence_after(members) + (self.probe_interval * 3).mul_f64(spread(members))
+    }
+
+    /// A node in a connected cluster receives a probe ack within this time.
+    pub(crate) fn quiet_after(&self) -> Duration {
+        self.probe_interval * 2 + self.probe_timeout
+    }
+
+    /// How long a node that may have been replaced waits for an answer: the time that a cut-off member of a small
+    /// cluster takes to fence itself.
+    pub(crate) fn alone_after(&self) -> Duration {
+        self.quiet_after() + self.fence_after(1)
+    }
+
+    /// The lease duration: three quarters of the minimum suspicion timeout. With the default timing it is 6.4 s for up
+    /// to 10 members and 32 s for 1,000, about the time that a cut-off node takes to stop; with
+    /// [`Downing::Off`] it is 3 s.
+    pub(crate) fn lease(&self, members: usize) -> Duration {
+        self.suspicion_time(members) * 3 / 4
+    }
+}
+
+fn spread(members: usize) -> f64 {
+    libm::log10(members.max(10) as f64)
+}

@@ -1,0 +1,275 @@
+//! The [`Membership`] state machine: its state, its queries, and the dispatch of inputs.
+
+mod anti_entropy;
+mod lifecycle;
+mod receive;
+mod tasks;
+mod updates;
+
+use alloc::vec::Vec;
+use core::mem;
+
+use gristmill_messages::{Incarnation, MemberId};
+use rand::RngExt;
+
+use super::config::Config;
+use super::context::broadcast_queue::News;
+use super::context::{Context, MembershipOut, Phase, Task};
+use super::detector::Detector;
+use super::detector::isolation::Isolation;
+use super::detector::suspicion::{Explanation, Suspicions};
+use super::detector::tombstones::Departed;
+use super::join::Joining;
+use super::partition::Partition;
+use super::partition::lease::Lease;
+use super::protocol::event::{Event, Quarantine};
+use super::protocol::message::{Effect, Input, JoinAnswer};
+use super::protocol::stats::Stats;
+use super::table::TableDigest;
+use super::table::record::{Record, Stage};
+use crate::member::{Member, MemberStatus};
+use crate::time::Timestamp;
+use crate::topology::{Topology, TopologyUpdated};
+use anti_entropy::Comparisons;
+
+/// The membership state machine of one node. See the [module](crate::membership).
+#[derive(Debug)]
+pub struct Membership {
+    pub(super) cx: Context,
+    joining: Joining,
+    pub(super) detector: Detector,
+    suspicions: Suspicions,
+    pub(super) partition: Partition,
+    lease: Lease,
+    comparisons: Comparisons,
+    isolation: Isolation,
+    departed: Departed,
+    /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
+    changed: bool,
+}
+
+impl Membership {
+    /// The expected number of members that volunteer for a task that any of them could do: probing another member's
+    /// suspect, or contacting the addresses of lost members.
+    const A_FEW: u32 = 6;
+
+    /// Creates an idle node. `config` must pass [`Config::validate`]; `me.id` must be new for each process and each
+    /// state machine; `seed` is random and determines the probe order and the gossip targets.
+    #[must_use]
+    pub fn new(config: Config, me: Member, seed: u64) -> Self {
+        debug_assert_eq!(config.validate(), Ok(()));
+        let me = Record::new(me, Incarnation::default(), Stage::Joining);
+        Self {
+            cx: Context::new(config, me, seed),
+            joining: Joining::default(),
+            detector: Detector::default(),
+            suspicions: Suspicions::default(),
+            partition: Partition::default(),
+            lease: Lease::default(),
+            comparisons: Comparisons::default(),
+            isolation: Isolation::default(),
+            departed: Departed::default(),
+            changed: false,
+        }
+    }
+
+    /// Processes one input.
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut MembershipOut) {
+        self.cx.now = now;
+        self.cx.may_be_forgotten = self.may_be_forgotten(now);
+        mem::swap(&mut self.cx.out, out);
+        self.input(input);
+        self.tell_topology();
+        if !self.cx.news.is_empty() && self.cx.agenda.deadline(Task::Gossip).is_none() {
+            self.cx.agenda.schedule(Task::Gossip, now + self.cx.config.gossip_interval);
+        }
+        if let Some(timer) = self.cx.agenda.arm(now) {
+            self.cx.out.effect(Effect::SetTimer(timer));
+        }
+        mem::swap(&mut self.cx.out, out);
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
+    }
+
+    /// Reports that a seed accepts connections but does not answer in time. This happens when many nodes start at once,
+    /// and extends the wait beyond the [`join_timeout`](Config::join_timeout).
+    pub fn seed_is_busy(&mut self, now: Timestamp) {
+        self.joining.busy(now, &self.cx.config);
+    }
+
+    /// All known records, including dead and removed members. This node's own record comes first.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        self.cx.table.records().map(|record| &**record)
+    }
+
+    /// The status of one member, if it is known.
+    #[must_use]
+    pub fn status(&self, member: MemberId) -> Option<MemberStatus> {
+        self.cx.table.get(member).map(|record| record.status())
+    }
+
+    /// The members that own keys, sorted by id: those that are up, including suspects.
+    #[must_use]
+    pub fn active(&self) -> Vec<Member> {
+        let active = self.records().filter(|record| record.is_active());
+        let mut members: Vec<_> = active.map(|record| record.member().clone()).collect();
+        members.sort_unstable_by_key(|member| member.id);
+        members
+    }
+
+    /// The members that are leaving and may still run grains, sorted by id, including suspects.
+    #[must_use]
+    pub fn leaving(&self) -> Vec<Member> {
+        let leaving = self.records().filter(|record| record.stage() == Stage::Leaving && !record.is_gone());
+        let mut members: Vec<_> = leaving.map(|record| record.member().clone()).collect();
+        members.sort_unstable_by_key(|member| member.id);
+        members
+    }
+
+    /// The successor of the topology `last`; `None` if nothing has changed.
+    #[must_use]
+    pub fn topology_after(&self, last: &Topology, now: Timestamp) -> Option<TopologyUpdated> {
+        let blocked = self.quarantined().into_iter().map(|quarantine| quarantine.member.id).collect();
+        last.updated(self.active(), self.leaving(), blocked, now)
+    }
+
+    /// The dead members whose ids are blocked, sorted by id.
+    #[must_use]
+    pub fn quarantined(&self) -> Vec<Quarantine> {
+        self.departed.quarantined(&self.cx)
+    }
+
+    /// The current or most recent suspicion of a member, if it is still remembered.
+    #[must_use]
+    pub fn explain(&self, member: MemberId) -> Option<&Explanation> {
+        self.suspicions.explain(member)
+    }
+
+    /// The protocol's counters.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        Stats { health: self.detector.health(), settled: self.partition.settled(), ..self.cx.stats }
+    }
+
+    /// Whether this node hears from no other member: [`Event::Isolated`].
+    #[must_use]
+    pub const fn is_isolated(&self) -> bool {
+        self.isolation.is_isolated()
+    }
+
+    /// The time, on this node's clock, until which no other member can have declared it dead. After that time the node
+    /// must not start new work until the lease is renewed. `None` unless the node is up or leaving.
+    #[must_use]
+    pub fn lease(&self) -> Option<Timestamp> {
+        matches!(self.cx.phase, Phase::Up | Phase::Leaving).then_some(self.lease.until())
+    }
+
+    /// Whether this node may have been dead for so long that others have forgotten it. Until that is resolved it must
+    /// not send join requests, because the others would treat it as a new member.
+    #[must_use]
+    pub fn may_be_forgotten(&self, now: Timestamp) -> bool {
+        self.lease().is_some_and(|ended_at| now.since(ended_at) >= self.cx.config.quarantine_ttl)
+    }
+
+    /// This node's own record.
+    #[must_use]
+    pub fn me(&self) -> &Record {
+        self.cx.table.me()
+    }
+
+    /// The digest of the table. Nodes whose tables agree have equal digests.
+    #[must_use]
+    pub fn digest(&self) -> TableDigest {
+        self.cx.table.digest()
+    }
+
+    /// The lifecycle phase of this node.
+    #[must_use]
+    pub const fn phase(&self) -> Phase {
+        self.cx.phase
+    }
+
+    /// Drops all pending broadcasts and marks all members as settled, for simulations that start from a long-running
+    /// cluster.
+    pub fn assume_settled(&mut self) {
+        self.cx.news = News::default();
+        self.partition.assume_settled();
+    }
+
+    /// Panics if the state is inconsistent. `handle` calls it in debug builds.
+    #[allow(clippy::missing_panics_doc)] // the summary says it
+    pub fn check_invariants(&self) {
+        let cx = &self.cx;
+        cx.table.check_invariants();
+        let stage_fits = match cx.phase {
+            Phase::Idle | Phase::Joining => self.me().stage() == Stage::Joining,
+            Phase::Up => self.me().stage() == Stage::Up,
+            Phase::Leaving => self.me().stage() >= Stage::Leaving,
+            Phase::Stopped => cx.news.is_empty() && cx.agenda.is_empty(),
+        };
+        assert!(stage_fits, "{:?} does not fit {:?}", self.me(), cx.phase);
+        if cx.phase == Phase::Stopped {
+            return;
+        }
+        assert_eq!(self.me().claim(), None, "a running node has refuted every claim");
+        for record in cx.table.others() {
+            let (id, is_suspect) = (record.id(), record.status() == MemberStatus::Suspect);
+            let ends = cx.agenda.deadline(Task::Suspicion(id)).is_some();
+            assert!(ends == is_suspect && self.suspicions.contains(id) == is_suspect, "suspicions end: {record:?}");
+            let expires = cx.agenda.deadline(Task::Expire(id)).is_some();
+            assert_eq!(expires, record.is_gone(), "members that are gone are forgotten: {record:?}");
+        }
+        assert!(cx.news.members().all(|id| cx.table.get(id).is_some()), "news is of known members");
+        self.detector.check_invariants(cx);
+        self.departed.check_invariants(cx);
+    }
+
+    fn input(&mut self, input: Input) {
+        match (self.cx.phase, input) {
+            (Phase::Idle, Input::Start { seeds }) => {
+                self.begin();
+                let progress = self.joining.start(seeds, &mut self.cx);
+                self.progress(progress);
+            }
+            (Phase::Idle, Input::Return { through, was, members }) => {
+                self.begin();
+                self.joining.restart(through, was, members, &mut self.cx);
+            }
+            // A timer may still be pending when the machine stops.
+            (Phase::Idle | Phase::Stopped, Input::Timer(_)) => {}
+            (phase @ (Phase::Idle | Phase::Stopped), input) => {
+                self.cx.out.event(Event::NotStarted);
+                if let Input::JoinRequested { request, .. } = input {
+                    let idle = phase == Phase::Idle;
+                    let answer = if idle { JoinAnswer::NotReady } else { JoinAnswer::ShuttingDown };
+                    self.cx.out.effect(Effect::AnswerJoin { request, answer });
+                }
+            }
+            // A second start changes nothing.
+            (_, Input::Start { .. } | Input::Return { .. }) => {}
+            (_, Input::Discovered { addresses }) => self.joining.discovered(addresses, &mut self.cx),
+            (_, Input::JoinAnswered { address, answer }) => self.join_answered(&address, answer),
+            (_, Input::JoinRequested { request, joiner }) => self.join_requested(request, &joiner),
+            (_, Input::Received { from, message }) => self.received(from, message),
+            (_, Input::SendFailed { member, failure }) => self.send_failed(member, failure),
+            (_, Input::Timer(epoch)) => {
+                if self.cx.agenda.fired(epoch) {
+                    self.timer();
+                }
+            }
+            (_, Input::Leave) => self.leave(),
+            (_, Input::Drained) => self.drained(),
+        }
+    }
+
+    fn is_one_of_a_few(&mut self) -> bool {
+        let size = u32::try_from(self.cx.table.size()).unwrap_or(u32::MAX);
+        self.cx.rng.random_ratio(size.min(Self::A_FEW), size)
+    }
+
+    /// Whether this node may run grains. A leaving node does until it is drained.
+    fn takes_part(&self) -> bool {
+        matches!(self.cx.phase, Phase::Up | Phase::Leaving) && self.me().stage() < Stage::Removed
+    }
+}

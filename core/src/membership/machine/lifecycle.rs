@@ -1,0 +1,193 @@
+//! This node's own lifecycle: joining, admitting others, refuting suspicions, leaving and stopping.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use gristmill_messages::MemberId;
+
+use super::Membership;
+use crate::member::{Address, MemberStatus};
+use crate::membership::context::broadcast_queue::News;
+use crate::membership::context::{Phase, Task};
+use crate::membership::join::Progress;
+use crate::membership::join::admission::Admission;
+use crate::membership::protocol::event::{Event, Fence};
+use crate::membership::protocol::message::{Body, ContactFailure, Effect, JoinAnswer, ProbeSequence};
+use crate::membership::table::record::{Record, Stage, Verdict};
+use crate::outbox::RequestId;
+
+impl Membership {
+    pub(super) fn begin(&mut self) {
+        self.cx.phase = Phase::Joining;
+        self.tell(self.cx.me(), None);
+    }
+
+    pub(super) fn join_answered(&mut self, address: &Address, answer: Result<JoinAnswer, ContactFailure>) {
+        if answer == Err(ContactFailure::Itself) {
+            self.joining.found(address, self.cx.me());
+        }
+        if let Ok(JoinAnswer::Accepted { records }) = &answer {
+            if let Some(answerer) = records.first() {
+                self.joining.found(address, answerer.id());
+                self.joining.heard(answerer.id(), &self.cx);
+            }
+            self.cx.table.reserve(records.len());
+            for record in records {
+                self.learn(record, None);
+                if self.cx.phase == Phase::Stopped {
+                    return;
+                }
+            }
+        }
+        if self.cx.phase == Phase::Joining {
+            let progress = match answer {
+                Ok(JoinAnswer::Accepted { .. }) => self.joining.accepted(address, &self.cx),
+                Ok(answer) => self.joining.refused(address, answer, &self.cx),
+                Err(failure) => self.joining.failed(address, failure, &mut self.cx),
+            };
+            self.progress(progress);
+        }
+    }
+
+    pub(super) fn progress(&mut self, progress: Progress) {
+        match progress {
+            Progress::Waiting => {}
+            Progress::Joined => {
+                self.joining.end(&mut self.cx);
+                self.partition.start(&mut self.cx);
+                self.lease.begin(&self.detector, &mut self.cx);
+                self.cx.phase = Phase::Up;
+                self.isolation.heard(self.cx.now);
+                self.advance(Stage::Up);
+                self.tell_all();
+                self.cx.agenda.schedule(Task::Gossip, self.cx.now);
+                self.cx.agenda.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+                self.cx.agenda.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
+                self.cx.out.event(Event::Joined);
+            }
+            Progress::Failed(error) => {
+                self.stop();
+                self.cx.out.event(Event::JoinFailed(error));
+            }
+        }
+    }
+
+    pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
+        self.heard();
+        if self.cx.phase == Phase::Joining {
+            self.joining.asked_by(joiner, &mut self.cx);
+        }
+        let Self { cx, joining, partition, departed, .. } = self;
+        let answer = match (Admission { cx, joining, partition, departed }).refusal(joiner) {
+            Some(refusal) => refusal,
+            None => {
+                self.check_address(joiner);
+                self.learn(&Arc::new(joiner.own_part()), None);
+                let known = self.cx.table.records().filter(|record| record.status() != MemberStatus::Removed);
+                JoinAnswer::Accepted { records: known.cloned().collect() }
+            }
+        };
+        let accepted = matches!(answer, JoinAnswer::Accepted { .. });
+        self.cx.out.effect(Effect::AnswerJoin { request, answer });
+        if accepted {
+            // The joiner may belong to a lost part of the cluster, which should get this part's updates immediately.
+            self.cx.send(joiner.id(), Body::Ping { sequence: ProbeSequence::POLL });
+        }
+    }
+
+    /// Applies a record about this node: refutes a suspicion, or stops if it was declared dead.
+    pub(super) fn hear_of_me(&mut self, record: &Record) -> bool {
+        let me = Arc::clone(self.cx.table.me());
+        let Some(heard) = me.merged(record).filter(|_| me.stage() < Stage::Removed) else { return false };
+        match heard.status() {
+            MemberStatus::Dead => self.declared_dead(heard.accusers().first().copied().unwrap_or(me.id())),
+            MemberStatus::Suspect => {
+                self.write_me(me.rewritten(me.stage(), heard.incarnation()));
+                // Others could not reach this node, because of a local fault or a partition.
+                self.detector.worsen(1);
+                self.partition.alert(&mut self.cx);
+                self.lease.suspected(&self.detector, &mut self.cx);
+                self.cx.out.event(Event::SuspicionRefuted { member: me.id() });
+            }
+            // An incarnation unknown to this node; advance past it.
+            _ => self.write_me(me.rewritten(me.stage(), heard.incarnation())),
+        }
+        true
+    }
+
+    pub(super) fn declared_dead(&mut self, by: MemberId) {
+        if self.cx.phase == Phase::Joining {
+            return self.progress(self.joining.not_reached(&self.cx));
+        }
+        let (me, from) = (self.cx.table.me().claimed(Verdict::Dead, by), self.me().status());
+        self.cx.table.write_me(me);
+        self.tell(self.cx.me(), Some(from));
+        self.cx.out.event(Event::Evicted { by });
+        self.stop();
+    }
+
+    pub(super) fn fence(&mut self, fence: Fence) {
+        self.stop();
+        self.cx.out.event(Event::Fenced(fence));
+    }
+
+    /// Announces that this node is leaving.
+    pub(super) fn leave(&mut self) {
+        let joining = self.cx.phase == Phase::Joining;
+        if joining || self.cx.phase == Phase::Up {
+            self.joining.end(&mut self.cx);
+            self.cx.phase = Phase::Leaving;
+            self.partition.leave(self.cx.me());
+            self.cx.agenda.cancel(Task::Confirm);
+            // Clients get the topology from this node, which may be gone before the window ends.
+            self.cx.agenda.cancel(Task::Topology);
+            self.advance(Stage::Leaving);
+            self.tell_all();
+        }
+        // A node that has not joined has nothing to drain.
+        if joining {
+            self.drained();
+        }
+    }
+
+    /// Announces that no grains run here any more, so that other members may activate them.
+    pub(super) fn drained(&mut self) {
+        if self.cx.phase == Phase::Leaving && self.me().stage() == Stage::Leaving {
+            self.cx.agenda.cancel(Task::Probe);
+            self.cx.agenda.cancel(Task::Contact);
+            self.cx.agenda.cancel(Task::Lease);
+            self.advance(Stage::Removed);
+            self.tell_all();
+            self.cx.agenda.schedule(Task::Linger, self.cx.now + self.cx.config.leave_linger);
+        }
+    }
+
+    /// Sends this node's new stage directly to every member, because gossip would take several rounds.
+    fn tell_all(&mut self) {
+        let members: Vec<_> = self.cx.table.living().map(|record| record.id()).collect();
+        for to in members {
+            let me = Arc::clone(self.cx.table.me());
+            self.cx.send_with(to, Body::Gossip, [me].into());
+        }
+    }
+
+    /// Moves this node to a later stage.
+    fn advance(&mut self, stage: Stage) {
+        let me = Arc::clone(self.cx.table.me());
+        self.write_me(me.rewritten(stage, me.incarnation()));
+        self.tell(me.id(), Some(me.status()));
+    }
+
+    fn write_me(&mut self, me: Record) {
+        self.changed = true;
+        self.cx.news.add(me.id(), false);
+        self.cx.table.write_me(me);
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.cx.phase = Phase::Stopped;
+        self.cx.agenda.clear();
+        self.cx.news = News::default();
+        self.suspicions.clear();
+    }
+}

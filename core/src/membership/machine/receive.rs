@@ -1,0 +1,137 @@
+//! Handles messages from other members, and failures to send to them.
+
+use alloc::sync::Arc;
+
+use gristmill_messages::MemberId;
+
+use super::{Membership, anti_entropy};
+use crate::member::MemberStatus;
+use crate::membership::context::Phase;
+use crate::membership::detector::{Finding, Relay};
+use crate::membership::join;
+use crate::membership::protocol::event::{Event, QuarantineReason};
+use crate::membership::protocol::message::{Body, Message, ProbeSequence, SendFailure};
+use crate::membership::table::record::{Record, Stage};
+
+impl Membership {
+    pub(super) fn received(&mut self, from: MemberId, message: Message) {
+        let Message { updates, digest, body } = message;
+        if !self.listens_to(from, &updates, &body) {
+            return;
+        }
+        self.heard();
+        let mut news = false;
+        for record in &updates {
+            if record.id() == from {
+                self.check_address(record);
+            }
+            news |= self.learn(record, None);
+            if self.cx.phase == Phase::Stopped {
+                return;
+            }
+        }
+        // Start no comparison after new updates, since more may be in flight, or while one is in progress.
+        let compares =
+            matches!(&body, Body::Compare { buckets } if !buckets.is_empty()) || matches!(body, Body::Sync { .. });
+        let is_equal = digest == self.cx.table.digest();
+        let differs = !is_equal && !news && !compares;
+        match body {
+            Body::Ping { sequence } => {
+                if sequence != ProbeSequence::POLL {
+                    self.detector.heard(from, &self.cx);
+                }
+                self.cx.send(from, Body::PingAck { sequence });
+            }
+            Body::PingAck { sequence } => {
+                self.detector.acknowledged(from, sequence, &mut self.cx);
+                self.partition.answered(from, self.cx.now);
+                self.lease.answered(from, sequence, (&self.partition, &self.detector), &mut self.cx);
+                if self.cx.phase == Phase::Joining {
+                    self.joining.answered(from);
+                }
+            }
+            Body::PingRequest { sequence, target, refused } => {
+                let relay = Relay { target, origin: from, sequence };
+                let finding = self.detector.requested(relay, refused, &mut self.cx);
+                self.found(finding);
+            }
+            Body::PingReport { sequence, outcome, .. } => {
+                let finding = self.detector.reported(from, sequence, outcome, &mut self.cx);
+                self.found(finding);
+            }
+            Body::Gossip => {}
+            Body::Compare { buckets } if buckets.is_empty() && is_equal => self.partition.confirm(from, &mut self.cx),
+            Body::Compare { buckets } => anti_entropy::answer(from, &buckets, &mut self.cx),
+            Body::Sync { complete: 0 } if updates.is_empty() && is_equal => {
+                self.partition.confirmed_by(from, &self.cx);
+            }
+            Body::Sync { complete } => anti_entropy::complete(from, &updates, complete, &mut self.cx),
+        }
+        if self.cx.phase == Phase::Joining {
+            self.joining.heard(from, &self.cx);
+            let progress = self.joining.look(&self.cx);
+            self.progress(progress);
+        } else if differs {
+            self.comparisons.begin(from, &mut self.cx);
+        }
+    }
+
+    /// Whether the sender is a live member or introduces itself. A dead sender of a ping is notified of its death.
+    fn listens_to(&mut self, from: MemberId, updates: &[Arc<Record>], body: &Body) -> bool {
+        let Some(known) = self.cx.table.get(from).cloned() else {
+            let introduces = |record: &Arc<Record>| record.id() == from && !record.is_gone();
+            let introduced = updates.iter().any(introduces) && !self.cx.table.has_lapsed(from);
+            if !introduced {
+                self.cx.out.event(Event::SenderUnknown { member: from });
+            }
+            return introduced;
+        };
+        if known.status() == MemberStatus::Dead && matches!(body, Body::Ping { .. }) {
+            self.cx.tell_dead(&known);
+        }
+        from != self.cx.me() && !known.is_gone()
+    }
+
+    pub(super) fn heard(&mut self) {
+        self.isolation.heard(self.cx.now);
+        self.isolation.end(&mut self.suspicions, &mut self.detector, &mut self.cx);
+    }
+
+    /// Pings the known members at a newcomer's address. Only one process can listen there, and the connection reveals
+    /// which: [`SendFailure::Superseded`].
+    pub(super) fn check_address(&mut self, newcomer: &Record) {
+        if self.cx.table.get(newcomer.id()).is_none() {
+            for known in self.cx.table.living_at(&newcomer.member().address) {
+                self.cx.send(known, Body::Ping { sequence: ProbeSequence::POLL });
+            }
+        }
+    }
+
+    pub(super) fn send_failed(&mut self, member: MemberId, failure: SendFailure) {
+        match failure {
+            _ if member == self.cx.me() => {}
+            SendFailure::Unreachable => self.detector.hasten(member),
+            SendFailure::Refused => {
+                self.isolation.end(&mut self.suspicions, &mut self.detector, &mut self.cx);
+                let finding = self.detector.refused(member, &mut self.cx);
+                self.found(finding);
+            }
+            SendFailure::Superseded { by } => {
+                let old =
+                    self.cx.table.get_living(member).filter(|old| old.stage() < Stage::Removed && by != self.cx.me());
+                let Some(address) = old.map(|old| old.member().address.clone()) else { return };
+                let runs_there = |by: &Arc<Record>| !by.is_gone() && by.member().address == address;
+                if by != member && self.cx.table.get(by).is_none_or(runs_there) && !self.cx.table.has_lapsed(by) {
+                    self.found(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
+                    // The new process may be a seed that is searching for its cluster.
+                    join::ask(address, &mut self.cx);
+                }
+            }
+            SendFailure::Blocked => {
+                if self.cx.table.get_living(member).is_some() {
+                    self.declared_dead(member);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs the scheduled tasks that are due, and compensates for local stalls.
+
+use core::time::Duration;
+
+use super::Membership;
+use crate::membership::context::Task;
+use crate::membership::protocol::event::Event;
+
+impl Membership {
+    pub(super) fn timer(&mut self) {
+        let cx = &mut self.cx;
+        let late = cx.agenda.lateness(cx.now);
+        if late >= cx.config.probe_timeout / 2 {
+            let timeouts = late.as_nanos() / cx.config.probe_timeout.as_nanos().max(1);
+            self.detector.worsen(u32::try_from(timeouts).unwrap_or(u32::MAX).saturating_add(1));
+        }
+        if late >= cx.config.probe_timeout {
+            self.postpone(late + self.cx.config.probe_timeout);
+        }
+        while let Some(task) = self.cx.agenda.pop_due(self.cx.now) {
+            match task {
+                Task::ProbeTimeout(sequence) => {
+                    let finding = self.detector.ask_helpers(sequence, false, &mut self.cx);
+                    self.found(finding);
+                }
+                Task::ProbeEnd(sequence) => {
+                    let finding = self.detector.failed(sequence, &mut self.cx);
+                    self.found(finding);
+                }
+                Task::RelayTimeout(sequence) => self.detector.relay_timed_out(sequence, &mut self.cx),
+                Task::Suspicion(member) => self.suspicion_expired(member),
+                Task::Expire(member) => self.changed |= self.departed.expire(member, &mut self.cx),
+                Task::Probe => {
+                    self.suspicions.review_deaths(&mut self.cx);
+                    self.isolation.listen(&self.detector, &mut self.cx);
+                    self.detector.probe_next(&mut self.cx);
+                }
+                Task::Watch => self.watch(),
+                Task::Confirm => self.partition.ask(&mut self.cx),
+                Task::Lease => {
+                    if let Err(fence) = self.lease.due(&self.partition, &mut self.detector, &mut self.cx) {
+                        self.fence(fence);
+                    }
+                }
+                Task::Gossip => self.cx.gossip(),
+                // Changes collected during the window are published after this input.
+                Task::Topology => {}
+                Task::JoinRetry => self.joining.retry(&mut self.cx),
+                Task::JoinDeadline => {
+                    let progress = self.joining.deadline(&mut self.cx);
+                    self.progress(progress);
+                }
+                Task::Form => {
+                    let progress = self.joining.form_due(&mut self.cx);
+                    self.progress(progress);
+                }
+                Task::Contact => {
+                    self.cx.agenda.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+                    if self.is_one_of_a_few() {
+                        self.joining.contact(&mut self.cx);
+                    }
+                }
+                Task::Linger => {
+                    self.stop();
+                    self.cx.out.event(Event::Left);
+                }
+            }
+        }
+    }
+
+    /// Extends the timeouts after a local stall, because answers may be waiting unread.
+    fn postpone(&mut self, by: Duration) {
+        self.cx.agenda.postpone(by, |task| {
+            matches!(task, Task::ProbeTimeout(_) | Task::ProbeEnd(_) | Task::RelayTimeout(_) | Task::Suspicion(_))
+                || matches!(task, Task::JoinDeadline | Task::Form | Task::Expire(_))
+        });
+        self.suspicions.postpone(by);
+        self.isolation.postpone(by);
+    }
+
+    fn watch(&mut self) {
+        if !self.takes_part() {
+            return;
+        }
+        match self.partition.watch(&self.suspicions, &mut self.cx) {
+            Ok(unreachable) => {
+                for member in unreachable {
+                    let finding = self.detector.probe_indirectly(member, false, &mut self.cx);
+                    self.found(finding);
+                }
+            }
+            Err(fence) => self.fence(fence),
+        }
+    }
+}
