@@ -1,5 +1,5 @@
-//! Hashes that members of different versions compare, beside those that `topology`, `gossip` and `rendezvous` pin in
-//! their own tests. A Python program has computed the values.
+//! Hashes that members of different versions compare, in addition to those that `topology`, `gossip` and `rendezvous`
+//! pin in their own tests. The values were computed by a Python program.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;

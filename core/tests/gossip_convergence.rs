@@ -1,5 +1,5 @@
-//! Gossip between a few members on one virtual clock: messages are lost, doubled and overtaken, members restart and see
-//! each other come and go at different times, and in the end all hold the same.
+//! Gossip between a few members on one virtual clock. Messages are lost, duplicated and reordered, members restart and
+//! see membership changes at different times, and all states must converge.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used)] // a test fails by panicking
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ const HEALTHY: Faults = Faults { lost_percent: 0, doubled_percent: 0, max_latenc
 
 struct Node {
     gossip: Gossip,
-    /// By its events.
+    /// The values as reconstructed from its events.
     told: BTreeMap<(MemberId, GossipKey), GossipValue>,
 }
 
@@ -95,7 +95,7 @@ impl Network {
         self.queue.insert((self.now + after, self.scheduled), (to, input));
     }
 
-    /// Delivers after a while, twice, or never.
+    /// Delivers with a delay, twice, or never.
     fn post(&mut self, to: MemberId, input: &Input) {
         let Faults { lost_percent, doubled_percent, max_latency } = self.faults;
         for _ in 0..=u32::from(self.rng.random_ratio(doubled_percent, 100)) {

@@ -1,4 +1,4 @@
-//! The laws by which records merge, also for records that no correct member writes.
+//! The algebraic laws of merging records, including records that no correct member writes.
 
 use gristmill_core::Member;
 use gristmill_core::MemberStatus::{Dead, Removed};

@@ -1,11 +1,11 @@
 use core::fmt;
 use core::hash::Hasher;
 
-/// FNV-1a, 64 bits: the same value on every member, platform and release, which `core::hash::Hash` does not promise.
+/// 64-bit FNV-1a. Unlike `core::hash::Hash`, it gives the same value on every member, platform and version.
 pub struct StableHasher(fnv::FnvHasher);
 
 impl StableHasher {
-    /// The hash of nothing: the FNV offset basis.
+    /// Creates a hasher with the FNV offset basis.
     #[must_use]
     pub fn new() -> Self {
         Self(fnv::FnvHasher::default())
@@ -33,8 +33,8 @@ impl StableHasher {
         this
     }
 
-    /// The finalizer of SplitMix64: a bijection in which each bit of the input flips each bit of the output half the
-    /// time. FNV alone leaves neighbouring inputs close to each other.
+    /// The finalizer of SplitMix64: a bijection in which each input bit flips each output bit half of the time. FNV
+    /// alone maps similar inputs to similar hashes.
     #[must_use]
     pub const fn mix(mut hash: u64) -> u64 {
         hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -42,7 +42,7 @@ impl StableHasher {
         hash ^ (hash >> 31)
     }
 
-    /// The hash of what was added so far.
+    /// The hash of the input so far.
     #[must_use]
     pub fn finish(&self) -> u64 {
         self.0.finish()

@@ -7,9 +7,9 @@ use core::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{value:?} is no {what}")]
 pub struct InvalidId {
-    /// What was expected.
+    /// A description of the expected value.
     pub what: &'static str,
-    /// The first 64 characters of what was sent.
+    /// The first 64 characters of the received value.
     pub value: String,
 }
 
@@ -22,15 +22,15 @@ impl InvalidId {
     }
 }
 
-/// The id of a member or client, new for each start of a process, also on the same address. The first 48 of its 128
-/// bits are the time of that start, so that the oldest member has the lowest id; the others are random.
+/// The id of a member or client, new each time a process starts, even on the same address. The first 48 of its 128 bits
+/// are the start time, so the oldest member has the lowest id; the rest are random.
 ///
 /// Displayed, and sent in protoactor's messages, as 32 lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(u128);
 
 impl MemberId {
-    /// Wraps 128 bits, which no other process may have.
+    /// Wraps 128 bits, which must be unique to this process.
     #[must_use]
     pub const fn new(bits: u128) -> Self {
         Self(bits)
@@ -42,7 +42,7 @@ impl MemberId {
         self.0
     }
 
-    /// The bits, big-endian, as our own messages carry them.
+    /// The big-endian bytes, as Gristmill's own messages carry them.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
@@ -76,7 +76,7 @@ impl fmt::Display for MemberId {
 
 impl fmt::Debug for MemberId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Ids begin with a time: most have the same first digits.
+        // Ids begin with a timestamp, so most share their first digits.
         write!(f, "MemberId(…{:08x})", self.0 & 0xffff_ffff)
     }
 }
@@ -114,7 +114,7 @@ impl fmt::Display for ActivationId {
     }
 }
 
-/// Makes a type for a number that means one thing.
+/// Defines a newtype around `u64`.
 #[macro_export]
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -135,7 +135,7 @@ macro_rules! number {
                 self.0
             }
 
-            /// The next one; saturates.
+            /// The next value, saturating at the maximum.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -151,7 +151,8 @@ macro_rules! number {
 }
 
 number! {
-    /// The version of a member's record. Only the member raises it, to change its record or to refute a suspicion.
+    /// SWIM's incarnation number: the version of a member's record. Only the member increments it, to change its record
+    /// or to refute a suspicion.
     Incarnation
 }
 number! {
@@ -159,8 +160,8 @@ number! {
     TopologyVersion
 }
 number! {
-    /// Orders the activations of an identity in the whole cluster: a later one has a greater epoch. Microseconds since
-    /// 1970, by a clock that the members share, so it fits a signed 64-bit integer.
+    /// Orders the activations of an identity across the cluster: a later one has a greater epoch. It counts
+    /// microseconds since 1970 on a clock that the members share, so it fits a signed 64-bit integer.
     ActivationEpoch
 }
 

@@ -13,7 +13,7 @@ pub enum InvalidIdentity {
     /// The identity is empty.
     #[error("the identity is empty")]
     EmptyIdentity,
-    /// There is a NUL character, which databases do not take.
+    /// The kind or the identity contains a NUL character, which databases reject.
     #[error("the kind or the identity has a NUL character")]
     Nul,
     /// Kind and identity together exceed [`ClusterIdentity::MAX_BYTES`].
@@ -22,7 +22,7 @@ pub enum InvalidIdentity {
 }
 
 impl ClusterIdentity {
-    /// Bytes of kind and identity together, at most.
+    /// The maximum combined length of kind and identity, in bytes.
     pub const MAX_BYTES: usize = 1024;
 
     /// The grain `identity` of `kind`.
@@ -49,7 +49,7 @@ impl ClusterIdentity {
         }
     }
 
-    /// The key of placement: the same on every member.
+    /// The placement key, which is the same on every member.
     #[must_use]
     pub fn stable_hash(&self) -> u64 {
         StableHasher::new().field(self.kind.as_bytes()).field(self.identity.as_bytes()).finish()

@@ -1,7 +1,7 @@
 //! The messages between nodes, and newtypes for the ids in them. `tests/generated.rs` generates the messages from
 //! `proto/`.
 //!
-//! A message of a peer is only used after a `TryFrom` of this crate or of `gristmill-core` has checked it.
+//! A message from a peer is used only after a `TryFrom` of this crate or of `gristmill-core` has validated it.
 #![no_std]
 
 extern crate alloc;

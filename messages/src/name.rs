@@ -2,13 +2,13 @@ use core::marker::PhantomData;
 
 use prost::Name;
 
-/// The name by which a message is sent: `package.Name`, with a further `.` before a nested type.
+/// The wire name of a message: `package.Name`, with a further `.` before a nested type.
 #[must_use]
 pub const fn full_name<M: Name>() -> &'static str {
     FullName::<M>::TEXT
 }
 
-/// Put together by the compiler: [`Name::full_name`] allocates at each call.
+/// Concatenates the name at compile time, because [`Name::full_name`] allocates on each call.
 struct FullName<M>(PhantomData<M>);
 
 #[expect(clippy::indexing_slicing, reason = "checked by the compiler")]

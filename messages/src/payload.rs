@@ -6,14 +6,14 @@ use core::ops::Deref;
 use bytes::{Buf, Bytes, BytesMut};
 use prost::{DecodeError, Message};
 
-/// An encoded message. Most are short, and are kept in place instead of in memory of their own.
+/// An encoded message. Short messages, the common case, are stored inline without an allocation.
 #[derive(Clone)]
 pub struct Payload(Place);
 
-/// Bytes that are kept in place, at most.
+/// The maximum number of bytes stored inline.
 const SHORT: usize = 23;
 
-/// Messages up to this size are copied where others are shared: that is cheaper, and keeps no large block for little.
+/// Messages up to this size are copied instead of shared, which is cheaper and does not keep a large buffer alive.
 const COPY_UP_TO: usize = 1_024;
 
 #[derive(Clone)]
@@ -42,11 +42,11 @@ impl Payload {
         }
     }
 
-    /// Decodes the message. Its fields of type [`Bytes`] share the memory of a large one, and are copied out of a small
-    /// one, which is cheaper.
+    /// Decodes the message. Its [`Bytes`] fields share the memory of a large payload, and are copied from a small one,
+    /// which is cheaper.
     ///
     /// # Errors
-    /// These bytes are no `M`.
+    /// The bytes are not a valid `M`.
     #[inline]
     pub fn decode<M: Message + Default>(&self) -> Result<M, DecodeError> {
         match &self.0 {
@@ -55,7 +55,7 @@ impl Payload {
         }
     }
 
-    /// Copies `data`: into the payload itself if it is short, else to the end of `block`, whose memory it then shares.
+    /// Copies `data`: inline if it is short, otherwise to the end of `block`, whose memory it then shares.
     #[must_use]
     #[inline(always)]
     pub fn copy_to(block: &mut BytesMut, data: &[u8]) -> Self {
@@ -69,7 +69,7 @@ impl Payload {
     }
 }
 
-/// A slice that makes [`Bytes`] in one step, where that of a plain one goes through a [`BytesMut`].
+/// A slice that copies to [`Bytes`] in one step; a plain slice goes through a [`BytesMut`].
 struct Copying<'a>(&'a [u8]);
 
 impl Buf for Copying<'_> {

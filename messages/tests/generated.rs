@@ -1,4 +1,4 @@
-//! The code of the messages is in `generated/`, so that users of the crate do not compile what generates it.
+//! The generated code is checked in under `generated/`, so that users of the crate need not compile the generator.
 
 use std::path::Path;
 use std::{env, fs};
@@ -6,7 +6,7 @@ use std::{env, fs};
 const FILES: [&str; 7] =
     ["actor.proto", "cluster.proto", "gossip.proto", "grain.proto", "membership.proto", "pubsub.proto", "remote.proto"];
 
-/// `BLESS=1 cargo test -p gristmill-messages` writes it anew.
+/// Regenerate with `BLESS=1 cargo test -p gristmill-messages`.
 #[test]
 fn generated_code_is_that_of_the_proto_files() {
     let folder = env::temp_dir().join(format!("gristmill-messages-{}", std::process::id()));

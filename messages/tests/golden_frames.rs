@@ -1,5 +1,5 @@
-//! The bytes of each kind of frame but requests and replies, without the length before it. Changing one is a new
-//! protocol version.
+//! Golden bytes of every frame type except requests and replies, without the length prefix. Changing any of them
+//! requires a new protocol version.
 
 use std::collections::BTreeMap;
 

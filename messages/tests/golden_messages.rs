@@ -1,5 +1,5 @@
-//! The bytes of each field of each message in `proto/`, and the number of each value of an enum, are those in
-//! `golden_messages.txt`. `generated.rs` shows that the Rust types are made from the same files.
+//! Checks the encoding of every field and enum value in `proto/` against `golden_messages.txt`. `generated.rs` checks
+//! that the Rust types come from the same files.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ fn protos() -> DescriptorPool {
     protox::Compiler::new(["proto"]).unwrap().open_files(files).unwrap().descriptor_pool()
 }
 
-/// For each full name, both sides of each of its lines.
+/// Parses the golden file into the left and right side of each line, by full name.
 fn golden() -> BTreeMap<&'static str, Vec<(&'static str, &'static str)>> {
     let blocks = include_str!("golden_messages.txt").split("\n\n").skip(1).map(|block| {
         let mut lines = block.lines().map(str::trim);

@@ -110,7 +110,7 @@ impl Node {
         sent(effects)
     }
 
-    /// What the next round sends to the only peer.
+    /// The delta that the next round sends to the only peer.
     fn next(&mut self) -> Delta {
         self.round().remove(0).1
     }
@@ -121,14 +121,14 @@ impl Node {
         (answer, sent(effects).into_iter().map(|(_, delta)| delta).collect(), events)
     }
 
-    /// Events of a delta that is taken.
+    /// The events of an accepted delta.
     fn learn(&mut self, from: MemberId, entries: Vec<GossipEntry>) -> Vec<Event> {
         let (answer, _, events) = self.receive(delta(from, entries));
         answer.unwrap();
         events
     }
 
-    /// What follows an acknowledgement of the only peer.
+    /// The effects of an acknowledgement from the only peer.
     fn answer(&mut self, ack: DeltaAck) -> Vec<Delta> {
         let (effects, events) = self.handle(Input::Answered { from: PEER, ack });
         assert_eq!(events, []);

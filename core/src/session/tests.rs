@@ -54,7 +54,7 @@ fn received(frame: MessageType) -> Input {
     Input::Received(Some(frame))
 }
 
-/// Why a side refuses this frame, and tells so.
+/// The refusal that a side sends in response to this frame.
 fn refuses(side: &mut Handshake, frame: Option<MessageType>) -> RefusalKind {
     let (effects, events) = step(side, Input::Received(frame));
     let [Event::Refused(refusal)] = events.as_slice() else { panic!("{events:?}") };
@@ -62,7 +62,7 @@ fn refuses(side: &mut Handshake, frame: Option<MessageType>) -> RefusalKind {
     refusal.kind
 }
 
-/// How both sides end when every frame passes through `tamper`.
+/// The results of both sides when every frame passes through `tamper`.
 fn run(
     mut one: Handshake,
     mut other: Handshake,
@@ -202,7 +202,7 @@ fn initiator_learns_which_other_member_it_met() {
 
 #[test]
 fn stranger_is_never_another_member() {
-    // With another secret, with something changed on the way, or by a refusal before any proof.
+    // With a wrong secret, with an altered frame, or by a refusal before any proof.
     let stranger = LocalPeer { secret: Secret::new(b"sesame"), ..local(BOB) };
     let events = run(alice(Some(CAROL)), acceptor(stranger), &Ok(()), |frame| frame);
     assert_eq!(kind(&events[0]), Some(RefusalKind::Secret));

@@ -80,7 +80,7 @@ impl Room {
         self.does(Input::Delivered { publication: id(publication), subscriber, status })
     }
 
-    /// Lets time pass and the timers fire that fall into it.
+    /// Advances time, and fires the timers that become due.
     fn later(&mut self, milliseconds: u64) -> Vec<Effect> {
         let until = self.now + Duration::from_millis(milliseconds);
         let mut effects = vec![];

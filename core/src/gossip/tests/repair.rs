@@ -1,4 +1,4 @@
-//! What was lost for good is found missing, and sent again.
+//! Anti-entropy: lost entries are detected and resent.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What goes out, when, and how much of it.
+//! The content, timing and size of deltas.
 
 use super::*;
 

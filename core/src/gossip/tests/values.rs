@@ -1,4 +1,4 @@
-//! What may be written, what is taken from others, and what is read.
+//! Writing, merging and reading values.
 
 use proptest::collection::vec as many;
 use proptest::prelude::*;

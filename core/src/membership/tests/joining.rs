@@ -1,4 +1,4 @@
-//! Getting in, forming a cluster, letting others in, and coming back.
+//! Joining, forming a cluster, admitting others, and rejoining.
 
 use super::*;
 
@@ -389,7 +389,7 @@ fn the_address_and_the_id_of_this_node_are_taken() {
     assert_eq!(node.request(0, record(ME, 7, Stage::Joining)), JoinAnswer::NotReady);
 }
 
-// Coming back after a partition
+// Rejoining after a partition
 
 /// This node was member 1 of these.
 fn come_back(members: &[u128]) -> Node {

@@ -1,10 +1,10 @@
-//! Until when a node surely lives for the others.
+//! The membership lease.
 
 use super::*;
 
 fn among(members: core::ops::RangeInclusive<u128>) -> Node {
     let mut node = Node::with(Config::lan()).among(members.map(|id| up(MemberId::new(id))));
-    // Answers from before the test extend nothing.
+    // Acks from before the test do not renew the lease.
     node.run_with(50, 10_000, &[B, C, D]);
     node
 }
@@ -29,7 +29,7 @@ fn an_answer_counts_from_before_its_ping() {
     let before = lease(&node);
     node.run_to(11_100);
     let pings = node.bodies();
-    // This process stands still, and finds the answers when it wakes.
+    // This process stalls, and reads the acks when it resumes.
     for (to, body) in pings {
         if let Body::Ping { sequence } = body {
             node.receive(60_000, to, vec![], Body::PingAck { sequence });
@@ -52,7 +52,7 @@ fn after_the_end_enough_members_must_answer() {
     };
     let pings = asked(&node);
     assert!([2, 3, 4, 5].map(MemberId::new).iter().all(|id| pings.iter().any(|(to, _)| to == id)), "{pings:?}");
-    // One of them suspects this node, which refutes it: earlier answers say nothing.
+    // One member suspects this node, which refutes. Earlier acks no longer count.
     node.receive(60_010, B, vec![suspect(ME, C)], Body::Gossip);
     for (to, sequence) in pings {
         node.receive(60_020, to, vec![], Body::PingAck { sequence });

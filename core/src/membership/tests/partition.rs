@@ -1,4 +1,4 @@
-//! Which side of a partition goes on, and when.
+//! Which side of a partition survives, and when the other stops.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn newcomers_make_no_majority() {
     assert!(fence(&node).is_none() && node.membership.active().len() == 5, "five of eight");
 }
 
-/// A message without records: to ask whether the tables are equal, or to say so.
+/// A message without records, which requests or confirms equal tables.
 const ARE_EQUAL: Body = Body::Compare { buckets: vec![] };
 const EQUAL: Body = Body::Sync { complete: 0 };
 
@@ -110,7 +110,7 @@ fn a_confirmed_membership_counts_until_a_later_one_settles() {
         let mut node = Node::with(Config::lan()).among([]);
         node.gossip(10, oldest, vec![up(oldest)]);
         if confirms {
-            // That one may settle both, and go on alone as the older half.
+            // That member may settle both, and survive alone as the older half.
             node.receive(20, oldest, vec![], ARE_EQUAL);
             node.gossip(30, oldest, vec![suspect(MemberId::new(9), oldest)]);
         }

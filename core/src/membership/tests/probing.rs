@@ -1,9 +1,9 @@
-//! Probes, suspicions, refused connections, and a node that does not trust itself.
+//! Probes, suspicions, refused connections and local health.
 
 use super::*;
 
 impl Node {
-    /// Hastens a probe of this member and runs to it.
+    /// Prioritizes a probe of this member, and runs until it is sent.
     fn probe(&mut self, member: MemberId) -> (u64, ProbeSequence) {
         self.membership.detector.hasten(member);
         for milliseconds in (0..5000).step_by(100) {

@@ -25,7 +25,7 @@ fn activation(id: u64) -> ActivationId {
     ActivationId::try_from(id).unwrap()
 }
 
-/// While the clock of a [`Node`] stands still, the epochs are the ids.
+/// While the clock of a [`Node`] does not advance, the epochs equal the ids.
 fn location(id: u64) -> Location {
     Location { member: ME, activation: activation(id), epoch: ActivationEpoch::new(id) }
 }
@@ -64,7 +64,7 @@ impl Node {
         node
     }
 
-    /// The effects of an input without timers and questions to other members.
+    /// The effects of an input, without timers and confirmation requests.
     fn does(&mut self, input: Input) -> Vec<Effect> {
         let mut effects = self.all(input);
         effects.retain(|effect| !matches!(effect, Effect::SetTimer(_) | Effect::AskConfirmation(_)));
@@ -438,7 +438,7 @@ fn slot_size_is_as_documented() {
     assert_eq!(size_of::<Slot>(), 40);
 }
 
-/// An input, or time that passes. Numbers choose among what exists.
+/// An input, or the passing of time. Numbers select among the existing items.
 #[derive(Debug, Clone)]
 enum Step {
     Topology(u8),
@@ -475,7 +475,7 @@ fn only_a_newcomer_asks_the_others() {
     assert_eq!((asks(&mut Node::alone()), asks(&mut Node::new())), (0, 99));
 }
 
-/// The grains that live, and the requests that wait.
+/// The running grains and the pending requests.
 #[derive(Default)]
 struct World {
     now: Timestamp,

@@ -30,7 +30,7 @@ fn weighing(mut member: Member, weight: u32) -> Member {
     member
 }
 
-/// The owner by the definition: every member is scored, with no shortcut.
+/// The reference implementation, which scores every member.
 fn reference<'a>(members: &'a [Member], identity: &ClusterIdentity) -> Option<&'a Member> {
     let hosting = members.iter().filter(|member| member.kinds.contains(identity.kind.as_str()));
     hosting.max_by(|a, b| {
