@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_deadline_needs_no_new_timer_and_an_earlier_one_makes_the_old_stale() {
+    fn only_an_earlier_deadline_replaces_the_timer() {
         let mut alarm = Alarm::new();
         let first = alarm.wake_at(at(0), Some(at(50))).unwrap();
         assert_eq!(first, SetTimer { after: Duration::from_millis(50), epoch: TimerEpoch(1) });

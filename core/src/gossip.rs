@@ -81,7 +81,7 @@ use crate::alarm::Alarm;
 use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 use peers::{Outstanding, Peers};
-use state::{State, Watermark};
+use state::{GossipStore, Watermark};
 
 /// The key of a member's `cluster.MemberHeartbeat`: how many grains of each kind it runs.
 pub const HEARTBEAT: &str = "heartbeat";
@@ -103,7 +103,7 @@ pub struct Gossip {
     config: Config,
     me: MemberId,
     running: bool,
-    state: State,
+    state: GossipStore,
     peers: Peers,
     /// The sequence number of the last local write.
     sequence: Sequence,
@@ -123,7 +123,7 @@ impl Gossip {
             config,
             me,
             running: false,
-            state: State::default(),
+            state: GossipStore::default(),
             peers: Peers::new(seed),
             sequence: Sequence::default(),
             delta: DeltaId::default(),
@@ -196,7 +196,7 @@ impl Gossip {
             Input::Start => {}
             Input::Stop => {
                 self.running = false;
-                self.state = State::default();
+                self.state = GossipStore::default();
                 self.peers.replace(&BTreeSet::new());
             }
             Input::Set { key, value } => self.set(key, Some(value), out),
@@ -315,9 +315,9 @@ impl Gossip {
         let ack = DeltaAck { id, digest: self.state.digest(), full_state_wanted: diverged };
         out.effect(Effect::Answer { request, answer: Ok(ack) });
         if digests_equal {
-            self.has_everything(from);
+            self.mark_up_to_date(from);
         } else if full_state_wanted || diverged {
-            self.start_over(now, from, out);
+            self.resync(now, from, out);
         }
     }
 
@@ -327,9 +327,9 @@ impl Gossip {
         peer.acknowledged = peer.acknowledged.max(delta.up_to);
         peer.full_state_wanted = false;
         if ack.digest == self.state.digest() {
-            self.has_everything(from);
+            self.mark_up_to_date(from);
         } else if ack.full_state_wanted {
-            self.start_over(now, from, out);
+            self.resync(now, from, out);
         } else if delta.truncated {
             self.send(now, from, out);
         }
@@ -340,25 +340,25 @@ impl Gossip {
     fn full_state_is_due(&mut self, now: Timestamp, peer: MemberId) -> bool {
         let interval = self.config.full_state_interval;
         let Some(known) = self.peers.get_mut(peer) else { return false };
-        let asked_lately = known.full_state_asked_at.is_some_and(|at| now.since(at) < interval);
-        let due = !asked_lately && self.state.is_told(peer, known.acknowledged);
+        let asked_recently = known.full_state_asked_at.is_some_and(|at| now.since(at) < interval);
+        let due = !asked_recently && self.state.is_up_to_date(peer, known.acknowledged);
         if due {
             known.full_state_asked_at = Some(now);
         }
         due
     }
 
-    fn has_everything(&mut self, peer: MemberId) {
+    fn mark_up_to_date(&mut self, peer: MemberId) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.acknowledged = Watermark::at(self.state.newest());
         }
     }
 
     /// Starts resending the full state to `peer`.
-    fn start_over(&mut self, now: Timestamp, peer: MemberId, out: &mut GossipOut) {
+    fn resync(&mut self, now: Timestamp, peer: MemberId, out: &mut GossipOut) {
         let Some(known) = self.peers.get_mut(peer) else { return };
         self.state.forget_source(peer);
-        if known.start_over(now) {
+        if known.resync(now) {
             self.send(now, peer, out);
         }
     }

@@ -48,10 +48,11 @@ pub use budget::RetryBudget;
 pub use reason::NotDeliveredReason;
 
 use crate::time::Timestamp;
-use reason::Next;
+use reason::RetryStrategy;
 
 /// The backoff between attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "backoff")]
 pub struct RetryPolicy {
     /// The minimum backoff, which doubles with each failure. Default 50 ms: a few round trips in a data centre.
     /// Shorter: more load during a fault. Longer: more latency after a brief fault.
@@ -108,10 +109,10 @@ impl RetryPolicy {
 #[non_exhaustive]
 pub enum InvalidPolicy {
     /// The minimum backoff is zero.
-    #[error("the shortest wait between attempts is zero")]
+    #[error("the minimum retry backoff is zero")]
     NoWait,
     /// The minimum backoff exceeds the maximum.
-    #[error("the shortest wait between attempts, {min:?}, is longer than the longest, {max:?}")]
+    #[error("the minimum retry backoff, {min:?}, exceeds the maximum, {max:?}")]
     MinAboveMax {
         /// The configured minimum.
         min: Duration,
@@ -208,17 +209,19 @@ impl Request {
             Failure::DeadlinePassed { sent } => return self.deadline_passed(*sent),
             Failure::NotDelivered(reason, _) => reason.next(),
             Failure::Unresolved(reason) => reason.next(),
-            Failure::UnknownOutcome(_) if self.idempotent => Next::BackOff,
-            Failure::UnknownOutcome(_) => Next::GiveUp,
+            Failure::UnknownOutcome(_) if self.idempotent => RetryStrategy::BackOff,
+            Failure::UnknownOutcome(_) => RetryStrategy::GiveUp,
         };
         let wait = match next {
-            Next::GiveUp => None,
+            RetryStrategy::GiveUp => None,
             _ if remaining.is_zero() => {
                 return self.deadline_passed(matches!(failure, Failure::UnknownOutcome(_)));
             }
             // A stale cache entry does not indicate a fault in the cluster, so retry immediately.
-            Next::RefreshNow if !self.refreshed => Some(Duration::ZERO),
-            Next::BackOff | Next::RefreshNow | Next::Refresh => self.policy.wait(self.attempts, remaining, random),
+            RetryStrategy::RefreshNow if !self.refreshed => Some(Duration::ZERO),
+            RetryStrategy::BackOff | RetryStrategy::RefreshNow | RetryStrategy::Refresh => {
+                self.policy.wait(self.attempts, remaining, random)
+            }
         };
         let Some(after) = wait.filter(|_| !failure.is_overload() || may_add_load()) else {
             return Effect::GiveUp(self.maybe_ran.take().map_or(failure, Failure::UnknownOutcome));
@@ -226,7 +229,7 @@ impl Request {
         if let Failure::UnknownOutcome(detail) = failure {
             self.maybe_ran.get_or_insert(detail);
         }
-        let refresh = matches!(next, Next::RefreshNow | Next::Refresh);
+        let refresh = matches!(next, RetryStrategy::RefreshNow | RetryStrategy::Refresh);
         self.refreshed |= refresh;
         self.attempts = self.attempts.saturating_add(1);
         Effect::Retry { after, refresh }

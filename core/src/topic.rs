@@ -211,7 +211,7 @@ struct Publication {
     receipt: PublishReceipt,
 }
 
-type Out = Outbox<Effect, Event>;
+type TopicOut = Outbox<Effect, Event>;
 
 /// The state of one topic. See the [module](self).
 #[derive(Debug)]
@@ -240,7 +240,7 @@ impl Topic {
     }
 
     /// Processes one input, appending effects and events to `out`.
-    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Out) {
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut TopicOut) {
         match input {
             Input::Subscribe { request, subscriber } => {
                 let answer = self.subscribe(now, subscriber, out);
@@ -288,7 +288,7 @@ impl Topic {
         self.subscribers.is_empty() && self.publications.is_empty()
     }
 
-    fn subscribe(&mut self, now: Timestamp, subscriber: Subscriber, out: &mut Out) -> Answer {
+    fn subscribe(&mut self, now: Timestamp, subscriber: Subscriber, out: &mut TopicOut) -> Answer {
         let is_new = !self.subscribers.contains_key(&subscriber);
         if is_new && self.subscribers.len() >= self.config.max_subscribers {
             return Answer::Overloaded;
@@ -303,13 +303,13 @@ impl Topic {
         Answer::Subscribed
     }
 
-    fn remove(&mut self, subscriber: &Subscriber, reason: UnsubscribeReason, out: &mut Out) {
+    fn remove(&mut self, subscriber: &Subscriber, reason: UnsubscribeReason, out: &mut TopicOut) {
         if let Some((subscriber, _)) = self.subscribers.remove_entry(subscriber) {
             out.event(Event::Unsubscribed(subscriber, reason));
         }
     }
 
-    fn publish(&mut self, now: Timestamp, id: RequestId, out: &mut Out) {
+    fn publish(&mut self, now: Timestamp, id: RequestId, out: &mut TopicOut) {
         if self.publications.len() >= self.config.max_publications {
             return out.effect(Effect::Answer { request: id, answer: Answer::Overloaded });
         }
@@ -325,7 +325,7 @@ impl Topic {
         self.publications.insert(id, Publication { published: now, pending, receipt });
     }
 
-    fn delivered(&mut self, id: RequestId, subscriber: &Subscriber, status: DeliveryStatus, out: &mut Out) {
+    fn delivered(&mut self, id: RequestId, subscriber: &Subscriber, status: DeliveryStatus, out: &mut TopicOut) {
         let Some(published) = self.settle(id, subscriber, status, out) else { return };
         let unreachable = status == DeliveryStatus::NoLongerReachable && matches!(subscriber, Subscriber::Member(_));
         // A renewal after the publication is newer than the report.
@@ -342,7 +342,7 @@ impl Topic {
         id: RequestId,
         subscriber: &Subscriber,
         status: DeliveryStatus,
-        out: &mut Out,
+        out: &mut TopicOut,
     ) -> Option<Timestamp> {
         let publication = self.publications.get_mut(&id)?;
         let subscriber = publication.pending.take(subscriber)?;
@@ -360,7 +360,7 @@ impl Topic {
         Some(published)
     }
 
-    fn time_out(&mut self, now: Timestamp, out: &mut Out) {
+    fn time_out(&mut self, now: Timestamp, out: &mut TopicOut) {
         while let Some((&id, oldest)) = self.publications.first_key_value()
             && oldest.published + self.config.delivery_timeout <= now
         {
@@ -370,7 +370,7 @@ impl Topic {
         }
     }
 
-    fn expire(&mut self, now: Timestamp, out: &mut Out) {
+    fn expire(&mut self, now: Timestamp, out: &mut TopicOut) {
         if self.next_expiry.is_none_or(|next| next > now) {
             return;
         }
@@ -395,7 +395,10 @@ impl Topic {
         }
         let leases = self.subscribers.iter().filter(|(subscriber, _)| matches!(subscriber, Subscriber::Member(_)));
         let first = leases.map(|(_, renewed)| *renewed + self.config.lease).min();
-        assert!(first.is_none_or(|first| self.next_expiry.is_some_and(|next| next <= first)), "a lease without an end");
+        assert!(
+            first.is_none_or(|first| self.next_expiry.is_some_and(|next| next <= first)),
+            "a lease has no expiry scheduled"
+        );
     }
 }
 

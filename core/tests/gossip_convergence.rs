@@ -29,7 +29,7 @@ const HEALTHY: Faults = Faults { lost_percent: 0, doubled_percent: 0, max_latenc
 struct Node {
     gossip: Gossip,
     /// The values as reconstructed from its events.
-    told: BTreeMap<(MemberId, GossipKey), GossipValue>,
+    observed: BTreeMap<(MemberId, GossipKey), GossipValue>,
 }
 
 struct Network {
@@ -72,7 +72,7 @@ impl Network {
         let id = MemberId::new(number);
         self.hosts[host] = id;
         let gossip = Gossip::new(self.config.clone(), id, self.rng.random());
-        self.nodes.insert(id, Node { gossip, told: BTreeMap::new() });
+        self.nodes.insert(id, Node { gossip, observed: BTreeMap::new() });
         self.handle(id, Input::Start);
     }
 
@@ -112,8 +112,8 @@ impl Network {
         node.gossip.handle(Timestamp::from_millis(self.now), input, &mut out);
         for event in out.drain_events() {
             match event {
-                Event::Updated { member, key, value, .. } => drop(node.told.insert((member, key), value)),
-                Event::Removed { member, key, .. } => drop(node.told.remove(&(member, key))),
+                Event::Updated { member, key, value, .. } => drop(node.observed.insert((member, key), value)),
+                Event::Removed { member, key, .. } => drop(node.observed.remove(&(member, key))),
                 Event::Purged { .. } | Event::Refused { .. } => {}
                 Event::SetRefused { key, reason } => panic!("{key}: {reason}"),
             }
@@ -169,7 +169,7 @@ fn small_messages() -> Config {
 
 // proves MG-1.3 as far as values go
 #[test]
-fn news_reaches_all_in_few_rounds() {
+fn update_reaches_all_members_in_few_rounds() {
     for (nodes, most) in [(10, 3), (100, 5)] {
         for seed in 0..3 {
             let mut network = Network::new(nodes, Config::test(), seed);
@@ -200,7 +200,7 @@ fn newcomer_gets_everything_without_waiting_for_rounds() {
 }
 
 #[test]
-fn news_is_sent_once_then_only_empty_messages() {
+fn update_is_sent_once_then_deltas_are_empty() {
     let mut network = Network::new(5, Config::test(), 1);
     network.all_know_all();
     network.run(20 * ROUND);
@@ -343,7 +343,7 @@ proptest! {
             let held = KEYS.iter().flat_map(|key| {
                 node.gossip.get(key).map(|(member, value)| ((member, GossipKey::new(key)), value.clone()))
             });
-            prop_assert_eq!(&held.collect::<BTreeMap<_, _>>(), &node.told);
+            prop_assert_eq!(&held.collect::<BTreeMap<_, _>>(), &node.observed);
         }
     }
 }

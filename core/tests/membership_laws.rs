@@ -21,7 +21,7 @@ fn record() -> impl Strategy<Value = Record> {
 
 fn merged(one: &Record, other: &Record) -> Record {
     let merged = one.merged(other);
-    assert_ne!(merged.as_ref(), Some(one), "a merge that changes nothing says so");
+    assert_ne!(merged.as_ref(), Some(one), "a merge without changes returns None");
     merged.unwrap_or_else(|| one.clone())
 }
 

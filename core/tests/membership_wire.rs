@@ -51,7 +51,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_survive_the_wire(
+    fn messages_round_trip(
         updates in proptest::collection::vec(record(), 0..6),
         digest in any::<u64>(),
         body in body(),
@@ -62,17 +62,18 @@ proptest! {
     }
 
     #[test]
-    fn join_answers_survive_the_wire(records in proptest::collection::vec(record(), 0..6), millis in any::<u32>()) {
+    fn join_answers_round_trip(records in proptest::collection::vec(record(), 0..6), millis in any::<u32>()) {
         let retry_after = Duration::from_millis(millis.into());
         let blocked = JoinAnswer::Blocked { reason: "dead".into(), retry_after };
         let cut_off = JoinAnswer::CutOff { was: MemberId::new(u128::MAX - 7), view: u64::from(millis) };
-        for answer in [JoinAnswer::Accepted { records }, JoinAnswer::NotReady, cut_off, JoinAnswer::ShuttingDown, blocked] {
+        let accepted = JoinAnswer::Accepted { records };
+        for answer in [accepted, JoinAnswer::NotReady, cut_off, JoinAnswer::ShuttingDown, blocked] {
             prop_assert_eq!(JoinAnswer::try_from(wire::JoinResponse::from(&answer)), Ok(answer));
         }
     }
 
     #[test]
-    fn a_joiner_travels_without_claims(joiner in record()) {
+    fn join_request_carries_no_claims(joiner in record()) {
         prop_assert_eq!(Record::try_from(wire::JoinRequest::from(&*joiner)), Ok(joiner.own_part()));
     }
 

@@ -22,7 +22,7 @@ pub struct Member {
     pub host: ::prost::alloc::string::String,
     #[prost(int32, tag = "2")]
     pub port: i32,
-    /// 32 lower-case hexadecimal digits, new for each start of a process.
+    /// 32 lower-case hexadecimal digits, new each time a process starts.
     #[prost(string, tag = "3")]
     pub id: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "4")]
@@ -148,9 +148,9 @@ pub mod activation_failure {
         Unspecified = 0,
         /// The member hosts no such kind.
         UnknownKind = 1,
-        /// In the member's view another one owns the identity.
+        /// In the member's view, another member owns the identity.
         NotOwner = 2,
-        /// The grain's on_activate failed for a reason that may pass.
+        /// The grain's on_activate failed with a transient error.
         Unavailable = 3,
         ShuttingDown = 4,
         /// The grain's factory or its on_activate failed.
@@ -201,7 +201,7 @@ impl ::prost::Name for ActivationFailure {
         "/cluster.ActivationFailure".into()
     }
 }
-/// Asks the owner of an identity to end its activation, if there is one. The answer is empty.
+/// Asks the owner of an identity to deactivate it, if it is active. The response is empty.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeactivationRequest {
     #[prost(message, optional, tag = "1")]
@@ -217,12 +217,12 @@ impl ::prost::Name for DeactivationRequest {
         "/cluster.DeactivationRequest".into()
     }
 }
-/// Asks a member to answer with a TopologyConfirmation as soon as it has this topology.
+/// Asks a member to reply with a TopologyConfirmation once it has applied this topology.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopologyConfirmationRequest {
     #[prost(fixed64, tag = "1")]
     pub hash: u64,
-    /// The epoch that the next activation on the asking member would have.
+    /// The epoch that the requester's next activation would have.
     #[prost(uint64, tag = "2")]
     pub clock: u64,
 }
@@ -242,10 +242,10 @@ pub struct TopologyConfirmation {
     /// ascending).
     #[prost(fixed64, tag = "1")]
     pub hash: u64,
-    /// The activations that it still runs and that the asking member may have to wait for.
+    /// The sender's running activations that the requester may have to wait for.
     #[prost(message, repeated, tag = "2")]
     pub running: ::prost::alloc::vec::Vec<RunningActivation>,
-    /// The epoch that its next activation would have.
+    /// The epoch that the sender's next activation would have.
     #[prost(uint64, tag = "3")]
     pub clock: u64,
 }
@@ -332,8 +332,8 @@ impl ::prost::Name for ActorStatistics {
         "/cluster.ActorStatistics".into()
     }
 }
-/// Sent by a client to any member. The answer is a ClusterTopology, as soon as its hash is another one, or after a while
-/// without members.
+/// A long poll from a client to any member. The response is a ClusterTopology, sent as soon as its hash differs from
+/// `known_hash`, or without members after a timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopologyRequest {
     /// FNV-1a 64 over the topology's hash (8 bytes, big-endian) and the ids of the blocked members (16 bytes each,
@@ -360,10 +360,10 @@ pub struct GossipRequest {
     /// Digest of the sender's whole state, for anti-entropy.
     #[prost(fixed64, tag = "100")]
     pub state_digest: u64,
-    /// Repeated by the response, which moves the watermarks.
+    /// Echoed in the response, which advances the watermarks.
     #[prost(uint64, tag = "101")]
     pub delta_id: u64,
-    /// The sender has seen another digest and asks for the whole state.
+    /// Asks the receiver to resend its full state.
     #[prost(bool, tag = "102")]
     pub full_state_wanted: bool,
 }
@@ -614,10 +614,10 @@ impl ::prost::Name for PubSubEnvelope {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeliverBatchRequestTransport {
-    /// Grains of the receiving member; none: all its streams.
+    /// The target grains on the receiving member. If empty, all its streams are the target.
     #[prost(message, optional, tag = "1")]
     pub subscribers: ::core::option::Option<Subscribers>,
-    /// Publications in their order, each an encoded PubSubBatchTransport. protoactor-go sends one.
+    /// Publications in order, each an encoded PubSubBatchTransport. protoactor-go sends only one.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub batch: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(string, tag = "3")]
@@ -635,10 +635,10 @@ impl ::prost::Name for DeliverBatchRequestTransport {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeliverBatchResponse {
-    /// Why the publications after the delivered ones were not.
+    /// Why the remaining publications were not delivered.
     #[prost(message, repeated, tag = "1")]
     pub reports: ::prost::alloc::vec::Vec<SubscriberDeliveryReport>,
-    /// How many publications every subscriber took, from the first on.
+    /// The number of leading publications that every subscriber accepted.
     #[prost(uint32, tag = "100")]
     pub delivered: u32,
 }
@@ -673,7 +673,7 @@ impl ::prost::Name for SubscriberDeliveryReport {
 pub struct PublishResponse {
     #[prost(enumeration = "PublishStatus", tag = "1")]
     pub status: i32,
-    /// Subscribers that the batch was sent to, that took it, and that did not.
+    /// The subscribers that the batch was sent to, those that received it, and those that did not.
     #[prost(uint32, tag = "100")]
     pub accepted: u32,
     #[prost(uint32, tag = "101")]
@@ -691,7 +691,7 @@ impl ::prost::Name for PublishResponse {
         "/cluster.PublishResponse".into()
     }
 }
-/// Since protocol 5: publications of one node in their order, each an encoded PubSubBatchTransport.
+/// Since protocol 5: one node's publications in order, each an encoded PubSubBatchTransport.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Publications {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -712,7 +712,7 @@ pub struct PublicationsResponse {
     /// The receipt of the last publication.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<PublishResponse>,
-    /// For each subscriber that has failed there: how many publications it took, from the first on.
+    /// For each failed subscriber in `last`, the number of leading publications that it accepted.
     #[prost(uint32, repeated, tag = "2")]
     pub taken: ::prost::alloc::vec::Vec<u32>,
 }

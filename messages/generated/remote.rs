@@ -54,7 +54,7 @@ pub struct ConnectRequest {
     /// 16 random bytes.
     #[prost(bytes = "bytes", tag = "106")]
     pub nonce: ::prost::bytes::Bytes,
-    /// The member that the sender expects; empty: any.
+    /// The member that the sender expects; empty for any member.
     #[prost(string, tag = "107")]
     pub expected_member_id: ::prost::alloc::string::String,
 }
@@ -95,7 +95,7 @@ impl ::prost::Name for ConnectChallenge {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectProof {
-    /// One HMAC. In TLS several: the first with an empty key, then one for each secret.
+    /// One HMAC. Over TLS there are several: the first with an empty key, then one per secret.
     #[prost(bytes = "bytes", tag = "1")]
     pub proof: ::prost::bytes::Bytes,
 }
@@ -109,7 +109,7 @@ impl ::prost::Name for ConnectProof {
         "/remote.ConnectProof".into()
     }
 }
-/// The last frame of the handshake, or its refusal at any earlier point.
+/// The last frame of the handshake, or a rejection at any earlier point.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectResponse {
     #[prost(string, tag = "2")]
@@ -209,13 +209,13 @@ impl ::prost::Name for DisconnectRequest {
         "/remote.DisconnectRequest".into()
     }
 }
-/// What comes with a request. The receiver's own requests inherit from it.
+/// The context of a request, which propagates to the requests that the receiver makes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RequestContext {
-    /// The W3C trace context; empty: none.
+    /// The W3C trace context, or empty.
     #[prost(string, tag = "1")]
     pub traceparent: ::prost::alloc::string::String,
-    /// The grains that wait for the reply, the first caller first.
+    /// The call chain: the grains that wait for the reply, starting with the first caller.
     #[prost(message, repeated, tag = "2")]
     pub callers: ::prost::alloc::vec::Vec<super::cluster::ClusterIdentity>,
 }
@@ -229,7 +229,7 @@ impl ::prost::Name for RequestContext {
         "/remote.RequestContext".into()
     }
 }
-/// The answer to a request that got no reply.
+/// The response to a request that produced no reply.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {
     #[prost(uint64, tag = "1")]
@@ -360,7 +360,7 @@ impl ::prost::Name for UnknownOutcome {
         "/remote.UnknownOutcome".into()
     }
 }
-/// The caller no longer waits. The receiver answers at once, and drops the request if it has not started.
+/// Cancels a request. The receiver responds immediately, and drops the request if it has not started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelRequest {
     #[prost(uint64, tag = "1")]
@@ -402,7 +402,7 @@ impl Lane {
         }
     }
 }
-/// The actors of a node that receive requests of peers.
+/// The system actors of a node that receive requests from peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum SystemActor {

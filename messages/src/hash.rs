@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_do_not_run_together() {
+    fn field_boundaries_affect_the_hash() {
         let one = StableHasher::new().field(b"a.b").field(b"c").finish();
         let other = StableHasher::new().field(b"a").field(b"b.c").finish();
         assert_ne!(one, other);

@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 /// A peer sent an invalid id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{value:?} is no {what}")]
+#[error("{value:?} is not a valid {what}")]
 pub struct InvalidId {
     /// A description of the expected value.
     pub what: &'static str,
@@ -201,7 +201,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn a_member_id_survives_text_and_bytes() {
+    fn member_id_round_trips_as_text_and_bytes() {
         let id = MemberId::new(0x00ff_0000_0000_0000_0000_0000_0000_0abc);
         assert_eq!(id.to_string(), "00ff0000000000000000000000000abc");
         assert_eq!(id.to_string().parse(), Ok(id));

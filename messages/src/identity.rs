@@ -17,7 +17,7 @@ pub enum InvalidIdentity {
     #[error("the kind or the identity has a NUL character")]
     Nul,
     /// Kind and identity together exceed [`ClusterIdentity::MAX_BYTES`].
-    #[error("kind and identity have {0} bytes, {max} at most", max = ClusterIdentity::MAX_BYTES)]
+    #[error("kind and identity have {0} bytes; the limit is {max}", max = ClusterIdentity::MAX_BYTES)]
     TooLong(usize),
 }
 

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn full_names_are_those_of_prost() {
+    fn full_names_match_prost() {
         assert_eq!(full_name::<ActivationRequest>(), "cluster.ActivationRequest");
         assert_eq!(full_name::<Unpackaged>(), Unpackaged::full_name());
         assert_eq!(full_name::<String>(), String::full_name());

@@ -8,17 +8,17 @@ use prost::{DecodeError, Message};
 
 /// An encoded message. Short messages, the common case, are stored inline without an allocation.
 #[derive(Clone)]
-pub struct Payload(Place);
+pub struct Payload(Repr);
 
 /// The maximum number of bytes stored inline.
-const SHORT: usize = 23;
+const INLINE_BYTES: usize = 23;
 
 /// Messages up to this size are copied instead of shared, which is cheaper and does not keep a large buffer alive.
-const COPY_UP_TO: usize = 1_024;
+const MAX_COPY_BYTES: usize = 1_024;
 
 #[derive(Clone)]
-enum Place {
-    Here { length: u8, bytes: [u8; SHORT] },
+enum Repr {
+    Inline { length: u8, bytes: [u8; INLINE_BYTES] },
     Shared(Bytes),
 }
 
@@ -28,16 +28,16 @@ impl Payload {
     #[inline]
     pub fn encode(message: &impl Message) -> Self {
         let length = message.encoded_len();
-        let mut bytes = [0; SHORT];
+        let mut bytes = [0; INLINE_BYTES];
         match (u8::try_from(length), bytes.get_mut(..length)) {
-            (Ok(length), Some(mut place)) => {
-                message.encode_raw(&mut place);
-                Self(Place::Here { length, bytes })
+            (Ok(length), Some(mut buffer)) => {
+                message.encode_raw(&mut buffer);
+                Self(Repr::Inline { length, bytes })
             }
             _ => {
                 let mut bytes = Vec::with_capacity(length);
                 message.encode_raw(&mut bytes);
-                Self(Place::Shared(bytes.into_boxed_slice().into()))
+                Self(Repr::Shared(bytes.into_boxed_slice().into()))
             }
         }
     }
@@ -50,7 +50,7 @@ impl Payload {
     #[inline]
     pub fn decode<M: Message + Default>(&self) -> Result<M, DecodeError> {
         match &self.0 {
-            Place::Shared(bytes) if bytes.len() > COPY_UP_TO => M::decode(bytes.clone()),
+            Repr::Shared(bytes) if bytes.len() > MAX_COPY_BYTES => M::decode(bytes.clone()),
             _ => M::decode(Copying(self)),
         }
     }
@@ -59,13 +59,13 @@ impl Payload {
     #[must_use]
     #[inline(always)]
     pub fn copy_to(block: &mut BytesMut, data: &[u8]) -> Self {
-        let mut bytes = [0; SHORT];
-        if let (Ok(length), Some(place)) = (u8::try_from(data.len()), bytes.get_mut(..data.len())) {
-            place.copy_from_slice(data);
-            return Self(Place::Here { length, bytes });
+        let mut bytes = [0; INLINE_BYTES];
+        if let (Ok(length), Some(buffer)) = (u8::try_from(data.len()), bytes.get_mut(..data.len())) {
+            buffer.copy_from_slice(data);
+            return Self(Repr::Inline { length, bytes });
         }
         block.extend_from_slice(data);
-        Self(Place::Shared(block.split().freeze()))
+        Self(Repr::Shared(block.split().freeze()))
     }
 }
 
@@ -99,7 +99,7 @@ impl Buf for Copying<'_> {
 
 impl Default for Payload {
     fn default() -> Self {
-        Self(Place::Shared(Bytes::new()))
+        Self(Repr::Shared(Bytes::new()))
     }
 }
 
@@ -109,15 +109,15 @@ impl Deref for Payload {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Place::Here { length, bytes } => bytes.get(..usize::from(*length)).unwrap_or_default(),
-            Place::Shared(bytes) => bytes,
+            Repr::Inline { length, bytes } => bytes.get(..usize::from(*length)).unwrap_or_default(),
+            Repr::Shared(bytes) => bytes,
         }
     }
 }
 
 impl<B: Into<Bytes>> From<B> for Payload {
     fn from(bytes: B) -> Self {
-        Self(Place::Shared(bytes.into()))
+        Self(Repr::Shared(bytes.into()))
     }
 }
 
@@ -125,7 +125,7 @@ impl<B: Into<Bytes>> From<B> for Payload {
 impl From<&Payload> for Bytes {
     fn from(payload: &Payload) -> Self {
         match &payload.0 {
-            Place::Shared(bytes) if bytes.len() > COPY_UP_TO => bytes.clone(),
+            Repr::Shared(bytes) if bytes.len() > MAX_COPY_BYTES => bytes.clone(),
             _ => Self::copy_from_slice(payload),
         }
     }
@@ -149,8 +149,8 @@ mod tests {
     use alloc::string::String;
 
     #[test]
-    fn every_length_survives() {
-        for length in [0, 1, SHORT - 3, SHORT - 2, SHORT - 1, SHORT, 300, 5_000] {
+    fn payloads_of_every_length_round_trip() {
+        for length in [0, 1, INLINE_BYTES - 3, INLINE_BYTES - 2, INLINE_BYTES - 1, INLINE_BYTES, 300, 5_000] {
             let message = "x".repeat(length);
             let payload = Payload::encode(&message);
             assert_eq!(payload.decode::<String>(), Ok(message.clone()));

@@ -8,7 +8,7 @@ const FILES: [&str; 7] =
 
 /// Regenerate with `BLESS=1 cargo test -p gristmill-messages`.
 #[test]
-fn generated_code_is_that_of_the_proto_files() {
+fn generated_code_matches_the_proto_files() {
     let folder = env::temp_dir().join(format!("gristmill-messages-{}", std::process::id()));
     fs::create_dir_all(&folder).unwrap();
     prost_build::Config::new()
@@ -23,7 +23,10 @@ fn generated_code_is_that_of_the_proto_files() {
         if env::var_os("BLESS").is_some() {
             fs::write(&kept, &generated).unwrap();
         }
-        assert!(fs::read_to_string(&kept).ok() == Some(generated), "{kept:?} is old: BLESS=1 writes it anew");
+        assert!(
+            fs::read_to_string(&kept).ok() == Some(generated),
+            "{kept:?} is out of date: regenerate it with BLESS=1"
+        );
     }
     fs::remove_dir_all(&folder).unwrap();
 }

@@ -72,13 +72,13 @@ impl Config {
 #[non_exhaustive]
 pub enum InvalidConfig {
     /// A duration that must be positive is zero.
-    #[error("the gossip's {field} is zero")]
+    #[error("gossip: {field} is zero")]
     Zero {
         /// The name of the setting.
         field: &'static str,
     },
     /// A value of the maximum size would not fit into a message.
-    #[error("{bytes} bytes in one gossip message, {min} at least", min = Delta::MIN_BYTES)]
+    #[error("gossip: max_bytes_per_message is {bytes}; the minimum is {min}", min = Delta::MIN_BYTES)]
     TooFewBytes {
         /// The configured value.
         bytes: usize,

@@ -151,18 +151,18 @@ pub enum SetRefusal {
     #[error("gossip has not started")]
     NotStarted,
     /// The key is empty or too long.
-    #[error("a key of {bytes} bytes, 1 to {max} are allowed", max = GossipKey::MAX_BYTES)]
+    #[error("the key has {bytes} bytes; it must have 1 to {max}", max = GossipKey::MAX_BYTES)]
     KeyLength {
         /// The length of the key.
         bytes: usize,
     },
     /// The value is too large.
-    #[error("a value of {bytes} bytes, {max} at most", max = GossipValue::MAX_BYTES)]
+    #[error("the value has {bytes} bytes; the limit is {max}", max = GossipValue::MAX_BYTES)]
     ValueTooLarge {
         /// The size of the value.
         bytes: usize,
     },
     /// This member has reached its key limit, which includes removed keys.
-    #[error("{max} keys at most", max = Gossip::MAX_KEYS)]
+    #[error("a member may have at most {max} keys", max = Gossip::MAX_KEYS)]
     TooManyKeys,
 }

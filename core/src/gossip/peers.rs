@@ -35,7 +35,7 @@ pub(super) struct Outstanding {
 impl PeerState {
     /// Resets the watermark. A delta in flight no longer advances it, and the next one follows its acknowledgement.
     /// Returns whether no delta is in flight.
-    pub(super) fn start_over(&mut self, now: Timestamp) -> bool {
+    pub(super) fn resync(&mut self, now: Timestamp) -> bool {
         self.acknowledged = Watermark::default();
         if let Some(outstanding) = &mut self.outstanding {
             outstanding.up_to = Watermark::default();
@@ -115,9 +115,6 @@ impl Peers {
         assert_eq!(visits.len(), self.to_visit.len(), "no peer is visited twice in one turn");
         assert!(visits.into_iter().all(|id| self.peers.contains_key(id)), "only peers are visited");
         let acknowledged = self.peers.values().map(|peer| peer.acknowledged.max(Watermark::at(newest)));
-        assert!(
-            acknowledged.into_iter().all(|most| most == Watermark::at(newest)),
-            "only what is there is acknowledged"
-        );
+        assert!(acknowledged.into_iter().all(|most| most == Watermark::at(newest)), "no watermark is ahead of the log");
     }
 }

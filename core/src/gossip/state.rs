@@ -33,15 +33,15 @@ impl Watermark {
 ///
 /// Invariant: `members` references each log entry exactly once; `digest` is the sum of their hashes.
 #[derive(Debug, Default)]
-pub(super) struct State {
-    log: BTreeMap<Revision, Held>,
+pub(super) struct GossipStore {
+    log: BTreeMap<Revision, LogEntry>,
     members: BTreeMap<MemberId, BTreeMap<GossipKey, Revision>>,
     newest: Revision,
     digest: StateDigest,
 }
 
 #[derive(Debug)]
-struct Held {
+struct LogEntry {
     entry: GossipEntry,
     /// The peer that sent the entry, and so does not need it.
     learned_from: Option<MemberId>,
@@ -57,7 +57,7 @@ pub(super) struct Chunk {
     pub(super) truncated: bool,
 }
 
-impl State {
+impl GossipStore {
     pub(super) const fn digest(&self) -> StateDigest {
         self.digest
     }
@@ -92,7 +92,7 @@ impl State {
         let old = self.members.entry(entry.member).or_default().insert(entry.key.clone(), self.newest);
         old.and_then(|old| self.remove(old));
         self.digest = self.digest.plus(entry.stable_hash());
-        self.log.insert(self.newest, Held { entry, learned_from });
+        self.log.insert(self.newest, LogEntry { entry, learned_from });
         true
     }
 
@@ -103,7 +103,7 @@ impl State {
     }
 
     fn remove(&mut self, revision: Revision) -> Option<GossipEntry> {
-        let Held { entry, .. } = self.log.remove(&revision)?;
+        let LogEntry { entry, .. } = self.log.remove(&revision)?;
         self.digest = self.digest.minus(entry.stable_hash());
         Some(entry)
     }
@@ -115,7 +115,7 @@ impl State {
         let mut bytes = Delta::HEADER_BYTES;
         'parts: for (reserved, part) in [(true, 2), (false, 1)] {
             let up_to = if reserved { &mut chunk.up_to.reserved } else { &mut chunk.up_to.others };
-            for (revision, entry) in self.untold(to, acknowledged) {
+            for (revision, entry) in self.unsent(to, acknowledged) {
                 if entry.key.is_reserved() != reserved {
                     continue;
                 }
@@ -136,19 +136,19 @@ impl State {
     }
 
     /// Whether `to` has every entry, because it either acknowledged or sent it.
-    pub(super) fn is_told(&self, to: MemberId, acknowledged: Watermark) -> bool {
-        self.untold(to, acknowledged).next().is_none()
+    pub(super) fn is_up_to_date(&self, to: MemberId, acknowledged: Watermark) -> bool {
+        self.unsent(to, acknowledged).next().is_none()
     }
 
-    fn untold(&self, to: MemberId, acknowledged: Watermark) -> impl Iterator<Item = (Revision, &GossipEntry)> {
+    fn unsent(&self, to: MemberId, acknowledged: Watermark) -> impl Iterator<Item = (Revision, &GossipEntry)> {
         let first = acknowledged.reserved.min(acknowledged.others);
         let after = self.log.range((Bound::Excluded(first), Bound::Unbounded));
-        let untold = after.filter(move |(revision, held)| {
+        let unsent = after.filter(move |(revision, held)| {
             let reserved = held.entry.key.is_reserved();
             let acknowledged = if reserved { acknowledged.reserved } else { acknowledged.others };
             **revision > acknowledged && held.learned_from != Some(to)
         });
-        untold.map(|(revision, held)| (*revision, &held.entry))
+        unsent.map(|(revision, held)| (*revision, &held.entry))
     }
 
     /// Forgets which entries came from `peer`, because it may have lost them.

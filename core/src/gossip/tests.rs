@@ -57,13 +57,13 @@ fn tiny(entries: usize) -> Config {
     Config { max_entries_per_message: NonZeroUsize::new(entries).unwrap(), ..Config::lan() }
 }
 
-struct Node {
+struct GossipNode {
     gossip: Gossip,
     now: u64,
     epoch: TimerEpoch,
 }
 
-impl Node {
+impl GossipNode {
     fn with(config: Config, members: &[MemberId]) -> Self {
         let mut node = Self { gossip: Gossip::new(config, ME, 7), now: 0, epoch: TimerEpoch::default() };
         node.handle(Input::Start);

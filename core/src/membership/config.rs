@@ -8,6 +8,7 @@ use crate::topology::Topology;
 
 /// The split-brain strategy: how a cluster reacts to a network partition. All members must use the same one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[doc(alias = "split brain")]
 pub enum Downing {
     /// The side with more than half of the members keeps serving; in a tie, the side with the oldest member does. The
     /// other members stop serving before it takes over their keys, and then shut down or rejoin.
@@ -145,11 +146,11 @@ pub struct Config {
 
 impl Config {
     /// The capacity of a join response, the only message that carries a full table.
-    pub(super) const MOST_MEMBERS: usize = Topology::MAX_MEMBERS;
+    pub(super) const MAX_MEMBERS: usize = Topology::MAX_MEMBERS;
     /// The upper limit for durations, so that their sums and products cannot overflow.
-    pub(crate) const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+    pub(crate) const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
     /// The upper limit for multipliers, for the same reason.
-    const GREATEST: u32 = 1_000;
+    const MAX_MULTIPLIER: u32 = 1_000;
 
     /// The default profile, for nodes in one data centre.
     #[must_use]
@@ -255,14 +256,14 @@ impl Config {
             return Err(ConfigError::Zero { field });
         }
         let mut times = durations.into_iter().chain(may_be_zero);
-        if let Some((field, value)) = times.find(|(_, value)| *value > Self::LONGEST) {
-            return Err(ConfigError::TooLong { field, value, limit: Self::LONGEST });
+        if let Some((field, value)) = times.find(|(_, value)| *value > Self::MAX_DURATION) {
+            return Err(ConfigError::TooLong { field, value, limit: Self::MAX_DURATION });
         }
         let limits = [
-            ("max_members", self.max_members, Self::MOST_MEMBERS),
+            ("max_members", self.max_members, Self::MAX_MEMBERS),
             ("max_quarantined", self.max_quarantined, Topology::MAX_BLOCKED),
-            ("suspicion_multiplier", self.suspicion_multiplier as usize, Self::GREATEST as usize),
-            ("suspicion_stretch", self.suspicion_stretch as usize, Self::GREATEST as usize),
+            ("suspicion_multiplier", self.suspicion_multiplier as usize, Self::MAX_MULTIPLIER as usize),
+            ("suspicion_stretch", self.suspicion_stretch as usize, Self::MAX_MULTIPLIER as usize),
         ];
         if let Some((field, value, limit)) = limits.into_iter().find(|(_, value, limit)| value > limit) {
             return Err(ConfigError::TooMany { field, value, limit });
@@ -348,12 +349,12 @@ mod tests {
     }
 
     #[test]
-    fn values_that_do_not_fit_are_named() {
+    fn invalid_settings_are_named_in_the_error() {
         let config = Config { gossip_fanout: 0, ..Config::lan() };
         assert_eq!(config.validate(), Err(ConfigError::Zero { field: "gossip_fanout" }));
-        let value = Config::LONGEST + Duration::from_nanos(1);
+        let value = Config::MAX_DURATION + Duration::from_nanos(1);
         let config = Config { quarantine_ttl: value, ..Config::lan() };
-        let refused = ConfigError::TooLong { field: "quarantine_ttl", value, limit: Config::LONGEST };
+        let refused = ConfigError::TooLong { field: "quarantine_ttl", value, limit: Config::MAX_DURATION };
         assert_eq!(config.validate(), Err(refused));
         let config = Config { max_members: 65_537, ..Config::lan() };
         let refused = ConfigError::TooMany { field: "max_members", value: 65_537, limit: 65_536 };
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn news_are_sent_more_often_in_a_larger_cluster() {
+    fn retransmits_grow_with_cluster_size() {
         let config = Config::lan();
         assert_eq!([0, 1, 9, 10, 11, 99, 100].map(|members| config.retransmits(members)), [4, 4, 4, 4, 8, 8, 12]);
     }

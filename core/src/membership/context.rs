@@ -15,12 +15,12 @@ use super::config::Config;
 use super::protocol::event::Event;
 use super::protocol::message::{Body, Effect, Message, ProbeSequence};
 use super::protocol::stats::Stats;
-use super::table::Table;
+use super::table::MemberTable;
 use super::table::record::Record;
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
-use broadcast_queue::News;
-use timer_queue::Agenda;
+use broadcast_queue::BroadcastQueue;
+use timer_queue::TimerQueue;
 
 pub(super) type MembershipOut = Outbox<Effect, Event>;
 
@@ -70,9 +70,9 @@ pub(super) struct Context {
     pub(super) phase: Phase,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
     pub(super) may_be_forgotten: bool,
-    pub(super) table: Table,
-    pub(super) news: News,
-    pub(super) agenda: Agenda<Task>,
+    pub(super) table: MemberTable,
+    pub(super) broadcasts: BroadcastQueue,
+    pub(super) timers: TimerQueue<Task>,
     pub(super) stats: Stats,
     pub(super) rng: Xoshiro256PlusPlus,
     pub(super) out: MembershipOut,
@@ -84,9 +84,9 @@ impl Context {
             now: Timestamp::ZERO,
             phase: Phase::Idle,
             may_be_forgotten: false,
-            table: Table::new(me, config.max_members),
-            news: News::default(),
-            agenda: Agenda::new(),
+            table: MemberTable::new(me, config.max_members),
+            broadcasts: BroadcastQueue::default(),
+            timers: TimerQueue::new(),
             stats: Stats::default(),
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             out: Outbox::new(),
@@ -105,7 +105,7 @@ impl Context {
     }
 
     pub(super) fn send_with(&mut self, to: MemberId, body: Body, updates: Vec<Arc<Record>>) {
-        if let Some(record) = self.table.get_living(to) {
+        if let Some(record) = self.table.get_live(to) {
             let address = record.member().address.clone();
             let message = Message { updates, digest: self.table.digest(), body };
             self.out.effect(Effect::Send { to, address, message });
@@ -113,7 +113,7 @@ impl Context {
     }
 
     /// Notifies a member that it was declared dead. It may still be running, cut off from gossip.
-    pub(super) fn tell_dead(&mut self, dead: &Arc<Record>) {
+    pub(super) fn notify_dead(&mut self, dead: &Arc<Record>) {
         let (to, address) = (dead.id(), dead.member().address.clone());
         let message = Message { updates: [Arc::clone(dead)].into(), digest: self.table.digest(), body: Body::Gossip };
         self.out.effect(Effect::Send { to, address, message });
@@ -166,9 +166,9 @@ impl Context {
         if !is_poll {
             let room = self.config.max_updates_per_message.saturating_sub(ids.len());
             let retransmits = self.config.retransmits(self.table.size());
-            ids.extend(self.news.pick(room, retransmits, &ids));
+            ids.extend(self.broadcasts.pick(room, retransmits, &ids));
         }
-        let told = ids.iter().filter(|id| **id != me || !self.may_be_forgotten);
-        told.filter_map(|id| self.table.get(*id)).cloned().collect()
+        let included = ids.iter().filter(|id| **id != me || !self.may_be_forgotten);
+        included.filter_map(|id| self.table.get(*id)).cloned().collect()
     }
 }

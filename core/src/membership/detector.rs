@@ -79,7 +79,7 @@ pub(super) struct Detector {
 
 impl Detector {
     /// Lifeguard's maximum.
-    const WORST_HEALTH: u32 = 8;
+    const MAX_HEALTH_SCORE: u32 = 8;
     /// Beyond this limit, members wait for their round-robin turn.
     const MAX_URGENT: usize = 32;
     /// The capacity of `heard`, and the lifetime of its entries in probe intervals.
@@ -87,7 +87,7 @@ impl Detector {
     /// Beyond this limit, requests for indirect probes are ignored.
     const MAX_RELAYS: usize = 256;
     /// The number of probe intervals for which a refusal counts as evidence.
-    const REFUSAL_COUNTS_FOR: u32 = 5;
+    const REFUSAL_TTL_INTERVALS: u32 = 5;
 
     pub(super) const fn health(&self) -> u32 {
         self.health
@@ -104,8 +104,8 @@ impl Detector {
         cx.send(member, Body::Ping { sequence: self.last });
     }
 
-    pub(super) fn worsen(&mut self, by: u32) {
-        self.health = self.health.saturating_add(by).min(Self::WORST_HEALTH);
+    pub(super) fn degrade_health(&mut self, by: u32) {
+        self.health = self.health.saturating_add(by).min(Self::MAX_HEALTH_SCORE);
     }
 
     fn scaled(&self, time: Duration) -> Duration {
@@ -113,7 +113,7 @@ impl Detector {
     }
 
     /// Schedules a member to be probed before the others.
-    pub(super) fn hasten(&mut self, member: MemberId) {
+    pub(super) fn prioritize(&mut self, member: MemberId) {
         if self.urgent.len() < Self::MAX_URGENT && !self.urgent.contains(&member) {
             self.urgent.push_back(member);
         }
@@ -133,17 +133,17 @@ impl Detector {
     /// Probes the next member. Urgent members come first, but at least every second probe is round-robin, so that
     /// unreachable members cannot starve the others.
     pub(super) fn probe_next(&mut self, cx: &mut Context) {
-        cx.agenda.schedule(Task::Probe, cx.now + self.scaled(cx.config.probe_interval));
+        cx.timers.schedule(Task::Probe, cx.now + self.scaled(cx.config.probe_interval));
         let mut next = None;
         while next.is_none() && !self.was_urgent && !self.urgent.is_empty() {
-            next = self.urgent.pop_front().filter(|member| cx.table.get_living(*member).is_some());
+            next = self.urgent.pop_front().filter(|member| cx.table.get_live(*member).is_some());
         }
         self.was_urgent = next.is_some();
         if next.is_none() {
             // Start at a random member, so that nodes do not all probe the same one at once.
             let mut cursor = self.cursor.or_else(|| cx.random_members(1, |_| true).first().copied());
             for _ in 0..=self.heard.len() {
-                cursor = cx.table.next_living(cursor).map(|record| record.id());
+                cursor = cx.table.next_live(cursor).map(|record| record.id());
                 if self.heard.iter().all(|(id, _)| Some(*id) != cursor) {
                     break;
                 }
@@ -153,7 +153,7 @@ impl Detector {
         if let Some(member) = next {
             let sequence = self.begin(member, cx);
             cx.stats.probes += 1;
-            cx.agenda.schedule(Task::ProbeTimeout(sequence), cx.now + self.scaled(cx.config.probe_timeout));
+            cx.timers.schedule(Task::ProbeTimeout(sequence), cx.now + self.scaled(cx.config.probe_timeout));
             cx.send(member, Body::Ping { sequence });
         }
     }
@@ -178,8 +178,8 @@ impl Detector {
         // Each helper that did not report suggests a local fault.
         let is_up = |id: &&MemberId| cx.table.get(**id).is_some_and(|record| record.status() == MemberStatus::Up);
         let silent = probe.helpers.map_or(1, |helpers| helpers.iter().filter(is_up).count());
-        self.worsen(u32::try_from(silent).unwrap_or(u32::MAX));
-        let refused = self.refused_lately(probe.member, cx);
+        self.degrade_health(u32::try_from(silent).unwrap_or(u32::MAX));
+        let refused = self.refused_recently(probe.member, cx);
         let evidence = if refused { Evidence::ConnectionRefused } else { Evidence::ProbeUnanswered };
         Some(Finding::Suspect(probe.member, evidence))
     }
@@ -196,22 +196,22 @@ impl Detector {
 
     /// Pings a member on behalf of another. `refused` means that the target's host refused the requester's connection.
     pub(super) fn requested(&mut self, relay: Relay, refused: bool, cx: &mut Context) -> Option<Finding> {
-        if cx.table.get_living(relay.target).is_none() {
+        if cx.table.get_live(relay.target).is_none() {
             Self::report(relay, PingOutcome::Silent, cx);
             return None;
         }
         if refused {
             self.refusals.entry(relay.target).or_default().by_another = Some(cx.now);
-            if self.refused_lately(relay.target, cx) {
+            if self.refused_recently(relay.target, cx) {
                 Self::report(relay, PingOutcome::Refused, cx);
-                return self.weigh_refusals(relay.target, cx);
+                return self.evaluate_refusals(relay.target, cx);
             }
         }
         if self.relays.len() < Self::MAX_RELAYS {
             self.last = self.last.next();
             self.relays.insert(self.last, relay);
             // Time out early enough for the report to reach the origin before its own timeout.
-            cx.agenda.schedule(Task::RelayTimeout(self.last), cx.now + cx.config.probe_timeout * 4 / 5);
+            cx.timers.schedule(Task::RelayTimeout(self.last), cx.now + cx.config.probe_timeout * 4 / 5);
             cx.send(relay.target, Body::Ping { sequence: self.last });
         }
         None
@@ -247,15 +247,15 @@ impl Detector {
             PingOutcome::Refused => {
                 self.refusals.entry(target).or_default().by_another = Some(cx.now);
                 // Verify the refusal with this node's own connection.
-                self.hasten(target);
-                self.weigh_refusals(target, cx)
+                self.prioritize(target);
+                self.evaluate_refusals(target, cx)
             }
         }
     }
 
     /// Handles a connection of this node that the member's host refused.
     pub(super) fn refused(&mut self, member: MemberId, cx: &mut Context) -> Option<Finding> {
-        cx.table.get_living(member).filter(|_| member != cx.me())?;
+        cx.table.get_live(member).filter(|_| member != cx.me())?;
         self.drop_probes(member, false, cx);
         for (sequence, relay) in self.relays_to(member) {
             self.end_relay(sequence, relay, PingOutcome::Refused, cx);
@@ -263,7 +263,7 @@ impl Detector {
         let refusals = self.refusals.entry(member).or_default();
         refusals.by_me = Some(cx.now);
         let reached_by_others = refusals.reached_by_others;
-        if let Some(dead) = self.weigh_refusals(member, cx) {
+        if let Some(dead) = self.evaluate_refusals(member, cx) {
             return Some(dead);
         }
         let finding = self.probe_indirectly(member, true, cx);
@@ -284,24 +284,24 @@ impl Detector {
         self.drop_probes(member, true, cx);
         for (sequence, _) in self.relays_to(member) {
             self.relays.remove(&sequence);
-            cx.agenda.cancel(Task::RelayTimeout(sequence));
+            cx.timers.cancel(Task::RelayTimeout(sequence));
         }
     }
 
     /// Whether the member's host recently refused a connection from this node.
-    pub(super) fn refused_lately(&self, member: MemberId, cx: &Context) -> bool {
+    pub(super) fn refused_recently(&self, member: MemberId, cx: &Context) -> bool {
         // Scaled by local health, because failing probes are sent less often.
-        let lately = self.scaled(cx.config.probe_interval * Self::REFUSAL_COUNTS_FOR);
+        let window = self.scaled(cx.config.probe_interval * Self::REFUSAL_TTL_INTERVALS);
         let refused_at = self.refusals.get(&member).and_then(|refusals| refusals.by_me);
-        refused_at.is_some_and(|at| cx.now.since(at) <= lately)
+        refused_at.is_some_and(|at| cx.now.since(at) <= window)
     }
 
     pub(super) fn check_invariants(&self, cx: &Context) {
-        let is_living = |id: MemberId| cx.table.get_living(id).is_some();
-        assert!(self.probes.values().all(|probe| is_living(probe.member)), "only the living are probed");
-        assert!(self.relays.values().all(|relay| is_living(relay.target)), "only the living are pinged");
-        assert!(self.refusals.keys().all(|id| is_living(*id)), "refusals are of the living");
-        let due = |task| cx.agenda.deadline(task).is_some();
+        let is_live = |id: MemberId| cx.table.get_live(id).is_some();
+        assert!(self.probes.values().all(|probe| is_live(probe.member)), "only live members are probed");
+        assert!(self.relays.values().all(|relay| is_live(relay.target)), "only live members are pinged");
+        assert!(self.refusals.keys().all(|id| is_live(*id)), "refusals are from live members");
+        let due = |task| cx.timers.deadline(task).is_some();
         let ends = |sequence: &ProbeSequence| due(Task::ProbeTimeout(*sequence)) || due(Task::ProbeEnd(*sequence));
         assert!(self.probes.keys().all(ends), "every probe ends");
         assert!(self.relays.keys().all(|sequence| due(Task::RelayTimeout(*sequence))), "every relay ends");
@@ -324,7 +324,7 @@ impl Detector {
         }
         probe.helpers = Some(helpers.clone());
         let end = started + self.scaled(cx.config.probe_interval);
-        cx.agenda.schedule(Task::ProbeEnd(sequence), end.max(cx.now + cx.config.probe_timeout));
+        cx.timers.schedule(Task::ProbeEnd(sequence), end.max(cx.now + cx.config.probe_timeout));
         for helper in helpers {
             cx.send(helper, Body::PingRequest { sequence, target, refused });
         }
@@ -333,7 +333,7 @@ impl Detector {
 
     /// Declares a member dead if its host refused both this node and another member. In a cluster of two, this node
     /// alone is enough.
-    fn weigh_refusals(&self, member: MemberId, cx: &Context) -> Option<Finding> {
+    fn evaluate_refusals(&self, member: MemberId, cx: &Context) -> Option<Finding> {
         cx.table.get(member).filter(|record| record.stage() < Stage::Removed)?;
         let refusals = self.refusals.get(&member)?;
         let enough = counts(refusals.by_another, cx) || cx.table.size() == 2;
@@ -342,16 +342,16 @@ impl Detector {
 
     fn succeeded(&mut self, sequence: ProbeSequence, cx: &mut Context) {
         self.probes.remove(&sequence);
-        cx.agenda.cancel(Task::ProbeTimeout(sequence));
-        cx.agenda.cancel(Task::ProbeEnd(sequence));
+        cx.timers.cancel(Task::ProbeTimeout(sequence));
+        cx.timers.cancel(Task::ProbeEnd(sequence));
         self.health = self.health.saturating_sub(1);
     }
 
     fn drop_probes(&mut self, member: MemberId, indirect: bool, cx: &mut Context) {
         let chosen = |probe: &Probe| probe.member == member && (indirect || probe.helpers.is_none());
         for (sequence, _) in self.probes.extract_if(.., |_, probe| chosen(probe)) {
-            cx.agenda.cancel(Task::ProbeTimeout(sequence));
-            cx.agenda.cancel(Task::ProbeEnd(sequence));
+            cx.timers.cancel(Task::ProbeTimeout(sequence));
+            cx.timers.cancel(Task::ProbeEnd(sequence));
         }
     }
 
@@ -362,7 +362,7 @@ impl Detector {
 
     fn end_relay(&mut self, sequence: ProbeSequence, relay: Relay, outcome: PingOutcome, cx: &mut Context) {
         self.relays.remove(&sequence);
-        cx.agenda.cancel(Task::RelayTimeout(sequence));
+        cx.timers.cancel(Task::RelayTimeout(sequence));
         Self::report(relay, outcome, cx);
     }
 
@@ -377,5 +377,5 @@ fn version(member: MemberId, cx: &Context) -> Incarnation {
 }
 
 fn counts(refusal: Option<Timestamp>, cx: &Context) -> bool {
-    refusal.is_some_and(|at| cx.now.since(at) <= cx.config.probe_interval * Detector::REFUSAL_COUNTS_FOR)
+    refusal.is_some_and(|at| cx.now.since(at) <= cx.config.probe_interval * Detector::REFUSAL_TTL_INTERVALS)
 }

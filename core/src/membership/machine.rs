@@ -13,12 +13,12 @@ use gristmill_messages::{Incarnation, MemberId};
 use rand::RngExt;
 
 use super::config::Config;
-use super::context::broadcast_queue::News;
+use super::context::broadcast_queue::BroadcastQueue;
 use super::context::{Context, MembershipOut, Phase, Task};
 use super::detector::Detector;
 use super::detector::isolation::Isolation;
 use super::detector::suspicion::{Explanation, Suspicions};
-use super::detector::tombstones::Departed;
+use super::detector::tombstones::Tombstones;
 use super::join::Joining;
 use super::partition::Partition;
 use super::partition::lease::Lease;
@@ -30,7 +30,7 @@ use super::table::record::{Record, Stage};
 use crate::member::{Member, MemberStatus};
 use crate::time::Timestamp;
 use crate::topology::{Topology, TopologyUpdated};
-use anti_entropy::Comparisons;
+use anti_entropy::AntiEntropy;
 
 /// The membership state machine of one node. See the [module](crate::membership).
 #[derive(Debug)]
@@ -41,9 +41,9 @@ pub struct Membership {
     suspicions: Suspicions,
     pub(super) partition: Partition,
     lease: Lease,
-    comparisons: Comparisons,
+    anti_entropy: AntiEntropy,
     isolation: Isolation,
-    departed: Departed,
+    tombstones: Tombstones,
     /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
     changed: bool,
 }
@@ -51,7 +51,7 @@ pub struct Membership {
 impl Membership {
     /// The expected number of members that volunteer for a task that any of them could do: probing another member's
     /// suspect, or contacting the addresses of lost members.
-    const A_FEW: u32 = 6;
+    const VOLUNTEERS: u32 = 6;
 
     /// Creates an idle node. `config` must pass [`Config::validate`]; `me.id` must be new for each process and each
     /// state machine; `seed` is random and determines the probe order and the gossip targets.
@@ -66,9 +66,9 @@ impl Membership {
             suspicions: Suspicions::default(),
             partition: Partition::default(),
             lease: Lease::default(),
-            comparisons: Comparisons::default(),
+            anti_entropy: AntiEntropy::default(),
             isolation: Isolation::default(),
-            departed: Departed::default(),
+            tombstones: Tombstones::default(),
             changed: false,
         }
     }
@@ -79,11 +79,11 @@ impl Membership {
         self.cx.may_be_forgotten = self.may_be_forgotten(now);
         mem::swap(&mut self.cx.out, out);
         self.input(input);
-        self.tell_topology();
-        if !self.cx.news.is_empty() && self.cx.agenda.deadline(Task::Gossip).is_none() {
-            self.cx.agenda.schedule(Task::Gossip, now + self.cx.config.gossip_interval);
+        self.publish_topology();
+        if !self.cx.broadcasts.is_empty() && self.cx.timers.deadline(Task::Gossip).is_none() {
+            self.cx.timers.schedule(Task::Gossip, now + self.cx.config.gossip_interval);
         }
-        if let Some(timer) = self.cx.agenda.arm(now) {
+        if let Some(timer) = self.cx.timers.arm(now) {
             self.cx.out.effect(Effect::SetTimer(timer));
         }
         mem::swap(&mut self.cx.out, out);
@@ -137,7 +137,7 @@ impl Membership {
     /// The dead members whose ids are blocked, sorted by id.
     #[must_use]
     pub fn quarantined(&self) -> Vec<Quarantine> {
-        self.departed.quarantined(&self.cx)
+        self.tombstones.quarantined(&self.cx)
     }
 
     /// The current or most recent suspicion of a member, if it is still remembered.
@@ -193,7 +193,7 @@ impl Membership {
     /// Drops all pending broadcasts and marks all members as settled, for simulations that start from a long-running
     /// cluster.
     pub fn assume_settled(&mut self) {
-        self.cx.news = News::default();
+        self.cx.broadcasts = BroadcastQueue::default();
         self.partition.assume_settled();
     }
 
@@ -206,7 +206,7 @@ impl Membership {
             Phase::Idle | Phase::Joining => self.me().stage() == Stage::Joining,
             Phase::Up => self.me().stage() == Stage::Up,
             Phase::Leaving => self.me().stage() >= Stage::Leaving,
-            Phase::Stopped => cx.news.is_empty() && cx.agenda.is_empty(),
+            Phase::Stopped => cx.broadcasts.is_empty() && cx.timers.is_empty(),
         };
         assert!(stage_fits, "{:?} does not fit {:?}", self.me(), cx.phase);
         if cx.phase == Phase::Stopped {
@@ -215,14 +215,14 @@ impl Membership {
         assert_eq!(self.me().claim(), None, "a running node has refuted every claim");
         for record in cx.table.others() {
             let (id, is_suspect) = (record.id(), record.status() == MemberStatus::Suspect);
-            let ends = cx.agenda.deadline(Task::Suspicion(id)).is_some();
+            let ends = cx.timers.deadline(Task::Suspicion(id)).is_some();
             assert!(ends == is_suspect && self.suspicions.contains(id) == is_suspect, "suspicions end: {record:?}");
-            let expires = cx.agenda.deadline(Task::Expire(id)).is_some();
+            let expires = cx.timers.deadline(Task::Expire(id)).is_some();
             assert_eq!(expires, record.is_gone(), "members that are gone are forgotten: {record:?}");
         }
-        assert!(cx.news.members().all(|id| cx.table.get(id).is_some()), "news is of known members");
+        assert!(cx.broadcasts.members().all(|id| cx.table.get(id).is_some()), "broadcasts are about known members");
         self.detector.check_invariants(cx);
-        self.departed.check_invariants(cx);
+        self.tombstones.check_invariants(cx);
     }
 
     fn input(&mut self, input: Input) {
@@ -254,8 +254,8 @@ impl Membership {
             (_, Input::Received { from, message }) => self.received(from, message),
             (_, Input::SendFailed { member, failure }) => self.send_failed(member, failure),
             (_, Input::Timer(epoch)) => {
-                if self.cx.agenda.fired(epoch) {
-                    self.timer();
+                if self.cx.timers.fired(epoch) {
+                    self.run_due_tasks();
                 }
             }
             (_, Input::Leave) => self.leave(),
@@ -263,13 +263,13 @@ impl Membership {
         }
     }
 
-    fn is_one_of_a_few(&mut self) -> bool {
+    fn volunteers(&mut self) -> bool {
         let size = u32::try_from(self.cx.table.size()).unwrap_or(u32::MAX);
-        self.cx.rng.random_ratio(size.min(Self::A_FEW), size)
+        self.cx.rng.random_ratio(size.min(Self::VOLUNTEERS), size)
     }
 
     /// Whether this node may run grains. A leaving node does until it is drained.
-    fn takes_part(&self) -> bool {
+    fn may_run_grains(&self) -> bool {
         matches!(self.cx.phase, Phase::Up | Phase::Leaving) && self.me().stage() < Stage::Removed
     }
 }

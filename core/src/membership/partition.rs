@@ -53,7 +53,7 @@ use alloc::vec::Vec;
 use gristmill_messages::MemberId;
 
 use super::config::Downing;
-use super::config::timing::{POLLED_AT_ONCE, POLLS};
+use super::config::timing::{MAX_MISSED_POLLS, POLL_BATCH};
 use super::context::{Context, Phase, Task};
 use super::detector::suspicion::Suspicions;
 use super::protocol::event::Fence;
@@ -63,7 +63,7 @@ use crate::time::Timestamp;
 
 /// How a member counts toward the majority. See the [module](self).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum Voter {
     /// Not every member has confirmed a view that includes this one.
     New {
         /// Increases with each view that this node has confirmed to others.
@@ -76,14 +76,14 @@ enum Standing {
     Dead(Timestamp),
 }
 
-impl Standing {
+impl Voter {
     /// The earliest view that includes the member; 0 is the view of the settled members.
     const fn view(self) -> u64 {
         if let Self::New { view, .. } = self { view } else { 0 }
     }
 }
 
-type Members = BTreeMap<MemberId, Standing>;
+type Members = BTreeMap<MemberId, Voter>;
 
 #[derive(Debug, Default)]
 pub(super) struct Partition {
@@ -98,7 +98,7 @@ pub(super) struct Partition {
     /// When a member was last unreachable.
     lost_at: BTreeMap<MemberId, Timestamp>,
     /// Set while this node cannot reach a majority. Holds the members that counted when it lost the majority.
-    losing: Option<Fence>,
+    minority: Option<Fence>,
     answered_at: Timestamp,
     /// Polling continues until this time.
     watch_until: Timestamp,
@@ -108,7 +108,7 @@ pub(super) struct Partition {
 
 impl Partition {
     /// The number of unreachable members that are probed indirectly per round.
-    const CHECKED_AT_ONCE: usize = 8;
+    const INDIRECT_PROBE_BATCH: usize = 8;
 
     /// Records whether a member is up. Members that this node learns of while joining are already settled, except
     /// suspects, which may be cut off and start as new.
@@ -116,15 +116,15 @@ impl Partition {
         let is_suspect = cx.table.get(member).is_some_and(|record| record.status() == MemberStatus::Suspect);
         if is_up && cx.config.downing == Downing::KeepMajority {
             if cx.phase == Phase::Joining && !is_suspect {
-                self.members.entry(member).or_insert(Standing::Settled);
+                self.members.entry(member).or_insert(Voter::Settled);
             } else if !self.members.contains_key(&member) {
                 self.add(member, cx);
             }
         } else if !is_up && !self.is_dead(member) {
             let counted = self.members.remove(&member).is_some();
-            let was_unreachable = self.unanswered.remove(&member).is_some_and(|polls| polls >= POLLS);
+            let was_unreachable = self.unanswered.remove(&member).is_some_and(|polls| polls >= MAX_MISSED_POLLS);
             if counted && (was_unreachable || self.has_lost_others(cx)) {
-                self.members.insert(member, Standing::Dead(cx.now));
+                self.members.insert(member, Voter::Dead(cx.now));
             }
         }
     }
@@ -133,12 +133,12 @@ impl Partition {
     pub(super) fn start(&mut self, cx: &mut Context) {
         if cx.config.downing == Downing::KeepMajority {
             if self.members.is_empty() {
-                self.members.insert(cx.me(), Standing::Settled);
+                self.members.insert(cx.me(), Voter::Settled);
             } else {
                 self.add(cx.me(), cx);
             }
             self.answered_at = cx.now;
-            cx.agenda.schedule(Task::Watch, cx.now + cx.config.quiet_after());
+            cx.timers.schedule(Task::Watch, cx.now + cx.config.quiet_after());
         }
     }
 
@@ -148,25 +148,25 @@ impl Partition {
     }
 
     fn add(&mut self, newcomer: MemberId, cx: &mut Context) {
-        self.members.insert(newcomer, Standing::New { view: self.views + 1, seen: None });
+        self.members.insert(newcomer, Voter::New { view: self.views + 1, seen: None });
         self.confirmed.clear();
-        cx.agenda.schedule(Task::Confirm, cx.now + cx.config.gossip_interval);
+        cx.timers.schedule(Task::Confirm, cx.now + cx.config.gossip_interval);
     }
 
     pub(super) fn assume_settled(&mut self) {
-        self.members.values_mut().for_each(|standing| *standing = Standing::Settled);
+        self.members.values_mut().for_each(|voter| *voter = Voter::Settled);
     }
 
     /// Requests a confirmation from the members that have not confirmed the current view.
-    pub(super) fn ask(&mut self, cx: &mut Context) {
-        if self.members.len() > POLLED_AT_ONCE || self.members.values().all(|standing| standing.view() == 0) {
+    pub(super) fn request_confirmations(&mut self, cx: &mut Context) {
+        if self.members.len() > POLL_BATCH || self.members.values().all(|voter| voter.view() == 0) {
             return;
         }
         for member in self.unconfirmed(cx).collect::<Vec<_>>() {
             cx.send(member, Body::Compare { buckets: Vec::new() });
         }
         self.views += 1;
-        cx.agenda.schedule(Task::Confirm, cx.now + cx.config.probe_timeout);
+        cx.timers.schedule(Task::Confirm, cx.now + cx.config.probe_timeout);
     }
 
     /// Confirms the current view to a member that has the same one.
@@ -180,8 +180,8 @@ impl Partition {
     pub(super) fn confirmed_by(&mut self, member: MemberId, cx: &Context) {
         self.confirmed.insert(member);
         if self.unconfirmed(cx).next().is_none() {
-            for standing in self.members.values_mut().filter(|standing| standing.view() > 0) {
-                *standing = Standing::Settled;
+            for voter in self.members.values_mut().filter(|voter| voter.view() > 0) {
+                *voter = Voter::Settled;
             }
         }
     }
@@ -194,9 +194,9 @@ impl Partition {
 
     /// Starts or prolongs polling, because a member may be unreachable.
     pub(super) fn alert(&mut self, cx: &mut Context) {
-        if cx.agenda.deadline(Task::Watch).is_some() {
+        if cx.timers.deadline(Task::Watch).is_some() {
             if self.watch_until <= cx.now {
-                cx.agenda.schedule(Task::Watch, cx.now);
+                cx.timers.schedule(Task::Watch, cx.now);
             }
             self.watch_until = cx.now + cx.config.polls(cx.table.size());
         }
@@ -214,24 +214,24 @@ impl Partition {
     }
 
     /// Whether this node currently cannot reach a majority.
-    pub(super) const fn is_losing(&self) -> bool {
-        self.losing.is_some()
+    pub(super) const fn is_minority(&self) -> bool {
+        self.minority.is_some()
     }
 
     /// Whether this node has lacked a majority for a probe timeout, which is long enough to detect that a process has
     /// exited.
     fn has_lost_others(&self, cx: &Context) -> bool {
-        self.losing.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
+        self.minority.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
     }
 
     /// The members that count toward the majority. Includes this node only if it has settled.
     pub(super) fn counted(&self, me: MemberId) -> Vec<MemberId> {
         let none_settled = self.settled() == 0;
-        let counts = |(id, standing): (&MemberId, &Standing)| {
-            let counts = match standing {
-                Standing::Settled => true,
-                Standing::New { .. } => *id != me || none_settled,
-                Standing::Dead(_) => false,
+        let counts = |(id, voter): (&MemberId, &Voter)| {
+            let counts = match voter {
+                Voter::Settled => true,
+                Voter::New { .. } => *id != me || none_settled,
+                Voter::Dead(_) => false,
             };
             counts.then_some(*id)
         };
@@ -240,7 +240,7 @@ impl Partition {
 
     /// How many members have settled.
     pub(super) fn settled(&self) -> usize {
-        self.members.values().filter(|standing| **standing == Standing::Settled).count()
+        self.members.values().filter(|voter| **voter == Voter::Settled).count()
     }
 
     /// Whether this node may declare members dead. It needs a majority even without the members that were unreachable
@@ -251,13 +251,13 @@ impl Partition {
             return true;
         }
         let recent = cx.config.suspicion_time(self.members.len());
-        let lost_lately = |member: &MemberId| self.lost_at.get(member).is_some_and(|at| cx.now.since(*at) < recent);
-        let is_reachable = |member| !lost_lately(&member) && !self.is_lost(member, suspicions);
+        let lost_recently = |member: &MemberId| self.lost_at.get(member).is_some_and(|at| cx.now.since(*at) < recent);
+        let is_reachable = |member| !lost_recently(&member) && !self.is_lost(member, suspicions);
         let mut members = self.members.clone();
-        for member in self.lost_at.keys().filter(|member| lost_lately(member)) {
-            members.entry(*member).or_insert(Standing::Settled);
+        for member in self.lost_at.keys().filter(|member| lost_recently(member)) {
+            members.entry(*member).or_insert(Voter::Settled);
         }
-        !self.is_losing() && has_majority(&members, is_reachable)
+        !self.is_minority() && has_majority(&members, is_reachable)
     }
 
     /// Determines which side this node is on, and polls the members. Returns the unreachable members that are not
@@ -271,21 +271,21 @@ impl Partition {
             self.lost_at.insert(*member, now);
         }
         if lost.iter().all(|member| self.is_dead(*member)) {
-            for standing in self.members.values_mut() {
-                if let Standing::New { seen, .. } = standing
+            for voter in self.members.values_mut() {
+                if let Voter::New { seen, .. } = voter
                     && now.since(*seen.get_or_insert(now)) >= config.settle_after(size)
                 {
-                    *standing = Standing::Settled;
+                    *voter = Voter::Settled;
                 }
             }
             let is_over = |at| now.since(at) >= config.settle_after(size);
-            self.members.retain(|_, standing| !matches!(*standing, Standing::Dead(at) if is_over(at)));
+            self.members.retain(|_, voter| !matches!(*voter, Voter::Dead(at) if is_over(at)));
         }
         if has_majority(&self.members, |member| lost.binary_search(&member).is_err()) {
-            self.losing = None;
+            self.minority = None;
         } else {
             let members = self.counted(cx.me());
-            let fence = self.losing.get_or_insert(Fence { members, unreachable: vec![], since: now });
+            let fence = self.minority.get_or_insert(Fence { members, unreachable: vec![], since: now });
             if now.since(fence.since) >= config.fence_after(size) {
                 return Err(Fence { unreachable: lost, ..fence.clone() });
             }
@@ -298,12 +298,12 @@ impl Partition {
             let recent = config.suspicion_time(size);
             self.unanswered.clear();
             self.lost_at.retain(|_, at| now.since(*at) < recent);
-            cx.agenda.schedule(Task::Watch, quiet_at.max(now + config.probe_interval));
+            cx.timers.schedule(Task::Watch, quiet_at.max(now + config.probe_interval));
             return Ok(Vec::new());
         }
-        cx.agenda.schedule(Task::Watch, now + config.probe_timeout);
-        let is_silent = |member: &MemberId| cx.table.get_living(*member).is_some() && !suspicions.contains(*member);
-        let silent = lost.into_iter().filter(is_silent).take(Self::CHECKED_AT_ONCE).collect();
+        cx.timers.schedule(Task::Watch, now + config.probe_timeout);
+        let is_silent = |member: &MemberId| cx.table.get_live(*member).is_some() && !suspicions.contains(*member);
+        let silent = lost.into_iter().filter(is_silent).take(Self::INDIRECT_PROBE_BATCH).collect();
         self.poll(suspicions, cx);
         Ok(silent)
     }
@@ -316,7 +316,7 @@ impl Partition {
             |member: &MemberId| *member != cx.me() && !suspicions.contains(*member) && !self.is_dead(*member);
         let in_turn = in_turn.copied().filter(is_polled);
         let suspects = suspicions.suspects().filter(|member| self.members.contains_key(member));
-        let polled: Vec<_> = suspects.take(POLLED_AT_ONCE / 2).chain(in_turn).take(POLLED_AT_ONCE).collect();
+        let polled: Vec<_> = suspects.take(POLL_BATCH / 2).chain(in_turn).take(POLL_BATCH).collect();
         self.cursor = polled.last().copied();
         for member in polled {
             let unanswered = self.unanswered.entry(member).or_default();
@@ -326,18 +326,18 @@ impl Partition {
     }
 
     fn is_dead(&self, member: MemberId) -> bool {
-        matches!(self.members.get(&member), Some(Standing::Dead(_)))
+        matches!(self.members.get(&member), Some(Voter::Dead(_)))
     }
 
     fn is_lost(&self, member: MemberId, suspicions: &Suspicions) -> bool {
-        let is_silent = self.unanswered.get(&member).is_some_and(|polls| *polls >= POLLS);
+        let is_silent = self.unanswered.get(&member).is_some_and(|polls| *polls >= MAX_MISSED_POLLS);
         is_silent || suspicions.contains(member) || self.is_dead(member)
     }
 }
 
 /// Whether the reachable members form a majority of the settled members, and of every later view.
 fn has_majority(members: &Members, is_reachable: impl Fn(MemberId) -> bool) -> bool {
-    let mut by_view: Vec<_> = members.iter().map(|(member, standing)| (standing.view(), *member)).collect();
+    let mut by_view: Vec<_> = members.iter().map(|(member, voter)| (voter.view(), *member)).collect();
     by_view.sort_unstable();
     let (mut counted, mut here, mut oldest) = (0, 0, None);
     by_view.chunk_by(|(one, _), (other, _)| one == other).all(|newcomers| {

@@ -46,7 +46,7 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use hashbrown::HashMap;
 
-use super::handover::{Confirmation, Handover, Held};
+use super::handover::{Confirmation, Handover, HeldRequest};
 use super::rendezvous::Rendezvous;
 use super::{DeactivationReason, Location, Unresolved};
 use crate::alarm::{Alarm, SetTimer, TimerEpoch};
@@ -58,7 +58,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use table::{Slot, State, Table};
+use table::{Slot, SlotState, SlotTable};
 
 /// Timeouts and limits of one node's activations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,7 +161,7 @@ pub enum Event {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum DirectoryPhase {
     /// No topology yet.
     Idle,
     Serving,
@@ -179,10 +179,10 @@ enum Phase {
 pub struct Activations {
     config: Config,
     me: MemberId,
-    phase: Phase,
+    phase: DirectoryPhase,
     rendezvous: Arc<Rendezvous>,
-    table: Table,
-    /// The requests that wait for an activation to leave [`State::Activating`] or [`State::Draining`].
+    table: SlotTable,
+    /// The requests that wait for an activation to leave [`SlotState::Activating`] or [`SlotState::Draining`].
     waiters: HashMap<ActivationId, Vec<RequestId>, FnvBuildHasher>,
     next: NonZeroU64,
     handover: Handover,
@@ -191,7 +191,7 @@ pub struct Activations {
     alarm: Alarm,
 }
 
-type Out = Outbox<Effect, Event>;
+type ActivationsOut = Outbox<Effect, Event>;
 
 impl Activations {
     /// Creates an empty directory, which rejects all requests until its first topology. `since_1970` is the wall-clock
@@ -201,9 +201,9 @@ impl Activations {
         Self {
             config,
             me,
-            phase: Phase::Idle,
+            phase: DirectoryPhase::Idle,
             rendezvous: Arc::default(),
-            table: Table::new(me),
+            table: SlotTable::new(me),
             waiters: HashMap::default(),
             next: NonZeroU64::MIN,
             handover: Handover::new(me, since_1970),
@@ -213,13 +213,13 @@ impl Activations {
     }
 
     /// Processes one input, appending effects and events to `out`.
-    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut Out) {
+    pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut ActivationsOut) {
         let touched = if cfg!(debug_assertions) { self.identity_of(&input) } else { None };
         self.handover.clock.advance(now);
         match input {
             Input::TopologyChanged(rendezvous) => {
                 self.change_topology(now, rendezvous, out);
-                for (by, request) in self.handover.take_questions() {
+                for (by, request) in self.handover.take_due_requests() {
                     out.effect(Effect::Confirm(request, self.confirmation(by)));
                 }
             }
@@ -257,10 +257,10 @@ impl Activations {
                 }
             }
         }
-        if let Phase::ShuttingDown { abandoned, .. } = self.phase
+        if let DirectoryPhase::ShuttingDown { abandoned, .. } = self.phase
             && self.is_empty()
         {
-            self.phase = Phase::Stopped;
+            self.phase = DirectoryPhase::Stopped;
             out.event(Event::Drained(abandoned));
         }
         if let Some(missing) = self.handover.ask(now) {
@@ -295,7 +295,7 @@ impl Activations {
     /// stopping.
     #[must_use]
     pub const fn serves(&self) -> bool {
-        self.handover.serves() || !matches!(self.phase, Phase::Idle | Phase::Serving)
+        self.handover.serves() || !matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving)
     }
 
     /// How many identities wait for other members.
@@ -327,17 +327,17 @@ impl Activations {
         self.handover.clock.read()
     }
 
-    fn change_topology(&mut self, now: Timestamp, rendezvous: Arc<Rendezvous>, out: &mut Out) {
+    fn change_topology(&mut self, now: Timestamp, rendezvous: Arc<Rendezvous>, out: &mut ActivationsOut) {
         if rendezvous.topology().version() <= self.rendezvous.topology().version() {
             return;
         }
         let before = core::mem::replace(&mut self.rendezvous, rendezvous);
         self.handover.topology_changed(now, &self.rendezvous);
         match self.phase {
-            Phase::Idle => self.phase = Phase::Serving,
-            Phase::Serving => {}
+            DirectoryPhase::Idle => self.phase = DirectoryPhase::Serving,
+            DirectoryPhase::Serving => {}
             // All grains are already draining or stopping.
-            Phase::Halted | Phase::ShuttingDown { .. } | Phase::Stopped => return,
+            DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => return,
         }
         for activation in self.table.lost(&before, &self.rendezvous, self.me) {
             self.drain(now, activation, DeactivationReason::OwnershipMoved, out);
@@ -345,13 +345,13 @@ impl Activations {
     }
 
     fn confirmation(&self, receiver: MemberId) -> Confirmation {
-        let is_receivers = self.handover.is_receivers(receiver);
+        let belongs_to = self.handover.belongs_to(receiver);
         Confirmation {
             topology: self.handover.topology(),
             running: self
                 .table
                 .iter()
-                .filter(|slot| is_receivers(&slot.identity.kind, slot.hash))
+                .filter(|slot| belongs_to(&slot.identity.kind, slot.hash))
                 .map(|slot| (slot.hash, slot.activation))
                 .collect(),
             clock: self.clock(),
@@ -359,13 +359,13 @@ impl Activations {
     }
 
     /// Retries requests that were waiting for other members.
-    fn release(&mut self, held: Vec<Held>, out: &mut Out) {
-        for Held { request, identity, early } in held {
+    fn release(&mut self, held: Vec<HeldRequest>, out: &mut ActivationsOut) {
+        for HeldRequest { request, identity, early } in held {
             self.request(request, identity, early, out);
         }
     }
 
-    fn request(&mut self, request: RequestId, identity: Arc<ClusterIdentity>, early: bool, out: &mut Out) {
+    fn request(&mut self, request: RequestId, identity: Arc<ClusterIdentity>, early: bool, out: &mut ActivationsOut) {
         match self.locate(request, identity, early, out) {
             Ok(None) => {}
             Ok(Some(location)) => out.effect(Effect::Answer(request, Ok(location))),
@@ -379,12 +379,14 @@ impl Activations {
         request: RequestId,
         identity: Arc<ClusterIdentity>,
         early: bool,
-        out: &mut Out,
+        out: &mut ActivationsOut,
     ) -> Result<Option<Location>, Unresolved> {
         match self.phase {
-            Phase::Serving => {}
-            Phase::Idle => return Err(Unresolved::NotStarted),
-            Phase::Halted | Phase::ShuttingDown { .. } | Phase::Stopped => return Err(Unresolved::ShuttingDown),
+            DirectoryPhase::Serving => {}
+            DirectoryPhase::Idle => return Err(Unresolved::NotStarted),
+            DirectoryPhase::Halted | DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped => {
+                return Err(Unresolved::ShuttingDown);
+            }
         }
         let hash = identity.stable_hash();
         if !owns(&self.rendezvous, self.me, &identity.kind, hash) {
@@ -392,7 +394,8 @@ impl Activations {
         }
         let Some(slot) = self.table.of_identity(&identity) else {
             if !self.handover.may_start(&identity.kind, hash) {
-                let is_held = self.handover.hold(hash, Held { request, identity, early }, self.config.max_waiters);
+                let is_held =
+                    self.handover.hold(hash, HeldRequest { request, identity, early }, self.config.max_waiters);
                 return if is_held { Ok(None) } else { Err(Unresolved::Overloaded) };
             }
             if self.table.len() >= self.config.max_activations {
@@ -403,12 +406,12 @@ impl Activations {
             return Ok(early.then_some(location));
         };
         match slot.state {
-            State::Active => Ok(Some(slot.location(self.me))),
+            SlotState::Active => Ok(Some(slot.location(self.me))),
             // An early request must not overtake waiting ones.
-            State::Activating if early && !self.waiters.contains_key(&slot.activation) => {
+            SlotState::Activating if early && !self.waiters.contains_key(&slot.activation) => {
                 Ok(Some(slot.location(self.me)))
             }
-            State::Activating | State::Draining { .. } => {
+            SlotState::Activating | SlotState::Draining { .. } => {
                 let waiters = self.waiters.entry(slot.activation).or_default();
                 if waiters.len() >= self.config.max_waiters {
                     return Err(Unresolved::Overloaded);
@@ -419,7 +422,13 @@ impl Activations {
         }
     }
 
-    fn spawn(&mut self, hash: u64, identity: Arc<ClusterIdentity>, waiters: Vec<RequestId>, out: &mut Out) -> Location {
+    fn spawn(
+        &mut self,
+        hash: u64,
+        identity: Arc<ClusterIdentity>,
+        waiters: Vec<RequestId>,
+        out: &mut ActivationsOut,
+    ) -> Location {
         let activation = ActivationId::new(self.next);
         self.next = self.next.saturating_add(1);
         if !waiters.is_empty() {
@@ -439,11 +448,11 @@ impl Activations {
         self.handover.withdraw(request, identity.stable_hash());
     }
 
-    fn activated(&mut self, activation: ActivationId, out: &mut Out) {
+    fn activated(&mut self, activation: ActivationId, out: &mut ActivationsOut) {
         let Some(slot) = self.table.of_activation_mut(activation) else { return };
         // A grain that starts draining before it is active stops without serving a request.
-        if slot.state == State::Activating {
-            slot.state = State::Active;
+        if slot.state == SlotState::Activating {
+            slot.state = SlotState::Active;
             let (location, identity, kind) = (slot.location(self.me), Arc::clone(&slot.identity), slot.kind);
             self.table.count_started(kind);
             answer(self.waiters.remove(&activation).unwrap_or_default(), &Ok(location), out);
@@ -452,7 +461,12 @@ impl Activations {
     }
 
     /// Removes a stopped grain, and starts a new activation if requests are waiting.
-    fn remove(&mut self, activation: ActivationId, end: Result<DeactivationReason, Unresolved>, out: &mut Out) {
+    fn remove(
+        &mut self,
+        activation: ActivationId,
+        end: Result<DeactivationReason, Unresolved>,
+        out: &mut ActivationsOut,
+    ) {
         let Some(slot) = self.table.remove(activation) else { return };
         let (location, has_started) = (slot.location(self.me), slot.has_started());
         let Slot { identity, state, .. } = slot;
@@ -463,9 +477,9 @@ impl Activations {
                 out.event(Event::Terminated(location, Arc::clone(&identity), reason));
             }
             end => {
-                let early = |reason| Unresolved::ActivationFailed(format!("it ended before it was active: {reason}"));
+                let early = |reason| Unresolved::ActivationFailed(format!("it stopped before it was active: {reason}"));
                 let refusal = end.map_or_else(|refusal| refusal, early);
-                if state == State::Activating {
+                if state == SlotState::Activating {
                     let waiters = self.waiters.remove(&activation).unwrap_or_default();
                     answer(waiters, &Err(refusal.clone()), out);
                 }
@@ -478,7 +492,13 @@ impl Activations {
     }
 
     /// Starts draining, unless the grain is already draining.
-    fn drain(&mut self, now: Timestamp, activation: ActivationId, reason: DeactivationReason, out: &mut Out) {
+    fn drain(
+        &mut self,
+        now: Timestamp,
+        activation: ActivationId,
+        reason: DeactivationReason,
+        out: &mut ActivationsOut,
+    ) {
         if self.retire(activation, reason, out) {
             self.draining.push_back((now + self.config.drain_timeout, activation));
             out.effect(Effect::Drain(activation, reason));
@@ -487,10 +507,10 @@ impl Activations {
 
     /// Marks an activation as draining; returns false if it already was. Fails the waiting requests if this node may
     /// not start the next activation.
-    fn retire(&mut self, activation: ActivationId, reason: DeactivationReason, out: &mut Out) -> bool {
+    fn retire(&mut self, activation: ActivationId, reason: DeactivationReason, out: &mut ActivationsOut) -> bool {
         let Some(slot) = self.table.of_activation_mut(activation) else { return false };
-        let drained = matches!(slot.state, State::Draining { .. });
-        slot.state = State::Draining { started: slot.has_started() };
+        let drained = matches!(slot.state, SlotState::Draining { .. });
+        slot.state = SlotState::Draining { started: slot.has_started() };
         if matches!(reason, DeactivationReason::OwnershipMoved | DeactivationReason::ShuttingDown)
             && let Some(waiters) = self.waiters.remove(&activation)
         {
@@ -503,9 +523,9 @@ impl Activations {
         !drained
     }
 
-    fn halt(&mut self, out: &mut Out) {
-        if matches!(self.phase, Phase::Idle | Phase::Serving) {
-            self.phase = Phase::Halted;
+    fn halt(&mut self, out: &mut ActivationsOut) {
+        if matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Serving) {
+            self.phase = DirectoryPhase::Halted;
         }
         let held = self.handover.take_held();
         self.release(held, out);
@@ -515,11 +535,11 @@ impl Activations {
         }
     }
 
-    fn shut_down(&mut self, now: Timestamp, grace: Duration, out: &mut Out) {
-        if matches!(self.phase, Phase::ShuttingDown { .. } | Phase::Stopped) {
+    fn shut_down(&mut self, now: Timestamp, grace: Duration, out: &mut ActivationsOut) {
+        if matches!(self.phase, DirectoryPhase::ShuttingDown { .. } | DirectoryPhase::Stopped) {
             return;
         }
-        self.phase = Phase::ShuttingDown { deadline: now + grace, abandoned: 0 };
+        self.phase = DirectoryPhase::ShuttingDown { deadline: now + grace, abandoned: 0 };
         let held = self.handover.take_held();
         self.release(held, out);
         // The grace period replaces the drain timeout, also for grains that are already draining: they lost their owner
@@ -532,8 +552,8 @@ impl Activations {
         }
     }
 
-    fn wake(&mut self, now: Timestamp, out: &mut Out) {
-        if let Phase::ShuttingDown { deadline, abandoned } = &mut self.phase
+    fn wake(&mut self, now: Timestamp, out: &mut ActivationsOut) {
+        if let DirectoryPhase::ShuttingDown { deadline, abandoned } = &mut self.phase
             && *deadline <= now
         {
             // Stop and abandon the remaining grains.
@@ -555,8 +575,8 @@ impl Activations {
         let table = &mut self.table;
         while self.draining.pop_front_if(|(_, activation)| table.of_activation_mut(*activation).is_none()).is_some() {}
         let shutdown = match self.phase {
-            Phase::ShuttingDown { deadline, .. } => Some(deadline),
-            Phase::Idle | Phase::Serving | Phase::Halted | Phase::Stopped => None,
+            DirectoryPhase::ShuttingDown { deadline, .. } => Some(deadline),
+            DirectoryPhase::Idle | DirectoryPhase::Serving | DirectoryPhase::Halted | DirectoryPhase::Stopped => None,
         };
         self.draining.front().map(|(at, _)| *at).into_iter().chain(shutdown).chain(self.handover.ask_at()).min()
     }
@@ -565,19 +585,22 @@ impl Activations {
     pub fn check_invariants(&self) {
         self.table.check_counts();
         self.table.iter().for_each(|slot| self.check(slot));
-        assert!(!matches!(self.phase, Phase::Idle | Phase::Stopped) || self.is_empty());
+        assert!(!matches!(self.phase, DirectoryPhase::Idle | DirectoryPhase::Stopped) || self.is_empty());
     }
 
     fn check(&self, slot: &Slot) {
         self.table.check(slot);
-        let may_run = self.phase == Phase::Serving && owns(&self.rendezvous, self.me, &slot.identity.kind, slot.hash);
+        let may_run =
+            self.phase == DirectoryPhase::Serving && owns(&self.rendezvous, self.me, &slot.identity.kind, slot.hash);
         let waiters = self.waiters.get(&slot.activation).map_or(0, Vec::len);
         match slot.state {
-            State::Activating => assert!(may_run && waiters <= self.config.max_waiters),
-            State::Active => assert!(may_run && waiters == 0, "{} runs and is not owned", slot.identity),
-            State::Draining { .. } => assert!(may_run || waiters == 0, "waits for what cannot come"),
+            SlotState::Activating => assert!(may_run && waiters <= self.config.max_waiters),
+            SlotState::Active => assert!(may_run && waiters == 0, "{} runs and is not owned", slot.identity),
+            SlotState::Draining { .. } => {
+                assert!(may_run || waiters == 0, "requests wait for an activation that cannot start")
+            }
         }
-        assert!(slot.activation.get() < self.next.get(), "an activation that was never drawn");
+        assert!(slot.activation.get() < self.next.get(), "an activation id that was never assigned");
     }
 
     /// The identity that an input is about.
@@ -612,7 +635,7 @@ fn not_owned(rendezvous: &Rendezvous, kind: &str, hash: u64) -> Unresolved {
     }
 }
 
-fn answer(waiters: Vec<RequestId>, answer: &Result<Location, Unresolved>, out: &mut Out) {
+fn answer(waiters: Vec<RequestId>, answer: &Result<Location, Unresolved>, out: &mut ActivationsOut) {
     for request in waiters {
         out.effect(Effect::Answer(request, answer.clone()));
     }

@@ -24,7 +24,7 @@ pub(super) struct Clock {
 impl Clock {
     /// About the year 148,000. A later time is the sender's error and is ignored, because the clock could not advance
     /// from `u64::MAX`.
-    const LATEST: u64 = 1 << 62;
+    const MAX_TIME: u64 = 1 << 62;
 
     pub(super) fn new(since_1970: Duration) -> Self {
         Self { wall: microseconds(since_1970), offset: None, now: Timestamp::ZERO, next: 0 }
@@ -47,7 +47,7 @@ impl Clock {
 
     /// Advances to another member's clock, if that is ahead.
     pub(super) fn follow(&mut self, other: ActivationEpoch) {
-        if (1..=Self::LATEST).contains(&other.get()) {
+        if (1..=Self::MAX_TIME).contains(&other.get()) {
             let offset = other.get().saturating_sub(microseconds(self.now.since_origin()));
             self.offset = self.offset.max(Some(offset));
         }

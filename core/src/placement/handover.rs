@@ -53,7 +53,7 @@ pub struct Confirmation {
 
 /// A request for an identity that another member may still run.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct HeldRequest {
     pub(super) request: RequestId,
     pub(super) identity: Arc<ClusterIdentity>,
     pub(super) early: bool,
@@ -70,19 +70,19 @@ pub(super) struct Handover {
     owners: Vec<Arc<Rendezvous>>,
     hash: TopologyHash,
     changed_at: Timestamp,
-    peers: BTreeMap<MemberId, Peer>,
+    peers: BTreeMap<MemberId, HandoverPeer>,
     /// Activations that stopped while confirmations were pending. A delayed confirmation may still list them.
     ended: BTreeSet<(MemberId, ActivationId)>,
     /// Keyed by the stable hash of the identity.
-    held: BTreeMap<u64, Vec<Held>>,
+    held: BTreeMap<u64, Vec<HeldRequest>>,
     /// When to resend confirmation requests.
     ask_at: Option<Timestamp>,
     /// Each member's latest confirmation request for a topology that this node has not applied yet.
-    questions: BTreeMap<MemberId, (RequestId, TopologyHash)>,
+    pending_requests: BTreeMap<MemberId, (RequestId, TopologyHash)>,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
+struct HandoverPeer {
     /// The newest topology that it has confirmed while this node had the same.
     confirmed: Option<TopologyHash>,
     /// Its clock at its last confirmation.
@@ -92,7 +92,7 @@ struct Peer {
 
 impl Handover {
     /// The interval for resending a confirmation request, in case a message was lost.
-    const ASK_EVERY: Duration = Duration::from_millis(500);
+    const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
     pub(super) fn new(me: MemberId, since_1970: Duration) -> Self {
         Self {
@@ -107,7 +107,7 @@ impl Handover {
             ended: BTreeSet::new(),
             held: BTreeMap::new(),
             ask_at: None,
-            questions: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
         }
     }
 
@@ -122,20 +122,20 @@ impl Handover {
         for id in others.into_iter().filter(|id| *id != self.me) {
             self.peers.entry(id).or_default();
         }
-        self.judge();
+        self.update_serving();
     }
 
     /// Accepts a confirmation if it is no older than the previous one, matches this node's topology and is still
     /// awaited. Returns the requests to retry.
-    pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<Held> {
+    pub(super) fn confirmed(&mut self, from: MemberId, confirmation: &Confirmation) -> Vec<HeldRequest> {
         self.clock.follow(confirmation.clock);
         let is_awaited = confirmation.topology == self.hash && self.ask_at.is_some();
-        let counts = |peer: &&mut Peer| is_awaited && peer.clock <= confirmation.clock;
+        let counts = |peer: &&mut HandoverPeer| is_awaited && peer.clock <= confirmation.clock;
         let Some(peer) = self.peers.get_mut(&from).filter(counts) else { return Vec::new() };
         (peer.confirmed, peer.clock) = (Some(self.hash), confirmation.clock);
         let runs = |(_, activation): &&(u64, ActivationId)| !self.ended.contains(&(from, *activation));
         peer.running = confirmation.running.iter().filter(runs).copied().collect();
-        self.judge();
+        self.update_serving();
         self.take_held()
     }
 
@@ -145,36 +145,36 @@ impl Handover {
         if topology == self.hash {
             return Some(request);
         }
-        self.questions.insert(by, (request, topology)).map(|(earlier, _)| earlier)
+        self.pending_requests.insert(by, (request, topology)).map(|(earlier, _)| earlier)
     }
 
     /// Removes the confirmation requests that can be answered now, and those from members that are gone.
-    pub(super) fn take_questions(&mut self) -> Vec<(MemberId, RequestId)> {
+    pub(super) fn take_due_requests(&mut self) -> Vec<(MemberId, RequestId)> {
         let is_due = |by: &MemberId, topology| topology == self.hash || !self.peers.contains_key(by);
-        let due = self.questions.iter().filter(|(by, (_, topology))| is_due(by, *topology));
+        let due = self.pending_requests.iter().filter(|(by, (_, topology))| is_due(by, *topology));
         let due: Vec<_> = due.map(|(by, (request, _))| (*by, *request)).collect();
         for (by, _) in &due {
-            self.questions.remove(by);
+            self.pending_requests.remove(by);
         }
         due
     }
 
     /// Records that an activation on another member has stopped. Returns the requests that waited for it.
-    pub(super) fn ended(&mut self, on: MemberId, identity: u64, activation: ActivationId) -> Vec<Held> {
+    pub(super) fn ended(&mut self, on: MemberId, identity: u64, activation: ActivationId) -> Vec<HeldRequest> {
         if self.ask_at.is_some() {
             self.ended.insert((on, activation));
         }
         // The announcement may be a delayed one about an earlier activation.
-        let is_listed = |peer: &&mut Peer| peer.running.get(&identity) == Some(&activation);
+        let is_listed = |peer: &&mut HandoverPeer| peer.running.get(&identity) == Some(&activation);
         let Some(peer) = self.peers.get_mut(&on).filter(is_listed) else { return Vec::new() };
         peer.running.remove(&identity);
         self.held.remove(&identity).unwrap_or_default()
     }
 
-    /// Queues a request, unless `most` are already waiting for the same identity.
-    pub(super) fn hold(&mut self, identity: u64, request: Held, most: usize) -> bool {
+    /// Queues a request, unless `limit` are already waiting for the same identity.
+    pub(super) fn hold(&mut self, identity: u64, request: HeldRequest, limit: usize) -> bool {
         let held = self.held.entry(identity).or_default();
-        let has_room = held.len() < most;
+        let has_room = held.len() < limit;
         if has_room {
             held.push(request);
         }
@@ -195,14 +195,14 @@ impl Handover {
         self.held.len()
     }
 
-    pub(super) fn take_held(&mut self) -> Vec<Held> {
+    pub(super) fn take_held(&mut self) -> Vec<HeldRequest> {
         core::mem::take(&mut self.held).into_values().flatten().collect()
     }
 
     /// Selects the local identities that `receiver` has to wait for. It asks a member that stays only once, so that
     /// answer covers every identity for which it outranks this node. It asks a leaving member after each topology
     /// change.
-    pub(super) fn is_receivers(&self, receiver: MemberId) -> impl Fn(&str, u64) -> bool {
+    pub(super) fn belongs_to(&self, receiver: MemberId) -> impl Fn(&str, u64) -> bool {
         let topology = self.rendezvous.topology();
         let rendezvous = if topology.member(self.me).is_some() {
             let both = topology.members().iter().filter(|member| [self.me, receiver].contains(&member.id));
@@ -240,26 +240,26 @@ impl Handover {
 
     /// If requests are due, the members to ask: those that have not confirmed, or whose grains have yet to stop.
     pub(super) fn ask(&mut self, now: Timestamp) -> Option<Vec<MemberId>> {
-        let takes_part = self.rendezvous.topology().member(self.me).is_some();
-        let waits = takes_part && (!self.serves || !self.held.is_empty());
+        let is_active = self.rendezvous.topology().member(self.me).is_some();
+        let waits = is_active && (!self.serves || !self.held.is_empty());
         if waits && self.ask_at.is_none() {
-            self.ask_at = Some(now + Self::ASK_EVERY);
+            self.ask_at = Some(now + Self::ASK_INTERVAL);
         }
         self.ask_at.filter(|at| *at <= now)?;
-        let is_missing = |(id, peer): &(&MemberId, &Peer)| {
+        let is_missing = |(id, peer): &(&MemberId, &HandoverPeer)| {
             let leaves = self.rendezvous.topology().member(**id).is_none();
             let needed = (!self.serves || leaves) && peer.confirmed != Some(self.hash);
             // Its clock may have started since it confirmed.
             let is_oldest = !self.serves && self.peers.keys().next() == Some(*id);
-            takes_part && (needed || is_oldest || waits && !peer.running.is_empty())
+            is_active && (needed || is_oldest || waits && !peer.running.is_empty())
         };
         let missing: Vec<_> = self.peers.iter().filter(is_missing).map(|(id, _)| *id).collect();
-        self.ask_at = (waits || !missing.is_empty()).then_some(now + Self::ASK_EVERY);
+        self.ask_at = (waits || !missing.is_empty()).then_some(now + Self::ASK_INTERVAL);
         Some(missing)
     }
 
     /// Starts serving once all members have confirmed, and drops earlier owners once all leaving members have.
-    fn judge(&mut self) {
+    fn update_serving(&mut self) {
         let topology = self.rendezvous.topology();
         let confirmed = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.confirmed == Some(self.hash));
         if !self.serves && topology.member(self.me).is_some() && self.peers.keys().all(confirmed) {

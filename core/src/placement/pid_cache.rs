@@ -104,7 +104,7 @@ pub struct Lookups {
     last: LookupId,
 }
 
-type Out = Outbox<Effect, Infallible>;
+type LookupsOut = Outbox<Effect, Infallible>;
 
 impl Lookups {
     /// Creates an empty set of lookups. Every miss fails as not started until the first topology.
@@ -114,7 +114,7 @@ impl Lookups {
     }
 
     /// Processes one input, appending effects to `out`.
-    pub fn handle(&mut self, input: Input, out: &mut Out) {
+    pub fn handle(&mut self, input: Input, out: &mut LookupsOut) {
         match input {
             Input::TopologyChanged(rendezvous) => self.change_topology(rendezvous, out),
             Input::Missed(request, identity) => {
@@ -140,7 +140,7 @@ impl Lookups {
         }
     }
 
-    fn change_topology(&mut self, rendezvous: Arc<Rendezvous>, out: &mut Out) {
+    fn change_topology(&mut self, rendezvous: Arc<Rendezvous>, out: &mut LookupsOut) {
         let topology = rendezvous.topology();
         if topology.version() <= self.rendezvous.topology().version() {
             return;
@@ -155,7 +155,12 @@ impl Lookups {
         self.rendezvous = rendezvous;
     }
 
-    fn miss(&mut self, request: RequestId, identity: Arc<ClusterIdentity>, out: &mut Out) -> Result<(), Unresolved> {
+    fn miss(
+        &mut self,
+        request: RequestId,
+        identity: Arc<ClusterIdentity>,
+        out: &mut LookupsOut,
+    ) -> Result<(), Unresolved> {
         if let Some(lookup) = self.pending.get_mut(&identity) {
             if lookup.waiters.len() >= self.config.max_waiters {
                 return Err(Unresolved::Overloaded);
@@ -180,7 +185,7 @@ impl Lookups {
     }
 }
 
-fn answer(lookup: Lookup, result: &Result<Location, Unresolved>, out: &mut Out) {
+fn answer(lookup: Lookup, result: &Result<Location, Unresolved>, out: &mut LookupsOut) {
     for request in lookup.waiters {
         out.effect(Effect::Answer(request, result.clone()));
     }

@@ -168,7 +168,7 @@ mod tests {
 
     // proves VA-2.2
     #[test]
-    fn answers_survive_the_wire() {
+    fn answers_round_trip() {
         let answers = [
             Ok(location()),
             Err(Unresolved::UnknownKind),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn confirmations_survive_the_wire() {
+    fn confirmations_round_trip() {
         let confirmation = Confirmation {
             topology: TopologyHash::new(5),
             running: [(7, location().activation)].into(),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn announcements_survive_the_wire() {
+    fn announcements_round_trip() {
         let identity = ClusterIdentity::new("greeter", "alice");
         for reason in DeactivationReason::ALL {
             let clock = ActivationEpoch::new(1_900_000_000_000_000);

@@ -15,14 +15,14 @@ impl RetryBudget {
     /// The initial balance.
     const RESERVE: u64 = 100;
     /// The maximum balance.
-    const MOST: u64 = 1_000;
+    const MAX_BALANCE: u64 = 1_000;
 
     /// Takes one retry from the budget, if any is left. `requests` is the node's total number of requests so far.
     #[must_use]
     pub fn withdraw(&mut self, now: Timestamp, requests: u64) -> bool {
         let seconds = now.since(Timestamp::ZERO).as_secs();
         let earned = Self::RESERVE + requests / Self::REQUESTS_PER_RETRY + seconds.saturating_mul(Self::PER_SECOND);
-        self.spent = self.spent.max(earned.saturating_sub(Self::MOST));
+        self.spent = self.spent.max(earned.saturating_sub(Self::MAX_BALANCE));
         let left = self.spent < earned;
         self.spent += u64::from(left);
         left

@@ -19,7 +19,7 @@ pub enum NotDeliveredReason {
     #[error("overloaded")]
     Overloaded,
     /// The message expired in a queue. Never retried.
-    #[error("expired on its way")]
+    #[error("expired in a queue")]
     Expired,
     /// The receiver's version has no such system actor. Never retried.
     #[error("unknown system actor")]
@@ -49,7 +49,7 @@ pub enum NotDeliveredReason {
 
 /// The retry strategy for a failure.
 #[derive(Clone, Copy)]
-pub(super) enum Next {
+pub(super) enum RetryStrategy {
     /// Another attempt would fail in the same way.
     GiveUp,
     /// Retry after a backoff.
@@ -61,29 +61,29 @@ pub(super) enum Next {
 }
 
 impl NotDeliveredReason {
-    pub(super) const fn next(self) -> Next {
+    pub(super) const fn next(self) -> RetryStrategy {
         match self {
-            Self::NoSuchActivation | Self::Stopping => Next::RefreshNow,
-            Self::ShuttingDown => Next::Refresh,
+            Self::NoSuchActivation | Self::Stopping => RetryStrategy::RefreshNow,
+            Self::ShuttingDown => RetryStrategy::Refresh,
             Self::Unspecified
             | Self::Overloaded
             | Self::NotStarted
             | Self::Blocked
             | Self::Unreachable
-            | Self::TryAgain => Next::BackOff,
-            Self::Expired | Self::UnknownActor | Self::Malformed | Self::Unauthorized => Next::GiveUp,
+            | Self::TryAgain => RetryStrategy::BackOff,
+            Self::Expired | Self::UnknownActor | Self::Malformed | Self::Unauthorized => RetryStrategy::GiveUp,
         }
     }
 }
 
 impl Unresolved {
-    pub(super) const fn next(&self) -> Next {
+    pub(super) const fn next(&self) -> RetryStrategy {
         match self {
-            Self::NotOwner => Next::Refresh,
+            Self::NotOwner => RetryStrategy::Refresh,
             Self::Unavailable(_) | Self::ShuttingDown | Self::NotStarted | Self::Overloaded | Self::Unreachable(_) => {
-                Next::BackOff
+                RetryStrategy::BackOff
             }
-            Self::UnknownKind | Self::ActivationFailed(_) => Next::GiveUp,
+            Self::UnknownKind | Self::ActivationFailed(_) => RetryStrategy::GiveUp,
         }
     }
 }

@@ -67,7 +67,7 @@ fn every_reason() -> [NotDeliveredReason; 13] {
 
 // proves VA-3.2
 #[test]
-fn backoff_doubles_up_to_the_longest_wait() {
+fn backoff_doubles_up_to_the_maximum() {
     let waits = |random: u64| -> Vec<u128> {
         let mut request = Request::new(at(600_000), RetryPolicy::lan(), false);
         (0..8)
@@ -203,7 +203,7 @@ fn attempts_are_few_and_spread_over_the_time() {
 }
 
 #[test]
-fn retries_of_an_overload_have_a_budget() {
+fn retries_after_overload_are_budgeted() {
     let overloaded = not_delivered(NotDeliveredReason::Overloaded);
     assert!(overloaded.is_overload() && !not_delivered(NotDeliveredReason::Unreachable).is_overload());
     assert_eq!(plain().handle(at(0), overloaded.clone(), LOW, || false), Effect::GiveUp(overloaded));
@@ -213,7 +213,7 @@ fn retries_of_an_overload_have_a_budget() {
     assert_eq!([left(at(0), 0), left(at(0), 0)], [100, 0]);
     assert_eq!(left(at(0), 50), 10, "a fifth of the requests");
     assert_eq!(left(at(3_000), 50), 30, "ten a second");
-    assert_eq!(left(at(3_000_000), 1_000_000), 1_000, "what was saved up is limited");
+    assert_eq!(left(at(3_000_000), 1_000_000), 1_000, "the balance is capped");
 }
 
 #[test]
@@ -223,11 +223,11 @@ fn invalid_policy_is_refused() {
     }
     assert_eq!(RetryPolicy { min: Duration::ZERO, max: ms(1) }.validate(), Err(InvalidPolicy::NoWait));
     let error = RetryPolicy { min: ms(2), max: ms(1) }.validate().expect_err("min above max");
-    assert_eq!(error.to_string(), "the shortest wait between attempts, 2ms, is longer than the longest, 1ms");
+    assert_eq!(error.to_string(), "the minimum retry backoff, 2ms, exceeds the maximum, 1ms");
 }
 
 #[test]
-fn reasons_survive_the_wire() {
+fn reasons_round_trip() {
     let mut known = 0;
     for number in 0..100 {
         let Ok(reason) = Reason::try_from(number) else { continue };
@@ -251,7 +251,7 @@ proptest! {
     // No wait reaches the deadline or leaves the policy, a request that may have run is not run again unless it is
     // idempotent, and the failure never denies that it may have run.
     #[test]
-    fn requests_end_in_time_and_honestly(
+    fn requests_meet_deadlines_and_report_unknown_outcomes(
         failures in many((any_failure(), any::<u64>(), 0..400_u64), 300),
         idempotent: bool,
     ) {

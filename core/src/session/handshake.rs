@@ -53,13 +53,13 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Handshake {
     pub(super) local: LocalPeer,
-    pub(super) state: State,
+    pub(super) state: HandshakeState,
     versions: RangeInclusive<u32>,
 }
 
 /// The unauthenticated content of both sides' first frames.
 #[derive(Debug)]
-pub(super) struct Greeted {
+pub(super) struct Greeting {
     pub(super) transcript: Transcript,
     pub(super) peer: Peer,
     /// The acceptor is the member that the initiator expects.
@@ -67,7 +67,7 @@ pub(super) struct Greeted {
 }
 
 /// The next state, or the event that ends the handshake.
-pub(super) type Next = Result<State, Event>;
+pub(super) type Transition = Result<HandshakeState, Event>;
 
 /// | state | legal next states |
 /// | --- | --- |
@@ -79,12 +79,12 @@ pub(super) type Next = Result<State, Event>;
 /// | `AwaitingAdmission` | `Ended` |
 /// | `Ended` | none |
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum HandshakeState {
     Initiating(ConnectRequest),
     AwaitingChallenge(ConnectRequest),
     AwaitingResponse(Peer),
     AwaitingRequest(Nonce),
-    AwaitingProof(Greeted),
+    AwaitingProof(Greeting),
     AwaitingAdmission(Peer),
     Ended,
 }
@@ -103,38 +103,38 @@ impl Handshake {
             nonce: nonce.bytes().to_vec().into(),
             expected_member_id: text(expected.as_ref()),
         };
-        Self { local, state: State::Initiating(request), versions: OLDEST_VERSION..=OLDEST_VERSION }
+        Self { local, state: HandshakeState::Initiating(request), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
     /// Creates the accepting side.
     #[must_use]
     pub const fn acceptor(local: LocalPeer, nonce: Nonce) -> Self {
-        Self { local, state: State::AwaitingRequest(nonce), versions: OLDEST_VERSION..=OLDEST_VERSION }
+        Self { local, state: HandshakeState::AwaitingRequest(nonce), versions: OLDEST_VERSION..=OLDEST_VERSION }
     }
 
     /// Processes one input. After the [`Event`], all inputs are ignored.
     pub fn handle(&mut self, input: Input, out: &mut Outbox<Effect, Event>) {
         let next = self.step(input, out);
-        self.go_on(next, out);
+        self.transition(next, out);
     }
 
     /// Sets the supported versions. Must be called before the first input.
-    pub(super) fn speak(&mut self, versions: RangeInclusive<u32>) {
-        if let State::Initiating(request) = &mut self.state {
+    pub(super) fn set_versions(&mut self, versions: RangeInclusive<u32>) {
+        if let HandshakeState::Initiating(request) = &mut self.state {
             (request.min_version, request.max_version) = versions.clone().into_inner();
         }
         self.versions = versions;
     }
 
-    pub(super) fn go_on(&mut self, next: Next, out: &mut Outbox<Effect, Event>) {
+    pub(super) fn transition(&mut self, next: Transition, out: &mut Outbox<Effect, Event>) {
         match next {
             Ok(next) => self.state = next,
             Err(event) => {
-                self.state = State::Ended;
+                self.state = HandshakeState::Ended;
                 let refusal = match &event {
                     Event::Refused(refusal) => Some(refusal.clone()),
                     Event::MetAnother(peer) => {
-                        let detail = format!("{} is not the one expected", peer.member);
+                        let detail = format!("{} is not the expected member", peer.member);
                         Some(Refusal::new(RefusalKind::WrongMember, detail))
                     }
                     Event::Established(_) | Event::RefusedByPeer(_) => None,
@@ -147,16 +147,16 @@ impl Handshake {
         }
     }
 
-    fn step(&mut self, input: Input, out: &mut Outbox<Effect, Event>) -> Next {
-        let state = core::mem::replace(&mut self.state, State::Ended);
+    fn step(&mut self, input: Input, out: &mut Outbox<Effect, Event>) -> Transition {
+        let state = core::mem::replace(&mut self.state, HandshakeState::Ended);
         match (state, input) {
-            (State::Ended, _) => Ok(State::Ended),
+            (HandshakeState::Ended, _) => Ok(HandshakeState::Ended),
             (_, Input::Refuse(refusal)) => Err(Event::Refused(refusal)),
-            (State::Initiating(request), Input::Start) => {
+            (HandshakeState::Initiating(request), Input::Start) => {
                 out.effect(Effect::Send(MessageType::ConnectRequest(request.clone())));
-                Ok(State::AwaitingChallenge(request))
+                Ok(HandshakeState::AwaitingChallenge(request))
             }
-            (State::AwaitingAdmission(peer), Input::Admission(admission)) => {
+            (HandshakeState::AwaitingAdmission(peer), Input::Admission(admission)) => {
                 admission.map_err(Event::Refused)?;
                 out.effect(Effect::Send(MessageType::ConnectResponse(ConnectResponse {
                     member_id: self.local.member.to_string(),
@@ -172,41 +172,49 @@ impl Handshake {
         }
     }
 
-    pub(super) fn received(&self, state: State, frame: MessageType, out: &mut Outbox<Effect, Event>) -> Next {
+    pub(super) fn received(
+        &self,
+        state: HandshakeState,
+        frame: MessageType,
+        out: &mut Outbox<Effect, Event>,
+    ) -> Transition {
         match (state, frame) {
-            (State::AwaitingRequest(nonce), MessageType::ConnectRequest(request)) => {
-                let (mut challenge, greeted) = self.read_request(&request, nonce)?;
+            (HandshakeState::AwaitingRequest(nonce), MessageType::ConnectRequest(request)) => {
+                let (mut challenge, greeting) = self.read_request(&request, nonce)?;
                 // Also sent to an initiator that expects another member, so that it learns which one is here.
-                challenge.proof = greeted.transcript.proof(ACCEPTOR, &self.local.secret).into();
+                challenge.proof = greeting.transcript.proof(ACCEPTOR, &self.local.secret).into();
                 out.effect(Effect::Send(MessageType::ConnectChallenge(challenge)));
-                Ok(State::AwaitingProof(greeted))
+                Ok(HandshakeState::AwaitingProof(greeting))
             }
-            (State::AwaitingChallenge(request), MessageType::ConnectChallenge(challenge)) => {
+            (HandshakeState::AwaitingChallenge(request), MessageType::ConnectChallenge(challenge)) => {
                 self.challenged(&request, &challenge, out)
             }
-            (State::AwaitingProof(Greeted { transcript, peer, is_expected }), MessageType::ConnectProof(proof)) => {
+            (
+                HandshakeState::AwaitingProof(Greeting { transcript, peer, is_expected }),
+                MessageType::ConnectProof(proof),
+            ) => {
                 if !transcript.verify(INITIATOR, &self.local.secret, &proof.proof) {
-                    return Err(refused(RefusalKind::Secret, "the initiator's proof does not fit"));
+                    return Err(refused(RefusalKind::Secret, "the initiator's proof is invalid"));
                 }
                 self.ask_admission(peer, is_expected, out)
             }
             (state, MessageType::ConnectResponse(response)) => match (state, Refusal::read(&response)) {
-                (State::AwaitingResponse(peer), None) => Err(Event::Established(peer)),
-                (State::AwaitingResponse(_), Some(refusal)) => Err(Event::RefusedByPeer(refusal)),
+                (HandshakeState::AwaitingResponse(peer), None) => Err(Event::Established(peer)),
+                (HandshakeState::AwaitingResponse(_), Some(refusal)) => Err(Event::RefusedByPeer(refusal)),
                 // A blocked member shuts down, so an unauthenticated peer must not be able to send `Blocked`.
                 (_, Some(refusal)) if refusal.kind != RefusalKind::Blocked => Err(Event::RefusedByPeer(refusal)),
-                _ => Err(malformed("accepted or blocked before anything was proven")),
+                _ => Err(malformed("accepted or blocked before authentication")),
             },
-            _ => Err(malformed("a frame out of turn")),
+            _ => Err(malformed("an unexpected frame")),
         }
     }
 
-    pub(super) fn ask_admission(&self, peer: Peer, is_expected: bool, out: &mut Outbox<Effect, Event>) -> Next {
+    pub(super) fn ask_admission(&self, peer: Peer, is_expected: bool, out: &mut Outbox<Effect, Event>) -> Transition {
         if !is_expected {
             return Err(refused(RefusalKind::WrongMember, format!("this is {}", self.local.member)));
         }
         out.effect(Effect::Admit(peer.clone()));
-        Ok(State::AwaitingAdmission(peer))
+        Ok(HandshakeState::AwaitingAdmission(peer))
     }
 
     /// Returns the challenge without a proof.
@@ -214,14 +222,15 @@ impl Handshake {
         &self,
         request: &ConnectRequest,
         nonce: Nonce,
-    ) -> Result<(ConnectChallenge, Greeted), Event> {
+    ) -> Result<(ConnectChallenge, Greeting), Event> {
         // Check the version first, because other fields may change their meaning in later versions.
         let ((min, max), (oldest, newest)) =
             ((request.min_version, request.max_version), self.versions.clone().into_inner());
         let version = max.min(newest);
         if version < min.max(oldest) {
             let why = if version == OLDEST_VERSION && oldest > version { ", which does not encrypt" } else { "" };
-            let detail = format!("{oldest} to {newest} is spoken here, {min} to {max} there{why}");
+            let detail =
+                format!("the listening node supports {oldest} to {newest}, the connecting node {min} to {max}{why}");
             return Err(refused(RefusalKind::Version, detail));
         }
         let member: MemberId = request.member_id.parse().map_err(malformed)?;
@@ -240,14 +249,14 @@ impl Handshake {
         let transcript = Transcript::new(request, &challenge);
         let is_expected = [String::new(), challenge.member_id.clone()].contains(&request.expected_member_id);
         let peer = Peer { member, address: address(&request.address), lane, version };
-        Ok((challenge, Greeted { transcript, peer, is_expected }))
+        Ok((challenge, Greeting { transcript, peer, is_expected }))
     }
 
     pub(super) fn read_challenge(
         &self,
         request: &ConnectRequest,
         challenge: &ConnectChallenge,
-    ) -> Result<Greeted, Event> {
+    ) -> Result<Greeting, Event> {
         check_nonce(&challenge.nonce)?;
         let (member, version) = (challenge.member_id.parse::<MemberId>().map_err(malformed)?, challenge.version);
         if !self.versions.contains(&version) {
@@ -255,7 +264,7 @@ impl Handshake {
         }
         let peer = Peer { member, address: address(&challenge.address), lane: request.lane(), version };
         let is_expected = [String::new(), member.to_string()].contains(&request.expected_member_id);
-        Ok(Greeted { transcript: Transcript::new(request, challenge), peer, is_expected })
+        Ok(Greeting { transcript: Transcript::new(request, challenge), peer, is_expected })
     }
 
     fn challenged(
@@ -263,20 +272,20 @@ impl Handshake {
         request: &ConnectRequest,
         challenge: &ConnectChallenge,
         out: &mut Outbox<Effect, Event>,
-    ) -> Next {
-        let Greeted { transcript, peer, is_expected } = self.read_challenge(request, challenge)?;
+    ) -> Transition {
+        let Greeting { transcript, peer, is_expected } = self.read_challenge(request, challenge)?;
         if challenge.proof.is_empty() {
             return Err(refused(RefusalKind::Secret, "the listening node asks for a secret or a certificate"));
         }
         if !transcript.verify(ACCEPTOR, &self.local.secret, &challenge.proof) {
-            return Err(refused(RefusalKind::Secret, "the acceptor's proof does not fit, or a frame was altered"));
+            return Err(refused(RefusalKind::Secret, "the acceptor's proof is invalid, or a frame was altered"));
         }
         if !is_expected || peer.member == self.local.member {
             return Err(Event::MetAnother(peer));
         }
         let proof = transcript.proof(INITIATOR, &self.local.secret).into();
         out.effect(Effect::Send(MessageType::ConnectProof(ConnectProof { proof })));
-        Ok(State::AwaitingResponse(peer))
+        Ok(HandshakeState::AwaitingResponse(peer))
     }
 }
 

@@ -11,9 +11,9 @@ use gristmill_messages::MemberId;
 use gristmill_messages::remote::frame::MessageType;
 use gristmill_messages::remote::{ConnectChallenge, ConnectProof, ConnectRequest, Lane};
 
-use super::handshake::{Effect, Event, Greeted, Handshake, Input, Next, State, malformed, refused};
+use super::handshake::{Effect, Event, Greeting, Handshake, HandshakeState, Input, Transition, malformed, refused};
 use super::refusal::RefusalKind;
-use super::transcript::{ACCEPTOR, INITIATOR, PROOF, Transcript};
+use super::transcript::{ACCEPTOR, INITIATOR, PROOF_BYTES, Transcript};
 use super::{LocalPeer, Nonce, OLDEST_VERSION, Secret, VERSION};
 use crate::outbox::Outbox;
 
@@ -25,6 +25,7 @@ const ENCRYPTS: u32 = 5;
 #[non_exhaustive]
 pub struct Policy {
     /// A second accepted secret, for secret rotation. Peers of protocol 4 must use the primary one.
+    #[doc(alias = "secret rotation")]
     pub former_secret: Secret,
     /// The driver presents a certificate and verifies those of peers (mTLS).
     pub has_certificate: bool,
@@ -44,6 +45,7 @@ pub struct Channel {
 /// One side of a handshake in the newest protocol that both sides support. It is driven like a [`Handshake`], except
 /// that when it [wants TLS](Self::wants_tls), the driver sets up TLS instead of reading a frame.
 #[derive(Debug)]
+#[doc(alias = "handshake")]
 pub struct Opening {
     /// Handles the steps before the TLS session and after the proofs.
     handshake: Handshake,
@@ -51,7 +53,7 @@ pub struct Opening {
     secrets: Vec<Secret>,
     encrypts: bool,
     is_initiator: bool,
-    phase: Phase,
+    phase: TlsPhase,
 }
 
 /// | phase | legal next phases |
@@ -60,14 +62,14 @@ pub struct Opening {
 /// | `AwaitingTls` | `AwaitingProof`, `Outside` at the end |
 /// | `AwaitingProof` | `Outside` |
 #[derive(Debug)]
-enum Phase {
+enum TlsPhase {
     /// The [`Handshake`] holds the state. In the other phases it is inactive.
     Outside,
-    AwaitingTls(Box<Greeted>),
-    AwaitingProof(Box<Greeted>, Channel),
+    AwaitingTls(Box<Greeting>),
+    AwaitingProof(Box<Greeting>, Channel),
 }
 
-type Out = Outbox<Effect, Event>;
+type HandshakeOut = Outbox<Effect, Event>;
 
 impl Opening {
     /// Creates the connecting side. If `expected` is set, any other member is rejected.
@@ -88,8 +90,8 @@ impl Opening {
         let encrypts = !secrets.is_empty() || policy.has_certificate || policy.requires_encryption;
         // Anyone can compute the proof of protocol 4 for an empty secret.
         let is_strict = policy.requires_encryption || encrypts && own.is_empty();
-        handshake.speak(if is_strict { ENCRYPTS } else { OLDEST_VERSION }..=VERSION);
-        Self { handshake, secrets, encrypts, is_initiator, phase: Phase::Outside }
+        handshake.set_versions(if is_strict { ENCRYPTS } else { OLDEST_VERSION }..=VERSION);
+        Self { handshake, secrets, encrypts, is_initiator, phase: TlsPhase::Outside }
     }
 
     /// Whether this side is the client of the TLS session.
@@ -101,82 +103,82 @@ impl Opening {
     /// Whether the driver must now set up TLS and then call [`encrypted`](Self::encrypted).
     #[must_use]
     pub const fn wants_tls(&self) -> bool {
-        matches!(self.phase, Phase::AwaitingTls(_))
+        matches!(self.phase, TlsPhase::AwaitingTls(_))
     }
 
     /// Processes one input. After the [`Event`], all inputs are ignored.
-    pub fn handle(&mut self, input: Input, out: &mut Out) {
-        let next = match (replace(&mut self.phase, Phase::Outside), input) {
-            (Phase::Outside, input) => match self.greet(&input, out) {
+    pub fn handle(&mut self, input: Input, out: &mut HandshakeOut) {
+        let next = match (replace(&mut self.phase, TlsPhase::Outside), input) {
+            (TlsPhase::Outside, input) => match self.greet(&input, out) {
                 Some(next) => next,
                 None => return self.handshake.handle(input, out),
             },
-            (Phase::AwaitingProof(greeted, channel), Input::Received(Some(MessageType::ConnectProof(proof)))) => {
-                self.proven(*greeted, &channel, &proof.proof, out)
+            (TlsPhase::AwaitingProof(greeting, channel), Input::Received(Some(MessageType::ConnectProof(proof)))) => {
+                self.proven(*greeting, &channel, &proof.proof, out)
             }
             (phase, Input::Start | Input::Admission(_)) => return self.phase = phase,
             (_, Input::Refuse(refusal)) => Err(Event::Refused(refusal)),
             // A refusal, or an unexpected frame.
-            (_, Input::Received(Some(frame))) => self.handshake.received(State::Ended, frame, out),
+            (_, Input::Received(Some(frame))) => self.handshake.received(HandshakeState::Ended, frame, out),
             (_, Input::Received(None)) => Err(malformed("an unknown frame")),
         };
-        self.handshake.go_on(next, out);
+        self.handshake.transition(next, out);
     }
 
     /// Reports that the TLS session is established. It carries all further frames.
-    pub fn encrypted(&mut self, channel: Channel, out: &mut Out) {
-        let mut greeted = match replace(&mut self.phase, Phase::Outside) {
-            Phase::AwaitingTls(greeted) => greeted,
+    pub fn encrypted(&mut self, channel: Channel, out: &mut HandshakeOut) {
+        let mut greeting = match replace(&mut self.phase, TlsPhase::Outside) {
+            TlsPhase::AwaitingTls(greeting) => greeting,
             phase => return self.phase = phase,
         };
-        greeted.transcript.field(&channel.binding);
+        greeting.transcript.field(&channel.binding);
         if self.is_initiator {
-            out.effect(proof(&greeted.transcript, INITIATOR, &self.secrets));
+            out.effect(proof(&greeting.transcript, INITIATOR, &self.secrets));
         }
-        self.phase = Phase::AwaitingProof(greeted, channel);
+        self.phase = TlsPhase::AwaitingProof(greeting, channel);
     }
 
     /// Handles the first frame of a peer with which this side will encrypt. Returns `None` for any other input.
-    fn greet(&mut self, input: &Input, out: &mut Out) -> Option<Next> {
+    fn greet(&mut self, input: &Input, out: &mut HandshakeOut) -> Option<Transition> {
         let (Input::Received(Some(frame)), true) = (input, self.encrypts) else { return None };
-        let greeted = match (&self.handshake.state, frame) {
-            (State::AwaitingRequest(nonce), MessageType::ConnectRequest(request))
+        let greeting = match (&self.handshake.state, frame) {
+            (HandshakeState::AwaitingRequest(nonce), MessageType::ConnectRequest(request))
                 if request.max_version >= ENCRYPTS =>
             {
                 self.requested(request, *nonce, out)
             }
-            (State::AwaitingChallenge(request), MessageType::ConnectChallenge(answer))
+            (HandshakeState::AwaitingChallenge(request), MessageType::ConnectChallenge(answer))
                 if answer.version >= ENCRYPTS =>
             {
                 self.challenged(request, answer)
             }
             _ => return None,
         };
-        Some(greeted.map(|greeted| {
-            self.phase = Phase::AwaitingTls(Box::new(greeted));
-            State::Ended
+        Some(greeting.map(|greeting| {
+            self.phase = TlsPhase::AwaitingTls(Box::new(greeting));
+            HandshakeState::Ended
         }))
     }
 
-    fn requested(&self, request: &ConnectRequest, nonce: Nonce, out: &mut Out) -> Result<Greeted, Event> {
-        let (challenge, greeted) = self.handshake.read_request(request, nonce)?;
+    fn requested(&self, request: &ConnectRequest, nonce: Nonce, out: &mut HandshakeOut) -> Result<Greeting, Event> {
+        let (challenge, greeting) = self.handshake.read_request(request, nonce)?;
         out.effect(Effect::Send(MessageType::ConnectChallenge(challenge)));
-        Ok(greeted)
+        Ok(greeting)
     }
 
-    fn challenged(&self, request: &ConnectRequest, challenge: &ConnectChallenge) -> Result<Greeted, Event> {
+    fn challenged(&self, request: &ConnectRequest, challenge: &ConnectChallenge) -> Result<Greeting, Event> {
         if !challenge.proof.is_empty() {
             return Err(refused(RefusalKind::Secret, "the listening node has neither a secret nor a certificate"));
         }
         self.handshake.read_challenge(request, challenge)
     }
 
-    fn proven(&self, greeted: Greeted, channel: &Channel, proofs: &[u8], out: &mut Out) -> Next {
-        let Greeted { transcript, peer, is_expected } = greeted;
+    fn proven(&self, greeting: Greeting, channel: &Channel, proofs: &[u8], out: &mut HandshakeOut) -> Transition {
+        let Greeting { transcript, peer, is_expected } = greeting;
         let shared = self.check(&transcript, channel, proofs)?;
         let is_expected = is_expected && peer.member != self.handshake.local.member;
         if self.is_initiator {
-            return if is_expected { Ok(State::AwaitingResponse(peer)) } else { Err(Event::MetAnother(peer)) };
+            return if is_expected { Ok(HandshakeState::AwaitingResponse(peer)) } else { Err(Event::MetAnother(peer)) };
         }
         // Also sent to an initiator that expects another member, so that it learns which one is here.
         out.effect(proof(&transcript, ACCEPTOR, shared));
@@ -188,15 +190,15 @@ impl Opening {
         let (label, side) =
             if self.is_initiator { (ACCEPTOR, "listening node") } else { (INITIATOR, "connecting node") };
         // Allow no more guesses than a member has secrets.
-        let mut proofs = proofs.chunks(PROOF).take(3);
+        let mut proofs = proofs.chunks(PROOF_BYTES).take(3);
         if !proofs.next().is_some_and(|first| transcript.verify(label, &Secret::default(), first)) {
-            return Err(malformed("it was altered or replayed, or a proxy has opened its TLS"));
+            return Err(malformed("it was altered or replayed, or a proxy terminated its TLS"));
         }
         let shared = self.secrets.iter().find(|own| proofs.clone().any(|proof| transcript.verify(label, own, proof)));
         let problem = match (shared, &channel.certificate) {
             (Some(_), _) | (_, Some(Ok(()))) => return Ok(shared),
             (None, Some(Err(problem))) => format!("certificate {problem}, and no secret is shared"),
-            (None, None) => "secret is missing or differs, if only by a newline".to_string(),
+            (None, None) => "secret is missing or differs (check for a trailing newline)".to_string(),
         };
         let kind = if channel.certificate.is_some() { RefusalKind::Certificate } else { RefusalKind::Secret };
         Err(refused(kind, format!("the {side}'s {problem}")))

@@ -9,6 +9,7 @@ const MAX_DETAIL: usize = 256;
 /// The rejection of a connection by one side.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {detail}")]
+#[doc(alias = "rejection")]
 pub struct Refusal {
     /// The reason.
     pub kind: RefusalKind,

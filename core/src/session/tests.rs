@@ -132,7 +132,7 @@ fn golden_frames_and_proofs_never_change() {
 }
 
 #[test]
-fn initiator_proves_nothing_to_another_secret() {
+fn initiator_sends_no_proof_if_secrets_differ() {
     let other = LocalPeer { secret: Secret::new(b"sesame"), ..local(BOB) };
     let events = run(alice(None), acceptor(other), &Ok(()), |frame| {
         assert!(!matches!(frame, MessageType::ConnectProof(_)));
@@ -162,7 +162,7 @@ fn wrong_proofs_are_refused() {
 }
 
 #[test]
-fn another_cluster_or_oneself_is_refused() {
+fn wrong_cluster_or_self_connection_is_rejected() {
     let refusal = Refusal::new(RefusalKind::ClusterName, "this is \"bank\"");
     let events = run_untampered(LocalPeer { cluster: "bank".into(), ..local(BOB) });
     assert_eq!(events, [Event::RefusedByPeer(refusal.clone()), Event::Refused(refusal)]);
@@ -180,7 +180,10 @@ fn no_common_version_is_refused() {
     let (_, events) = step(&mut acceptor(local(BOB)), received(MessageType::ConnectRequest(later)));
     let refusal = Refusal::new(
         RefusalKind::Version,
-        format!("{OLDEST_VERSION} to {OLDEST_VERSION} is spoken here, {} to 9 there", OLDEST_VERSION + 1),
+        format!(
+            "the listening node supports {OLDEST_VERSION} to {OLDEST_VERSION}, the connecting node {} to 9",
+            OLDEST_VERSION + 1
+        ),
     );
     assert_eq!(events, [Event::Refused(refusal)]);
 
@@ -201,7 +204,7 @@ fn initiator_learns_which_other_member_it_met() {
 }
 
 #[test]
-fn stranger_is_never_another_member() {
+fn unauthenticated_peer_is_not_reported_as_a_member() {
     // With a wrong secret, with an altered frame, or by a refusal before any proof.
     let stranger = LocalPeer { secret: Secret::new(b"sesame"), ..local(BOB) };
     let events = run(alice(Some(CAROL)), acceptor(stranger), &Ok(()), |frame| frame);
@@ -218,7 +221,7 @@ fn stranger_is_never_another_member() {
 }
 
 #[test]
-fn acceptor_refuses_to_stand_in_for_another() {
+fn acceptor_rejects_a_request_for_another_member() {
     let mut bob = acceptor(local(BOB));
     let request = sent(&mut alice(Some(CAROL)), Input::Start);
     let MessageType::ConnectRequest(asked) = request.clone() else { panic!() };
@@ -267,7 +270,7 @@ fn unexpected_frames_are_malformed() {
 }
 
 #[test]
-fn unknown_refusal_is_understood_and_shortened() {
+fn unknown_refusal_is_decoded_and_truncated() {
     let mut alice = alice(None);
     let _ = step(&mut alice, Input::Start);
     let detail = core::iter::repeat_n('é', 1000).collect();

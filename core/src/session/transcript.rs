@@ -11,7 +11,7 @@ pub(super) const INITIATOR: &[u8] = b"gristmill handshake, initiator";
 pub(super) const ACCEPTOR: &[u8] = b"gristmill handshake, acceptor";
 
 /// The length of a proof in bytes.
-pub(super) const PROOF: usize = 32;
+pub(super) const PROOF_BYTES: usize = 32;
 
 /// The frames of both sides. Each field is length-prefixed, so that different transcripts have different bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]

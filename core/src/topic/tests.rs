@@ -179,7 +179,7 @@ fn blocked_member_is_neither_subscribed_nor_awaited() {
 }
 
 #[test]
-fn only_leases_of_members_run_out() {
+fn only_member_subscriptions_expire() {
     let mut room = Room::with([member(1), member(2), grain()]);
     room.later(600);
     room.subscribe(member(1));
@@ -213,7 +213,7 @@ fn subscribers_and_publications_are_bounded() {
     let mut room = Room::with((0..100).map(member));
     let overloaded = |request| Effect::Answer { request: id(request), answer: Answer::Overloaded };
     assert_eq!(room.subscribe(member(100)), [overloaded(1_000)]);
-    assert_ne!(room.subscribe(member(99)), [overloaded(1_000)], "a renewal is no new subscriber");
+    assert_ne!(room.subscribe(member(99)), [overloaded(1_000)], "a renewal adds no subscriber");
 
     let config = Config { max_publications: 2, ..CONFIG };
     let mut room = Room { topic: Topic::new(config), ..Room::new() };

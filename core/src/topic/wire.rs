@@ -95,7 +95,7 @@ mod tests {
     use gristmill_messages::{ClusterIdentity, MemberId, actor};
 
     #[test]
-    fn receipt_survives_the_wire() {
+    fn receipt_round_trips() {
         let member = Subscriber::Member(MemberId::new(1));
         let grain = Subscriber::Grain(Arc::new(ClusterIdentity::new("archivist", "rust")));
         let statuses = [

@@ -40,7 +40,7 @@ fn golden_hashes_never_change() {
 }
 
 #[test]
-fn the_hash_is_that_of_the_bytes_written_out_by_hand() {
+fn hash_matches_the_documented_byte_layout() {
     let mut bytes = vec![];
     bytes.extend(5_u128.to_be_bytes());
     bytes.extend(13_u64.to_be_bytes());
@@ -60,7 +60,7 @@ fn the_hash_is_that_of_the_bytes_written_out_by_hand() {
 }
 
 #[test]
-fn who_is_blocked_is_in_the_hash_of_the_content_alone() {
+fn blocked_ids_affect_only_the_content_hash() {
     let blocking = |blocked: &[u128]| {
         let blocked = blocked.iter().copied().map(id).collect();
         Topology::new(TopologyVersion::new(1), vec![member(5)], blocked)
@@ -94,7 +94,7 @@ fn a_member_is_found_by_its_id() {
 }
 
 #[test]
-fn a_blocked_member_is_no_member() {
+fn blocked_member_is_not_active() {
     let topology = Topology::new(TopologyVersion::new(1), vec![member(1), member(2)], vec![id(2)]);
     assert_eq!(ids(topology.members()), [1]);
 }
@@ -106,7 +106,7 @@ fn topology(members: impl IntoIterator<Item = u128>, blocked: &[u128]) -> Topolo
 
 // proves MG-4.1, CX-1.2
 #[test]
-fn joins_leaves_and_deaths_are_told_apart() {
+fn update_distinguishes_joins_leaves_and_deaths() {
     let updated = topology([1, 2, 3], &[]).updated(vec![member(4), member(1)], vec![], vec![id(77), id(3)], at(200));
     let expected = TopologyUpdated {
         topology: Arc::new(Topology::new(TopologyVersion::new(2), vec![member(1), member(4)], vec![id(3), id(77)])),
@@ -121,7 +121,7 @@ fn joins_leaves_and_deaths_are_told_apart() {
 
 // proves MG-4.1
 #[test]
-fn equal_content_is_no_update() {
+fn equal_content_yields_no_update() {
     assert_eq!(topology([1, 2], &[7]).updated(vec![member(2), member(1)], vec![], vec![id(7)], at(1)), None);
     assert!(topology([1, 2], &[]).updated(vec![member(2), member(1)], vec![], vec![id(7)], at(1)).is_some());
 }
@@ -138,7 +138,7 @@ fn changed_kinds_are_an_update() {
 }
 
 #[test]
-fn a_topology_survives_the_wire() {
+fn topology_round_trips() {
     let topology = Topology::new(TopologyVersion::new(7), vec![member(2), member(1)], vec![id(9)]);
     let wire = cluster::ClusterTopology::from(&topology);
     assert_eq!(wire.topology_hash, topology.hash().get());
@@ -146,7 +146,7 @@ fn a_topology_survives_the_wire() {
 }
 
 #[test]
-fn what_is_no_topology_is_refused_with_the_reason() {
+fn invalid_topology_is_rejected_with_the_reason() {
     let good = cluster::ClusterTopology::from(&Topology::new(TopologyVersion::new(7), vec![member(1)], vec![id(9)]));
 
     let mut wire = good.clone();
@@ -179,7 +179,7 @@ fn what_is_no_topology_is_refused_with_the_reason() {
 proptest! {
     // proves VA-1.1 as far as the topology goes: members that see the same content compute from the same value.
     #[test]
-    fn the_order_of_the_members_is_of_no_account(mut numbers in many(1..50_u128, 0..20), swaps in any::<u64>()) {
+    fn member_order_does_not_matter(mut numbers in many(1..50_u128, 0..20), swaps in any::<u64>()) {
         let ordered = Topology::new(TopologyVersion::new(1), numbers.iter().copied().map(member).collect(), vec![]);
         let len = numbers.len().max(1);
         for n in 0..numbers.len() {

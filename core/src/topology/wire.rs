@@ -11,19 +11,19 @@ use crate::member::Member;
 #[non_exhaustive]
 pub enum InvalidTopology {
     /// The number of members exceeds the limit.
-    #[error("{count} members, {max} at most", max = Topology::MAX_MEMBERS)]
+    #[error("the topology has {count} members; the limit is {max}", max = Topology::MAX_MEMBERS)]
     TooManyMembers {
         /// The received number.
         count: usize,
     },
     /// The number of blocked members exceeds the limit.
-    #[error("{count} blocked members, {max} at most", max = Topology::MAX_BLOCKED)]
+    #[error("the topology has {count} blocked members; the limit is {max}", max = Topology::MAX_BLOCKED)]
     TooManyBlocked {
         /// The received number.
         count: usize,
     },
     /// A member's number of kinds exceeds the limit.
-    #[error("member {member} hosts {count} kinds, {max} at most", max = Topology::MAX_KINDS)]
+    #[error("member {member} hosts {count} kinds; the limit is {max}", max = Topology::MAX_KINDS)]
     TooManyKinds {
         /// The id of the member.
         member: MemberId,
@@ -35,7 +35,7 @@ pub enum InvalidTopology {
     Id(#[from] InvalidId),
     /// The stated hash does not match the members. The sender computes the hash differently, so its topology would
     /// never be recognised as current here.
-    #[error("the topology is said to hash to {stated}, and hashes to {computed}")]
+    #[error("the topology's stated hash is {stated}, but its members hash to {computed}")]
     HashMismatch {
         /// The hash that the peer sent.
         stated: TopologyHash,

@@ -42,6 +42,7 @@ pub enum DurableCallStatus {
     /// The call is not due yet.
     Scheduled,
     /// A dead letter: its grain rejected it. It is kept until it is retried or removed.
+    #[doc(alias = "dead letter")]
     Refused,
 }
 

@@ -53,6 +53,7 @@ pub enum RowChange {
     /// Deletes the row. The commit is rejected if it does not exist.
     Remove,
     /// Inserts or overwrites the row (an upsert).
+    #[doc(alias = "upsert")]
     Set(Bytes),
     /// Deletes the row if it exists.
     Clear,

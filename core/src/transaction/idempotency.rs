@@ -33,7 +33,7 @@ pub struct IdempotencyKey {
 
 /// The results of the last lookup that no call has used yet.
 #[derive(Debug, Default)]
-pub(super) struct Lookups {
+pub(super) struct AnswerLookups {
     /// The number of calls that have each key.
     asked: BTreeMap<Bytes, usize>,
     /// The answer, and the number of calls that may still use this result.
@@ -87,7 +87,7 @@ impl IdempotencyKey {
     }
 }
 
-impl Lookups {
+impl AnswerLookups {
     pub(super) fn has(&self, key: &IdempotencyKey) -> bool {
         self.found.contains_key(&key.row)
     }

@@ -15,11 +15,11 @@ use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 
 use super::commit::{RowChange, Rows};
 use super::format::Sequence;
-use super::idempotency::{IdempotencyKey, Lookups};
+use super::idempotency::{AnswerLookups, IdempotencyKey};
 use super::inbox::Inbox;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
-use super::pipeline::{Cause, Kind, Phase, Pipeline};
+use super::pipeline::{BatchKind, BatchPhase, Cause, Pipeline};
 use super::schedule::Schedule;
 use super::version::Version;
 use crate::outbox::Outbox;
@@ -51,7 +51,7 @@ pub struct Machine<C, S, E> {
     has_saved: bool,
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
-    lookups: Lookups,
+    lookups: AnswerLookups,
     /// None unless a check of the version is in flight.
     checks: Option<Box<Checks<C, E>>>,
     /// The sequence of the next call that the grain schedules.
@@ -102,7 +102,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             running: None,
             has_saved: false,
             is_void: false,
-            lookups: Lookups::default(),
+            lookups: AnswerLookups::default(),
             checks: None,
             sequence: Sequence { epoch: epoch.get(), number: 1 },
             calls: None,
@@ -209,7 +209,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Whether the commit in flight is a [save](Input::Save), which does not need a transactional backend.
     #[must_use]
     pub fn is_saving(&self) -> bool {
-        self.pipeline.batches().next().is_some_and(|batch| batch.kind == Kind::Save)
+        self.pipeline.batches().next().is_some_and(|batch| batch.kind == BatchKind::Save)
     }
 
     /// All callers that wait, so that the driver can enforce their deadlines.
@@ -235,8 +235,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 }
             }
         }
-        if self.pipeline.phase == Phase::Idle && !self.is_settled() {
-            self.pipeline.phase = Phase::Flushing;
+        if self.pipeline.phase == BatchPhase::Idle && !self.is_settled() {
+            self.pipeline.phase = BatchPhase::Flushing;
             out.effect(Effect::Flush);
         }
     }

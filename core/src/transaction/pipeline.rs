@@ -25,7 +25,7 @@ pub const MAX_BYTES: usize = 16 * 1024 * 1024;
 #[derive(Debug)]
 pub(super) struct Pipeline<W, S> {
     batches: VecDeque<Batch<W, S>>,
-    pub(super) phase: Phase,
+    pub(super) phase: BatchPhase,
     /// The number of the last batch that was opened.
     opened: u64,
     /// The number of the last batch that was stored.
@@ -34,7 +34,7 @@ pub(super) struct Pipeline<W, S> {
 
 /// The phase of the first batch. Phases occur in this order, and some may be skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(super) enum BatchPhase {
     /// Nothing is in flight.
     Idle,
     /// The batch still accepts turns.
@@ -47,7 +47,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Batch<W, S> {
     pub(super) number: u64,
-    pub(super) kind: Kind,
+    pub(super) kind: BatchKind,
     pub(super) state: Option<NewData>,
     pub(super) changes: Changes,
     pub(super) statements: Vec<S>,
@@ -62,7 +62,7 @@ pub(super) struct Batch<W, S> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum BatchKind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
     /// One turn with SQL or a deletion, and its cause. The database may reject it without failing other turns.
@@ -82,7 +82,7 @@ pub(super) enum Cause {
 
 impl<W, S> Pipeline<W, S> {
     pub(super) const fn new() -> Self {
-        Self { batches: VecDeque::new(), phase: Phase::Idle, opened: 0, stored: 0 }
+        Self { batches: VecDeque::new(), phase: BatchPhase::Idle, opened: 0, stored: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -101,9 +101,9 @@ impl<W, S> Pipeline<W, S> {
     }
 
     /// The batch that takes the next changes.
-    pub(super) fn open(&mut self, kind: Kind) -> &mut Batch<W, S> {
-        let is_sealed = self.batches.len() == 1 && self.phase > Phase::Flushing;
-        let shares = |last: &mut Batch<W, S>| kind == Kind::Shared && last.kind == Kind::Shared && !is_sealed;
+    pub(super) fn open(&mut self, kind: BatchKind) -> &mut Batch<W, S> {
+        let is_sealed = self.batches.len() == 1 && self.phase > BatchPhase::Flushing;
+        let shares = |last: &mut Batch<W, S>| kind == BatchKind::Shared && last.kind == BatchKind::Shared && !is_sealed;
         let batch = self.batches.pop_back_if(shares).unwrap_or_else(|| {
             self.opened += 1;
             Batch::new(self.opened, kind)
@@ -124,7 +124,7 @@ impl<W, S> Pipeline<W, S> {
 
     /// Takes the first batch, whose commit has ended or will not be sent.
     pub(super) fn finish(&mut self, is_stored: bool) -> Option<Batch<W, S>> {
-        self.phase = Phase::Idle;
+        self.phase = BatchPhase::Idle;
         let batch = self.batches.pop_front()?;
         if is_stored {
             self.stored = batch.number;
@@ -157,7 +157,7 @@ impl<W, S> Pipeline<W, S> {
 }
 
 impl<W, S> Batch<W, S> {
-    fn new(number: u64, kind: Kind) -> Self {
+    fn new(number: u64, kind: BatchKind) -> Self {
         Self {
             number,
             kind,

@@ -19,7 +19,7 @@ use gristmill_messages::MemberId;
 use super::changes::Entry;
 use super::format::StoredCall;
 use super::interface::Environment;
-use super::pipeline::{Batch, Kind, Pipeline};
+use super::pipeline::{Batch, BatchKind, Pipeline};
 use super::retry::{self, MAX_DEATHS};
 
 /// The maximum number of calls in a page.
@@ -95,7 +95,7 @@ impl Reader {
 
     /// The batch for a change that belongs to this page.
     pub(super) fn batch<'a, W, S>(&mut self, pipeline: &'a mut Pipeline<W, S>) -> &'a mut Batch<W, S> {
-        let batch = pipeline.open(Kind::Shared);
+        let batch = pipeline.open(BatchKind::Shared);
         self.last_batch = batch.number;
         batch
     }
@@ -143,7 +143,7 @@ impl Reader {
     /// Removes the marker of a call whose outcome was not stored.
     pub(super) fn release<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         if let Some(entry) = self.marked.take() {
-            let batch = pipeline.open(Kind::Release);
+            let batch = pipeline.open(BatchKind::Release);
             batch.changes.rewrite(&entry, StoredCall { running_on: Bytes::new(), ..entry.call.clone() });
             self.last_batch = batch.number;
         }

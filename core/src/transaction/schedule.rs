@@ -24,7 +24,7 @@ use super::format::{DueCall, Sequence, StoredCall};
 use super::interface::Environment;
 use super::keys::{self, Table};
 use super::outcome::CallEvent;
-use super::pipeline::{Kind, Pipeline};
+use super::pipeline::{BatchKind, Pipeline};
 use super::reader::Reader;
 
 /// The size of the first page of a listing. It doubles with each round.
@@ -39,7 +39,7 @@ const TIMER_HORIZON: u64 = 1_000;
 const MIN_TIMER: u64 = 100;
 
 /// The number of due calls that an activation remembers. Later ones are listed again.
-const MAX_AGENDA: usize = 100_000;
+const MAX_BACKLOG: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
@@ -50,8 +50,8 @@ pub(super) struct Schedule {
     /// The `D` rows of that wake, by time and `S` key. They reveal rows whose call is gone.
     hints: BTreeSet<(u64, Bytes)>,
     /// Due calls that have not been read.
-    agenda: BTreeSet<Position>,
-    step: Step,
+    backlog: BTreeSet<Position>,
+    step: ScheduleStep,
 }
 
 /// Sorts in execution order.
@@ -64,7 +64,7 @@ struct Position {
 }
 
 #[derive(Debug, Default)]
-enum Step {
+enum ScheduleStep {
     #[default]
     Idle,
     Listing(Box<Listing>),
@@ -116,11 +116,11 @@ impl Schedule {
     ) -> Option<(Vec<Range<Bytes>>, usize)> {
         // If calls are being handled, the rows of the wake will be gone by the next listing.
         let hints = take(&mut self.hints);
-        if matches!(self.step, Step::Idle) && self.reader.is_done(pipeline) && !may_be_rejected(pipeline) {
+        if matches!(self.step, ScheduleStep::Idle) && self.reader.is_done(pipeline) && !may_be_rejected(pipeline) {
             let is_changed = |key| pipeline.batches().any(|batch| batch.changes.schedule.contains_key(key));
             let mut page = Vec::new();
             while page.len() < self.reader.window()
-                && let Some(position) = self.agenda.pop_first()
+                && let Some(position) = self.backlog.pop_first()
             {
                 page.push(position);
             }
@@ -129,17 +129,17 @@ impl Schedule {
                 let ranges = page
                     .iter()
                     .flat_map(|Position { time, key, .. }| [keys::only(keys::due(key, *time)), keys::with_marker(key)]);
-                self.step = Step::Reading(unchanged);
+                self.step = ScheduleStep::Reading(unchanged);
                 return Some((ranges.collect(), 2));
             }
             if take(&mut self.is_woken) {
                 let changes = pipeline.batches().flat_map(|batch| batch.changes.schedule.values());
                 let unstored = changes.filter_map(|change| change.new.as_ref()?.sequence);
                 let unstored = unstored.filter(|other| other.epoch == next.epoch).min().unwrap_or(next);
-                self.step = Step::Listing(Box::new(Listing::new(grain, now, unstored, hints)));
+                self.step = ScheduleStep::Listing(Box::new(Listing::new(grain, now, unstored, hints)));
             }
         }
-        let Step::Listing(listing) = &mut self.step else { return None };
+        let ScheduleStep::Listing(listing) = &mut self.step else { return None };
         listing.scan()
     }
 
@@ -152,13 +152,15 @@ impl Schedule {
         pipeline: &mut Pipeline<W, S>,
     ) {
         match take(&mut self.step) {
-            Step::Idle => {}
-            Step::Listing(mut listing) => match listing.scanned(grain, rows) {
-                Some(agenda) => self.agenda = agenda,
-                None => self.step = Step::Listing(listing),
+            ScheduleStep::Idle => {}
+            ScheduleStep::Listing(mut listing) => match listing.scanned(grain, rows) {
+                Some(backlog) => self.backlog = backlog,
+                None => self.step = ScheduleStep::Listing(listing),
             },
-            Step::Reading(_) if may_be_rejected(pipeline) => (self.agenda, self.is_woken) = (BTreeSet::new(), true),
-            Step::Reading(positions) => {
+            ScheduleStep::Reading(_) if may_be_rejected(pipeline) => {
+                (self.backlog, self.is_woken) = (BTreeSet::new(), true)
+            }
+            ScheduleStep::Reading(positions) => {
                 let page = self.check(positions, rows, epoch, environment.now, pipeline);
                 let (own, others): (Vec<_>, _) = page.into_iter().partition(|entry| entry.call.is_for(grain));
                 for entry in others {
@@ -167,8 +169,8 @@ impl Schedule {
                     changes.send(&StoredCall { sequence: None, ..entry.call });
                 }
                 match self.reader.admit(own, member, environment, pipeline) {
-                    Some(rest) => self.agenda.extend(rest.into_iter().map(Position::from)),
-                    None => self.agenda.clear(),
+                    Some(rest) => self.backlog.extend(rest.into_iter().map(Position::from)),
+                    None => self.backlog.clear(),
                 }
             }
         }
@@ -176,14 +178,14 @@ impl Schedule {
 
     /// No call may overtake those that were not read, so the next wake starts over.
     pub(super) fn scan_failed(&mut self) {
-        self.step = Step::Idle;
-        self.agenda.clear();
+        self.step = ScheduleStep::Idle;
+        self.backlog.clear();
     }
 
     /// Discards what was read of a call that a turn has cancelled or rescheduled.
     pub(super) fn forget(&mut self, key: &Bytes) {
         self.reader.forget(key);
-        if let Step::Reading(positions) = &mut self.step {
+        if let ScheduleStep::Reading(positions) = &mut self.step {
             positions.retain(|position| position.key != key);
         }
     }
@@ -191,8 +193,8 @@ impl Schedule {
     /// Forgets what was read, and waits for the next wake.
     pub(super) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         self.reader.abandon(pipeline);
-        self.agenda.clear();
-        if let Step::Reading(positions) = &mut self.step {
+        self.backlog.clear();
+        if let ScheduleStep::Reading(positions) = &mut self.step {
             positions.clear();
         }
     }
@@ -216,7 +218,7 @@ impl Schedule {
             match Row::all(found.map(|(key, value)| (key.clone(), value.clone())).collect()).next() {
                 // An earlier activation has removed its marker meanwhile. No later call may overtake it.
                 Some(Row::Call(entry)) if !is_listed && sequence.is_some() && entry.call.next < time => {
-                    self.agenda.extend([Position::from(entry)].into_iter().chain(&mut positions));
+                    self.backlog.extend([Position::from(entry)].into_iter().chain(&mut positions));
                 }
                 // The upkeep restores a missing `D` row.
                 _ if !is_listed => {}
@@ -239,7 +241,7 @@ impl Schedule {
 
 /// Whether a turn whose SQL may be rejected has changed the schedule. No call may overtake those that it cancelled.
 fn may_be_rejected<W, S>(pipeline: &Pipeline<W, S>) -> bool {
-    pipeline.batches().any(|batch| matches!(batch.kind, Kind::Exclusive(_)) && !batch.changes.schedule.is_empty())
+    pipeline.batches().any(|batch| matches!(batch.kind, BatchKind::Exclusive(_)) && !batch.changes.schedule.is_empty())
 }
 
 impl Listing {
@@ -288,7 +290,7 @@ impl Listing {
         for position in positions.into_iter().filter(|it| it.time <= self.until && it.sequence.is_some_and(is_stored)) {
             self.hints.remove(&(position.time, position.key.clone()));
             found.insert(position);
-            if found.len() > MAX_AGENDA {
+            if found.len() > MAX_BACKLOG {
                 found.pop_last();
             }
         }

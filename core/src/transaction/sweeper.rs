@@ -63,13 +63,13 @@ pub enum Response {
     Failed,
 }
 
-pub(super) type Out = Outbox<Request, CallEvent>;
+pub(super) type SlotOut = Outbox<Request, CallEvent>;
 
 /// Finds the grains of one slot that have to be woken.
 #[derive(Debug)]
 pub struct Sweeper {
     slot: u8,
-    step: Step,
+    step: SweepStep,
     /// Where the next tick continues among the inboxes.
     inboxes: Option<Bytes>,
     /// Where the next tick continues among the overdue rows.
@@ -82,7 +82,7 @@ pub struct Sweeper {
 }
 
 #[derive(Debug)]
-enum Step {
+enum SweepStep {
     Idle,
     Inboxes { limit: usize, visited: usize },
     Overdue { end: Bytes },
@@ -94,7 +94,7 @@ impl Sweeper {
     #[must_use]
     pub fn new(slot: u8) -> Self {
         let seen = Table::Due.of_slot(slot).start;
-        Self { slot, step: Step::Idle, inboxes: None, overdue: None, seen, oldest: None, orphans: Vec::new() }
+        Self { slot, step: SweepStep::Idle, inboxes: None, overdue: None, seen, oldest: None, orphans: Vec::new() }
     }
 
     /// The time since which the oldest call seen in the last tick has been waiting.
@@ -104,13 +104,13 @@ impl Sweeper {
     }
 
     /// Processes one input.
-    pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
-        match (response, core::mem::replace(&mut self.step, Step::Idle)) {
+    pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
+        match (response, core::mem::replace(&mut self.step, SweepStep::Idle)) {
             (Response::Tick, _) => {
                 self.oldest = None;
                 self.scan_inboxes(FIRST_INBOX_PAGE, 0, out);
             }
-            (Response::Scanned(rows), Step::Inboxes { limit, visited }) => {
+            (Response::Scanned(rows), SweepStep::Inboxes { limit, visited }) => {
                 let is_last = rows.len() < limit;
                 let grains = self.wake_inboxes(rows, now, out).max(1);
                 if !is_last && visited + grains < PAGE {
@@ -122,40 +122,41 @@ impl Sweeper {
                 self.seen = self.seen.clone().min(end.clone());
                 let start = self.overdue.take().filter(|cursor| *cursor < end).unwrap_or(start);
                 out.effect(Request::Scan(vec![start..end.clone()], PAGE));
-                self.step = Step::Overdue { end };
+                self.step = SweepStep::Overdue { end };
             }
-            (Response::Scanned(rows), Step::Overdue { end }) => {
+            (Response::Scanned(rows), SweepStep::Overdue { end }) => {
                 self.overdue = rows.get(PAGE - 1).map(behind_grain);
                 self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
                 self.wake_due(rows, out);
                 self.scan_new(end, 0, out);
             }
-            (Response::Scanned(rows), Step::New { end, pages }) => {
+            (Response::Scanned(rows), SweepStep::New { end, pages }) => {
                 self.seen = rows.get(NEW_PAGE - 1).map_or_else(|| end.clone(), behind_grain);
                 self.wake_due(rows, out);
                 self.scan_new(end, pages + 1, out);
             }
-            (Response::Scanned(_), Step::Idle) | (Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
+            (Response::Scanned(_), SweepStep::Idle)
+            | (Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
         }
     }
 
-    fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut Out) {
+    fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut SlotOut) {
         let Range { start, end } = Table::Inbox.of_slot(self.slot);
         out.effect(Request::Scan(vec![self.inboxes.clone().unwrap_or(start)..end], limit));
-        self.step = Step::Inboxes { limit, visited };
+        self.step = SweepStep::Inboxes { limit, visited };
     }
 
-    fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut Out) {
+    fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut SlotOut) {
         if self.seen < end && pages < MAX_NEW_PAGES {
             out.effect(Request::Scan(vec![self.seen.clone()..end.clone()], NEW_PAGE));
-            self.step = Step::New { end, pages };
+            self.step = SweepStep::New { end, pages };
         } else if !self.orphans.is_empty() {
             out.effect(Request::Commit(Write::of_rows(core::mem::take(&mut self.orphans))));
         }
     }
 
     /// Checks the first call of each inbox. Returns the number of inboxes.
-    fn wake_inboxes(&mut self, rows: Rows, now: u64, out: &mut Out) -> usize {
+    fn wake_inboxes(&mut self, rows: Rows, now: u64, out: &mut SlotOut) -> usize {
         let mut grains = 0;
         for (key, value) in rows {
             if self.inboxes.as_ref().is_some_and(|cursor| key < cursor) {
@@ -178,7 +179,7 @@ impl Sweeper {
         grains
     }
 
-    fn wake_due(&mut self, rows: Rows, out: &mut Out) {
+    fn wake_due(&mut self, rows: Rows, out: &mut SlotOut) {
         let mut grains: BTreeMap<Bytes, (ClusterIdentity, Due)> = BTreeMap::new();
         for (key, _) in rows {
             let parsed = keys::parse_due(&key).and_then(|(time, scheduled)| {

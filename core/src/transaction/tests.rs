@@ -207,7 +207,7 @@ fn nothing_is_stored_on_top_of_a_failure() {
 }
 
 #[test]
-fn load_of_another_version_ends_the_activation() {
+fn load_of_another_version_deactivates() {
     let mut alice = Activation::loaded();
     assert_eq!(alice.load(LOADED), []);
     assert_eq!(alice.load(LOADED + 1), [Deactivate]);
@@ -216,7 +216,7 @@ fn load_of_another_version_ends_the_activation() {
 }
 
 #[test]
-fn load_may_overlap_an_own_commit() {
+fn load_may_overlap_a_local_commit() {
     for found in [LOADED, version(1)] {
         let mut alice = Activation::loaded();
         alice.write("a");
@@ -241,7 +241,7 @@ fn unknown_save_is_resolved_by_the_version() {
 }
 
 #[test]
-fn save_that_lands_late_ends_the_activation() {
+fn late_applied_save_deactivates() {
     let mut alice = Activation::unsure();
     alice.step(Input::Loaded(Load::Resolve, Ok(Some(LOADED))));
     assert_eq!(alice.load(version(1)), [Deactivate]);
@@ -273,7 +273,7 @@ fn old_call_is_marked_and_released_on_close() {
 }
 
 #[test]
-fn marker_of_a_lost_member_counts_a_death() {
+fn marker_of_a_lost_member_counts_as_a_crash() {
     let on = |member: MemberId| StoredCall { running_on: member.to_bytes().to_vec().into(), ..call("alice", NOW) };
     let mut alice = Activation::with_call(&on(MemberId::new(2)));
     assert_eq!(alice.step(Input::Ticket), [Pause, Flush]);

@@ -52,7 +52,7 @@ pub enum Limit {
     #[error("a turn sends at most {MAX_CALLS} calls")]
     Calls,
     /// Too many rows and statements, or too many bytes.
-    #[error("a turn has at most {MAX_CHANGES} rows and statements, of {MAX_BYTES} bytes: use several")]
+    #[error("a turn has at most {MAX_CHANGES} rows and statements, and {MAX_BYTES} bytes; split it into several")]
     Changes,
 }
 

@@ -20,7 +20,7 @@ use super::format::{StoredAnswer, encoded};
 use super::keys::{self, Table};
 use super::outcome::CallEvent;
 use super::retry;
-use super::sweeper::{Out, Request, Response};
+use super::sweeper::{Request, Response, SlotOut};
 
 const PAGE: usize = 500;
 
@@ -57,8 +57,9 @@ pub struct Census {
     pub oldest: Option<u64>,
 }
 
-/// Runs the passes of one job over one slot.
+/// Runs the passes of one maintenance job over one slot.
 #[derive(Debug)]
+#[doc(alias = "maintenance")]
 pub struct Upkeep {
     job: Job,
     slot: u8,
@@ -67,13 +68,13 @@ pub struct Upkeep {
     version: Option<Option<u64>>,
     /// The record has a cursor, which has to be removed at the end of the pass.
     has_stored_cursor: bool,
-    progress: Progress,
-    step: Step,
+    progress: Checkpoint,
+    step: UpkeepStep,
 }
 
 /// The data of the record.
 #[derive(Clone, PartialEq, Eq, Message)]
-struct Progress {
+struct Checkpoint {
     /// Empty between passes.
     #[prost(bytes = "bytes", tag = "1")]
     cursor: Bytes,
@@ -90,7 +91,7 @@ struct Progress {
 }
 
 #[derive(Debug)]
-enum Step {
+enum UpkeepStep {
     Idle,
     Loading,
     Scanning,
@@ -104,7 +105,7 @@ enum Step {
 /// The result of processing a page.
 #[derive(Debug)]
 struct Page {
-    progress: Progress,
+    progress: Checkpoint,
     is_full: bool,
     overdue: Vec<Entry>,
     changes: Changes,
@@ -131,14 +132,14 @@ impl Upkeep {
     /// The versions of its record are derived from `random`.
     #[must_use]
     pub fn new(job: Job, slot: u8, random: u64) -> Self {
-        let progress = Progress::default();
-        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step: Step::Idle }
+        let progress = Checkpoint::default();
+        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step: UpkeepStep::Idle }
     }
 
     /// The counts of the last pass, or those of the current pass where they are higher.
     #[must_use]
     pub fn census(&self) -> Census {
-        let Progress { counting, counted, .. } = &self.progress;
+        let Checkpoint { counting, counted, .. } = &self.progress;
         Census {
             waiting: counted.waiting.max(counting.waiting),
             failing: counted.failing.max(counting.failing),
@@ -149,16 +150,16 @@ impl Upkeep {
     }
 
     /// Processes one input.
-    pub fn handle(&mut self, now: u64, response: Response, out: &mut Out) {
-        match (response, replace(&mut self.step, Step::Idle)) {
+    pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
+        match (response, replace(&mut self.step, UpkeepStep::Idle)) {
             (Response::Tick, _) if self.version.is_none() => {
                 out.effect(Request::Load(self.record()));
-                self.step = Step::Loading;
+                self.step = UpkeepStep::Loading;
             }
             (Response::Tick, _) => self.scan(now, out),
-            (Response::Loaded(record), Step::Loading) => {
+            (Response::Loaded(record), UpkeepStep::Loading) => {
                 self.version = Some(record.as_ref().map(|record| record.version));
-                let stored = record.and_then(|record| Progress::decode(record.data).ok()).unwrap_or_default();
+                let stored = record.and_then(|record| Checkpoint::decode(record.data).ok()).unwrap_or_default();
                 self.has_stored_cursor = !stored.cursor.is_empty();
                 // After a failed commit, this member's progress may be newer than the rarely written record.
                 if self.has_stored_cursor || stored.started >= self.progress.started {
@@ -166,12 +167,12 @@ impl Upkeep {
                 }
                 self.scan(now, out);
             }
-            (Response::Scanned(rows), Step::Scanning) => {
+            (Response::Scanned(rows), UpkeepStep::Scanning) => {
                 let page = self.read(rows, now);
                 let ranges = page.overdue.iter().map(|entry| keys::only(keys::due(&entry.key, entry.call.next)));
-                self.continue_with(ranges.collect(), page, Step::Checking, now, out);
+                self.continue_with(ranges.collect(), page, UpkeepStep::Checking, now, out);
             }
-            (Response::Scanned(rows), Step::Checking(mut page)) => {
+            (Response::Scanned(rows), UpkeepStep::Checking(mut page)) => {
                 let due = BTreeMap::from_iter(rows);
                 for entry in take(&mut page.overdue) {
                     if due.contains_key(&keys::due(&entry.key, entry.call.next)) {
@@ -181,9 +182,9 @@ impl Upkeep {
                     }
                 }
                 let ranges = page.overdue.iter().map(|entry| keys::only(entry.key.clone()));
-                self.continue_with(ranges.collect(), page, Step::Confirming, now, out);
+                self.continue_with(ranges.collect(), page, UpkeepStep::Confirming, now, out);
             }
-            (Response::Scanned(rows), Step::Confirming(mut page)) => {
+            (Response::Scanned(rows), UpkeepStep::Confirming(mut page)) => {
                 for Entry { key, call, .. } in Entry::all(rows) {
                     if page.overdue.iter().any(|before| before.key == key && before.call == call) {
                         page.changes.put(keys::due(&key, call.next), due_row(&call));
@@ -191,7 +192,7 @@ impl Upkeep {
                 }
                 self.commit(page, now, out);
             }
-            (Response::Committed, Step::Committing(mut page, version)) => {
+            (Response::Committed, UpkeepStep::Committing(mut page, version)) => {
                 (self.version, self.has_stored_cursor) = (Some(Some(version)), !page.progress.cursor.is_empty());
                 page.changes
                     .targets()
@@ -200,7 +201,7 @@ impl Upkeep {
                 take(&mut page.events).into_iter().for_each(|event| out.event(event));
                 self.finish(*page, now, out);
             }
-            (_, Step::Committing(..)) => self.version = None,
+            (_, UpkeepStep::Committing(..)) => self.version = None,
             (Response::Scanned(_) | Response::Loaded(_) | Response::Committed | Response::Failed, _) => {}
         }
     }
@@ -219,19 +220,19 @@ impl Upkeep {
         (tables.next(), tables.next())
     }
 
-    fn scan(&mut self, now: u64, out: &mut Out) {
+    fn scan(&mut self, now: u64, out: &mut SlotOut) {
         if self.tables().0.is_none() {
             let Some(first) = self.job.tables().first() else { return };
             if now.abs_diff(self.progress.started) < self.job.interval() {
                 return;
             }
-            let Progress { started, counted, .. } = self.progress;
+            let Checkpoint { started, counted, .. } = self.progress;
             let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());
-            self.progress = Progress { cursor, started: now, previous: started.min(now), counting, counted };
+            self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
         }
         let Some(table) = self.tables().0 else { return };
         out.effect(Request::Scan(vec![self.progress.cursor.clone()..table.of_slot(self.slot).end], PAGE));
-        self.step = Step::Scanning;
+        self.step = UpkeepStep::Scanning;
     }
 
     fn read(&self, mut rows: Rows, now: u64) -> Box<Page> {
@@ -259,9 +260,9 @@ impl Upkeep {
         &mut self,
         ranges: Vec<core::ops::Range<Bytes>>,
         page: Box<Page>,
-        step: fn(Box<Page>) -> Step,
+        step: fn(Box<Page>) -> UpkeepStep,
         now: u64,
-        out: &mut Out,
+        out: &mut SlotOut,
     ) {
         if ranges.is_empty() {
             return self.commit(page, now, out);
@@ -270,7 +271,7 @@ impl Upkeep {
         self.step = step(page);
     }
 
-    fn commit(&mut self, page: Box<Page>, now: u64, out: &mut Out) {
+    fn commit(&mut self, page: Box<Page>, now: u64, out: &mut SlotOut) {
         let is_long = page.is_full && now.abs_diff(page.progress.started) >= LONG_PASS;
         if page.changes.is_empty() && !is_long && !(self.has_stored_cursor && page.progress.cursor.is_empty()) {
             return self.finish(*page, now, out);
@@ -280,10 +281,10 @@ impl Upkeep {
         let new = NewState::Record(Record { version, schema: 1, data: encoded(&page.progress) });
         let state = Some(StateChange { grain: self.record(), old: self.version.flatten(), new });
         out.effect(Request::Commit(Write { state, ..Write::of_rows(page.changes.to_rows()) }));
-        self.step = Step::Committing(page, version);
+        self.step = UpkeepStep::Committing(page, version);
     }
 
-    fn finish(&mut self, page: Page, now: u64, out: &mut Out) {
+    fn finish(&mut self, page: Page, now: u64, out: &mut SlotOut) {
         self.progress = page.progress;
         // Answers have to be removed as fast as they are added.
         if !self.progress.cursor.is_empty() && (!page.is_full || self.job == Job::Answers) {

@@ -4,8 +4,8 @@ use super::*;
 
 // proves MG-2.4
 #[test]
-fn different_digests_without_news_start_over() {
-    let mut node = Node::new(&[PEER]);
+fn digest_mismatch_without_updates_resyncs() {
+    let mut node = GossipNode::new(&[PEER]);
     node.set("a", "1");
     node.learn(PEER, vec![entry(PEER, "b", 1, "1")]);
     let sent = node.next();
@@ -13,7 +13,11 @@ fn different_digests_without_news_start_over() {
 
     let (answer, sent, _) = node.receive(delta(PEER, vec![]));
     assert!(answer.unwrap().full_state_wanted);
-    assert_eq!(sent[0].entries, [entry(ME, "a", 1, "1"), entry(PEER, "b", 1, "1")], "also what it told us itself");
+    assert_eq!(
+        sent[0].entries,
+        [entry(ME, "a", 1, "1"), entry(PEER, "b", 1, "1")],
+        "including the entries that it sent"
+    );
 
     node.answer(ack(sent[0].id));
     let (answer, sent, _) = node.receive(delta(PEER, vec![]));
@@ -24,8 +28,8 @@ fn different_digests_without_news_start_over() {
 }
 
 #[test]
-fn different_digests_with_news_are_ignored() {
-    let mut node = Node::new(&[PEER]);
+fn digest_mismatch_with_pending_updates_is_ignored() {
+    let mut node = GossipNode::new(&[PEER]);
     let (answer, ..) = node.receive(delta(PEER, vec![entry(PEER, "b", 1, "1")]));
     assert!(!answer.unwrap().full_state_wanted, "the sender may have more");
     node.set("a", "1");
@@ -34,8 +38,8 @@ fn different_digests_with_news_are_ignored() {
 }
 
 #[test]
-fn peer_that_wants_everything_gets_it_at_once() {
-    let mut node = Node::new(&[PEER]);
+fn full_state_request_is_served_immediately() {
+    let mut node = GossipNode::new(&[PEER]);
     node.set("a", "1");
     let sent = node.next();
     node.answer(ack(sent.id));
@@ -52,8 +56,8 @@ fn peer_that_wants_everything_gets_it_at_once() {
 }
 
 #[test]
-fn new_peer_is_asked_for_everything_until_it_answers() {
-    let mut node = Node::new(&[PEER]);
+fn new_peer_is_asked_for_full_state_until_it_acks() {
+    let mut node = GossipNode::new(&[PEER]);
     let first = node.next();
     assert!(first.full_state_wanted);
     node.handle(Input::Failed { to: PEER, delta: first.id });

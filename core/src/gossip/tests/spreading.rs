@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn write_goes_out_with_the_next_round() {
-    let mut node = Node::new(&[PEER]);
+    let mut node = GossipNode::new(&[PEER]);
     assert_eq!(node.set("build", "1.4"), [updated(ME, "build", 1, "1.4")]);
     let written = entry(ME, "build", 1, "1.4");
     let expected = Delta {
@@ -19,15 +19,15 @@ fn write_goes_out_with_the_next_round() {
 
 #[test]
 fn only_an_acknowledgement_moves_the_watermark() {
-    let mut node = Node::new(&[PEER]);
+    let mut node = GossipNode::new(&[PEER]);
     node.set("a", "1");
     let first = node.next();
     node.handle(Input::Failed { to: PEER, delta: DeltaId::new(99) });
-    assert_eq!(node.round(), [], "it may still be on its way");
+    assert_eq!(node.round(), [], "it may still be in flight");
     let again = node.next();
     assert_eq!(again.entries, first.entries, "lost, and so sent again");
     assert_ne!(again.id, first.id);
-    assert_eq!(node.answer(ack(first.id)), [], "an answer to a delta that was given up moves nothing");
+    assert_eq!(node.answer(ack(first.id)), [], "an ack for an abandoned delta does not move the watermark");
     node.handle(Input::Failed { to: PEER, delta: again.id });
     let third = node.next();
     assert_eq!(third.entries, first.entries);
@@ -37,13 +37,13 @@ fn only_an_acknowledgement_moves_the_watermark() {
 
 #[test]
 fn each_peer_has_its_own_watermark() {
-    let mut node = Node::new(&[PEER, THIRD]);
+    let mut node = GossipNode::new(&[PEER, THIRD]);
     node.learn(PEER, vec![entry(PEER, "a", 1, "1")]);
     let entries = |round: &[(MemberId, Delta)]| -> BTreeMap<_, _> {
         round.iter().map(|(to, delta)| (*to, delta.entries.len())).collect()
     };
     let round = node.round();
-    assert_eq!(entries(&round), [(PEER, 0), (THIRD, 1)].into(), "not back to the peer that told it");
+    assert_eq!(entries(&round), [(PEER, 0), (THIRD, 1)].into(), "not back to the peer that sent it");
     for (to, delta) in round {
         node.handle(Input::Answered { from: to, ack: ack(delta.id) });
     }
@@ -58,8 +58,8 @@ fn each_peer_has_its_own_watermark() {
 }
 
 #[test]
-fn oldest_news_goes_first_in_bounded_messages() {
-    let mut node = Node::with(tiny(2), &[PEER]);
+fn oldest_entries_go_first_in_bounded_messages() {
+    let mut node = GossipNode::with(tiny(2), &[PEER]);
     for key in ["a", "b", "c", "d", "e"] {
         node.set(key, "1");
     }
@@ -76,7 +76,7 @@ fn oldest_news_goes_first_in_bounded_messages() {
 #[test]
 fn messages_are_bounded_in_bytes() {
     let config = Config { max_bytes_per_message: Delta::MIN_BYTES, ..Config::lan() };
-    let mut node = Node::with(config.clone(), &[PEER]);
+    let mut node = GossipNode::with(config.clone(), &[PEER]);
     let longest_key = "k".repeat(GossipKey::MAX_BYTES);
     let largest = GossipValue { type_name: "t".repeat(100), data: vec![1; GossipValue::MAX_BYTES - 100].into() };
     node.handle(Input::Set { key: longest_key.as_str().into(), value: largest });
@@ -99,8 +99,8 @@ fn messages_are_bounded_in_bytes() {
 }
 
 #[test]
-fn the_clusters_own_keys_overtake() {
-    let mut node = Node::with(tiny(4), &[PEER]);
+fn reserved_keys_are_sent_first() {
+    let mut node = GossipNode::with(tiny(4), &[PEER]);
     for n in 0..6 {
         node.set(&n.to_string(), "1");
     }
@@ -115,7 +115,7 @@ fn the_clusters_own_keys_overtake() {
 
 #[test]
 fn peer_with_our_digest_has_everything() {
-    let mut node = Node::new(&[PEER]);
+    let mut node = GossipNode::new(&[PEER]);
     node.set("a", "1");
     let mut all = vec![entry(ME, "a", 1, "1"), entry(PEER, "b", 1, "1")];
     node.receive(Delta { digest: digest(&all), ..delta(PEER, vec![all[1].clone()]) }).0.unwrap();
@@ -133,7 +133,7 @@ fn peer_with_our_digest_has_everything() {
 #[test]
 fn each_round_visits_the_next_peers_in_turn() {
     let others: Vec<_> = (2..=10).map(MemberId::new).collect();
-    let mut node = Node::new(&others);
+    let mut node = GossipNode::new(&others);
     for _ in 0..20 {
         let mut visited = Vec::new();
         for _ in 0..3 {
@@ -149,7 +149,7 @@ fn each_round_visits_the_next_peers_in_turn() {
 
 #[test]
 fn peer_that_never_answers_is_still_visited() {
-    let mut node = Node::new(&[PEER, THIRD]);
+    let mut node = GossipNode::new(&[PEER, THIRD]);
     for _ in 0..50 {
         let round = node.round();
         assert!(round.iter().any(|(to, _)| *to == PEER));

@@ -8,10 +8,10 @@ use super::*;
 // proves MG-1.2 as far as gossip goes
 #[test]
 fn stopped_gossip_refuses_everything() {
-    let mut stopped = Node::new(&[PEER]);
+    let mut stopped = GossipNode::new(&[PEER]);
     stopped.set("a", "1");
     stopped.handle(Input::Stop);
-    let never = Node { gossip: Gossip::new(Config::lan(), ME, 7), now: 0, epoch: TimerEpoch::new(1) };
+    let never = GossipNode { gossip: Gossip::new(Config::lan(), ME, 7), now: 0, epoch: TimerEpoch::new(1) };
     for mut node in [stopped, never] {
         let refused = |key: &str| vec![Event::SetRefused { key: key.into(), reason: SetRefusal::NotStarted }];
         assert_eq!(node.set("b", "1"), refused("b"));
@@ -30,7 +30,7 @@ fn stopped_gossip_refuses_everything() {
 // proves MG-5.3
 #[test]
 fn greatest_sequence_wins_for_each_key() {
-    let mut node = Node::new(&[PEER, THIRD]);
+    let mut node = GossipNode::new(&[PEER, THIRD]);
     let events = node.learn(PEER, vec![entry(PEER, "a", 2, "new"), entry(THIRD, "a", 1, "third")]);
     assert_eq!(events, [updated(PEER, "a", 2, "new"), updated(THIRD, "a", 1, "third")]);
     let events = node.learn(THIRD, vec![entry(PEER, "a", 1, "old"), entry(PEER, "a", 2, "new")]);
@@ -44,7 +44,7 @@ fn greatest_sequence_wins_for_each_key() {
 
 #[test]
 fn only_changed_values_are_written() {
-    let mut node = Node::new(&[PEER]);
+    let mut node = GossipNode::new(&[PEER]);
     node.set("a", "1");
     assert_eq!(node.set("a", "1"), []);
     assert_eq!(node.remove("a"), [removed(ME, "a", 2)]);
@@ -53,8 +53,8 @@ fn only_changed_values_are_written() {
 }
 
 #[test]
-fn removal_by_a_peer_is_taken() {
-    let mut node = Node::new(&[PEER]);
+fn removal_by_a_peer_is_applied() {
+    let mut node = GossipNode::new(&[PEER]);
     node.learn(PEER, vec![entry(PEER, "b", 1, "1")]);
     let events = node.learn(PEER, vec![entry(PEER, "b", 2, None), entry(PEER, "c", 3, None)]);
     assert_eq!(events, [removed(PEER, "b", 2)]);
@@ -63,7 +63,7 @@ fn removal_by_a_peer_is_taken() {
 
 #[test]
 fn invalid_keys_and_values_are_refused() {
-    let mut node = Node::new(&[PEER]);
+    let mut node = GossipNode::new(&[PEER]);
     let mut refused =
         |key: &str, value: GossipValue| match node.handle(Input::Set { key: key.into(), value }).1.remove(0) {
             Event::SetRefused { reason, .. } => reason,
@@ -79,14 +79,14 @@ fn invalid_keys_and_values_are_refused() {
         node.set(&n.to_string(), "1");
     }
     let reason = SetRefusal::TooManyKeys;
-    assert_eq!(reason.to_string(), "256 keys at most");
+    assert_eq!(reason.to_string(), "a member may have at most 256 keys");
     assert_eq!(node.set("one more", "1"), [Event::SetRefused { key: "one more".into(), reason }]);
     assert_eq!(node.set("0", "2").len(), 1, "a known key can still be written");
 }
 
 #[test]
-fn unknown_members_are_neither_heard_nor_held() {
-    let mut node = Node::new(&[PEER, ME]);
+fn unknown_members_are_rejected_and_not_stored() {
+    let mut node = GossipNode::new(&[PEER, ME]);
     let reason = DeltaRefusal::UnknownSender;
     for stranger in [STRANGER, ME] {
         let (answer, sent, events) = node.receive(delta(stranger, vec![entry(PEER, "a", 1, "1")]));
@@ -100,8 +100,8 @@ fn unknown_members_are_neither_heard_nor_held() {
 
 // proves MG-3.1 as far as gossip goes
 #[test]
-fn departed_member_is_purged_and_stays_so() {
-    let mut node = Node::new(&[PEER, THIRD]);
+fn departed_member_stays_purged() {
+    let mut node = GossipNode::new(&[PEER, THIRD]);
     node.learn(THIRD, vec![entry(THIRD, "a", 1, "1"), entry(THIRD, "b", 2, "1")]);
     node.learn(THIRD, vec![entry(THIRD, "b", 3, None)]);
     assert_eq!(node.members(&[PEER]), [removed(THIRD, "a", 1), Event::Purged { member: THIRD }]);
@@ -113,8 +113,8 @@ fn departed_member_is_purged_and_stays_so() {
 
 // proves MG-2.4
 #[test]
-fn consensus_needs_the_same_value_of_all() {
-    let mut node = Node::new(&[PEER, THIRD]);
+fn consensus_needs_all_members_to_agree() {
+    let mut node = GossipNode::new(&[PEER, THIRD]);
     node.learn(PEER, vec![entry(PEER, "topology", 1, "x")]);
     node.learn(THIRD, vec![entry(THIRD, "topology", 5, "x")]);
     assert_eq!(node.gossip.consensus("topology"), None, "ours is missing");
@@ -149,7 +149,7 @@ fn golden_digests_never_change() {
 
 // proves MG-5.4
 #[test]
-fn messages_survive_the_wire() {
+fn messages_round_trip() {
     let counts = [("greeter".to_string(), 3_i64), ("account".to_string(), 40)];
     let heartbeat =
         cluster::MemberHeartbeat { actor_statistics: Some(cluster::ActorStatistics { actor_count: counts.into() }) };
@@ -176,8 +176,8 @@ fn any_entry() -> impl Strategy<Value = GossipEntry> {
     })
 }
 
-fn merged(entries: &[GossipEntry]) -> State {
-    let mut state = State::default();
+fn merged(entries: &[GossipEntry]) -> GossipStore {
+    let mut state = GossipStore::default();
     for entry in entries {
         state.offer(entry.clone(), None);
         state.check_invariants(|_| true);

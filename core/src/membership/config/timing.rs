@@ -5,10 +5,10 @@ use core::time::Duration;
 use super::{Config, Downing};
 
 /// The number of consecutive missed polls after which a member is unreachable.
-pub(crate) const POLLS: u8 = 3;
+pub(crate) const MAX_MISSED_POLLS: u8 = 3;
 
 /// Members polled per probe timeout: 128 small messages per second with the default timing.
-pub(crate) const POLLED_AT_ONCE: usize = 64;
+pub(crate) const POLL_BATCH: usize = 64;
 
 impl Config {
     /// How long a node must lack a majority before it fences itself. With the default timing this is 2 s for up to 10
@@ -28,7 +28,7 @@ impl Config {
 
     /// How long it takes to find out which members are unreachable.
     pub(crate) fn polls(&self, members: usize) -> Duration {
-        let rounds = members.div_ceil(POLLED_AT_ONCE).max(1) * usize::from(POLLS);
+        let rounds = members.div_ceil(POLL_BATCH).max(1) * usize::from(MAX_MISSED_POLLS);
         self.probe_timeout * u32::try_from(rounds).unwrap_or(u32::MAX)
     }
 

@@ -11,13 +11,13 @@ use gristmill_messages::MemberId;
 /// SWIM section 4.1: updates are piggybacked on all messages, the least transmitted first, each a bounded number of
 /// times. Anti-entropy repairs an update whose transmissions are all lost.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct BroadcastQueue {
     sent: BTreeMap<MemberId, (bool, u32)>,
     /// Suspicions come last, so that a storm of them cannot starve refutations.
     order: BTreeSet<(bool, u32, MemberId)>,
 }
 
-impl News {
+impl BroadcastQueue {
     /// Queues the record of `member`, resetting its transmission count.
     pub(crate) fn add(&mut self, member: MemberId, is_suspicion: bool) {
         self.remove(member);
@@ -67,34 +67,34 @@ mod tests {
     }
 
     #[test]
-    fn the_least_sent_goes_first() {
-        let mut news = News::default();
+    fn least_transmitted_update_goes_first() {
+        let mut broadcasts = BroadcastQueue::default();
         for member in ids(&[1, 2, 3]) {
-            news.add(member, false);
+            broadcasts.add(member, false);
         }
-        assert_eq!(news.pick(2, 9, &[]), ids(&[1, 2]));
-        assert_eq!(news.pick(2, 9, &[]), ids(&[3, 1]));
+        assert_eq!(broadcasts.pick(2, 9, &[]), ids(&[1, 2]));
+        assert_eq!(broadcasts.pick(2, 9, &[]), ids(&[3, 1]));
     }
 
     #[test]
     fn suspicions_go_last() {
-        let mut news = News::default();
-        news.add(MemberId::new(1), true);
-        news.add(MemberId::new(2), false);
-        let sent: Vec<_> = (0..3).flat_map(|_| news.pick(1, 2, &[])).collect();
+        let mut broadcasts = BroadcastQueue::default();
+        broadcasts.add(MemberId::new(1), true);
+        broadcasts.add(MemberId::new(2), false);
+        let sent: Vec<_> = (0..3).flat_map(|_| broadcasts.pick(1, 2, &[])).collect();
         assert_eq!(sent, ids(&[2, 2, 1]));
     }
 
     #[test]
-    fn a_change_starts_the_count_again() {
-        let mut news = News::default();
+    fn change_resets_the_transmit_count() {
+        let mut broadcasts = BroadcastQueue::default();
         let member = MemberId::new(1);
-        news.add(member, false);
-        assert_eq!(news.pick(1, 2, &[]), [member]);
-        news.add(member, false);
-        assert_eq!(news.pick(1, 2, &[]), [member]);
-        assert_eq!(news.pick(1, 2, &[member]), []);
-        assert_eq!(news.pick(1, 2, &[]), [member]);
-        assert!(news.is_empty());
+        broadcasts.add(member, false);
+        assert_eq!(broadcasts.pick(1, 2, &[]), [member]);
+        broadcasts.add(member, false);
+        assert_eq!(broadcasts.pick(1, 2, &[]), [member]);
+        assert_eq!(broadcasts.pick(1, 2, &[member]), []);
+        assert_eq!(broadcasts.pick(1, 2, &[]), [member]);
+        assert!(broadcasts.is_empty());
     }
 }

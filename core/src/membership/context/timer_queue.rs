@@ -9,13 +9,13 @@ use crate::time::Timestamp;
 
 /// Each task has at most one deadline: scheduling it again moves it.
 #[derive(Debug)]
-pub(crate) struct Agenda<Task> {
+pub(crate) struct TimerQueue<Task> {
     by_task: BTreeMap<Task, Timestamp>,
     by_time: BTreeSet<(Timestamp, Task)>,
     alarm: Alarm,
 }
 
-impl<Task: Ord + Copy> Agenda<Task> {
+impl<Task: Ord + Copy> TimerQueue<Task> {
     pub(crate) const fn new() -> Self {
         Self { by_task: BTreeMap::new(), by_time: BTreeSet::new(), alarm: Alarm::new() }
     }

@@ -46,10 +46,10 @@ impl Breaker {
             }
         }
         let factor = if self.halted { 2 } else { 1 };
-        let crowd = factor * self.suspects.len() > config.halt_above.max(members / config.halt_at_one_in);
+        let too_many_suspects = factor * self.suspects.len() > config.halt_above.max(members / config.halt_at_one_in);
         let updates = factor * self.recent.len() * config.retransmits(members) as usize;
-        let flood = updates as f64 > Self::carried(config, window);
-        core::mem::replace(&mut self.halted, crowd || flood) != self.halted
+        let gossip_overloaded = updates as f64 > Self::gossip_capacity(config, window);
+        core::mem::replace(&mut self.halted, too_many_suspects || gossip_overloaded) != self.halted
     }
 
     pub(super) const fn is_halted(&self) -> bool {
@@ -57,7 +57,7 @@ impl Breaker {
     }
 
     /// The number of updates that a member can send within `window`: by gossip, plus one ping and one ack per interval.
-    fn carried(config: &Config, window: Duration) -> f64 {
+    fn gossip_capacity(config: &Config, window: Duration) -> f64 {
         let gossip = config.gossip_fanout as f64 / config.gossip_interval.as_secs_f64();
         let probes = 2.0 / config.probe_interval.as_secs_f64();
         (gossip + probes) * config.max_updates_per_message as f64 * window.as_secs_f64()
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_third_suspected_at_once_halts() {
+    fn suspecting_a_third_of_the_members_trips() {
         let (config, mut breaker) = (Config::lan(), Breaker::default());
         for second in 1..=4 {
             breaker.suspected(at(second), address(second));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn suspicions_spread_over_time_halt_nothing() {
+    fn suspicions_spread_over_time_do_not_trip() {
         let (config, mut breaker) = (Config::lan(), Breaker::default());
         for round in 0..20 {
             breaker.suspected(at(3 * round), address(round));
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_suspected_often_halts_nothing() {
+    fn crash_loop_at_one_address_does_not_trip() {
         let (config, mut breaker) = (Config::lan(), Breaker::default());
         for second in 0..20 {
             breaker.suspected(at(second), address(1));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn more_updates_than_gossip_carries_halt() {
+    fn exceeding_gossip_capacity_trips() {
         let (config, mut breaker) = (Config::lan(), Breaker::default());
         // 17 messages of 32 updates per second, each update sent 16 times: 34 events per second.
         for member in 0..4 * 34 {

@@ -36,7 +36,7 @@ impl Isolation {
     pub(crate) fn listen(&mut self, detector: &Detector, cx: &mut Context) {
         let silent = cx.now.since(self.heard_at) >= cx.config.isolated_after;
         if silent && !self.is_isolated && cx.phase == Phase::Up && cx.table.size() > 2 {
-            self.is_isolated = !cx.table.living().any(|record| detector.refused_lately(record.id(), cx));
+            self.is_isolated = !cx.table.live().any(|record| detector.refused_recently(record.id(), cx));
             if self.is_isolated {
                 cx.out.event(Event::Isolated);
             }
@@ -48,7 +48,7 @@ impl Isolation {
         if mem::take(&mut self.is_isolated) {
             cx.out.event(Event::IsolationEnded);
             suspicions.restart(cx);
-            suspicions.suspects().for_each(|suspect| detector.hasten(suspect));
+            suspicions.suspects().for_each(|suspect| detector.prioritize(suspect));
         }
     }
 }

@@ -70,7 +70,7 @@ impl Suspicions {
         self.running.contains_key(&member)
     }
 
-    pub(crate) const fn are_deaths_halted(&self) -> bool {
+    pub(crate) const fn are_evictions_halted(&self) -> bool {
         self.breaker.is_halted()
     }
 
@@ -84,7 +84,7 @@ impl Suspicions {
             self.breaker.suspected(cx.now, record.member().address.clone());
         }
         let known = self.explanations.iter().position(|(id, _)| *id == member);
-        let before = known.and_then(|place| self.explanations.remove(place)).map(|(_, before)| before);
+        let before = known.and_then(|index| self.explanations.remove(index)).map(|(_, before)| before);
         let refuted_before = before.map_or(0, |before| {
             before.refuted_before + u32::from(matches!(before.outcome, Some((SuspicionOutcome::Refuted(_), _))))
         });
@@ -107,7 +107,7 @@ impl Suspicions {
 
     /// Ends the suspicion of a member. Returns whether there was one.
     pub(crate) fn end(&mut self, member: MemberId, outcome: SuspicionOutcome, cx: &mut Context) -> bool {
-        cx.agenda.cancel(Task::Suspicion(member));
+        cx.timers.cancel(Task::Suspicion(member));
         let ended = self.running.remove(&member).is_some();
         if ended {
             let refuted = matches!(outcome, SuspicionOutcome::Refuted(_));
@@ -125,11 +125,11 @@ impl Suspicions {
     /// Schedules the timeout of a suspicion from its number of accusers. The deadline only ever moves earlier.
     pub(crate) fn schedule_end(&self, member: MemberId, cx: &mut Context) {
         if let (Some(since), Some(record)) = (self.running.get(&member), cx.table.get(member)) {
-            let lasts = lasts(&cx.config, cx.table.size(), self.running.len(), record.accusers().len());
+            let duration = suspicion_duration(&cx.config, cx.table.size(), self.running.len(), record.accusers().len());
             // A deadline in the past would be mistaken for a local stall.
-            let end = (*since + lasts).max(cx.now);
-            let before = cx.agenda.deadline(Task::Suspicion(member)).unwrap_or(end);
-            cx.agenda.schedule(Task::Suspicion(member), end.min(before));
+            let end = (*since + duration).max(cx.now);
+            let before = cx.timers.deadline(Task::Suspicion(member)).unwrap_or(end);
+            cx.timers.schedule(Task::Suspicion(member), end.min(before));
         }
     }
 
@@ -137,7 +137,7 @@ impl Suspicions {
     pub(crate) fn restart(&mut self, cx: &mut Context) {
         for (member, since) in &mut self.running {
             *since = cx.now;
-            cx.agenda.cancel(Task::Suspicion(*member));
+            cx.timers.cancel(Task::Suspicion(*member));
         }
         for member in self.suspects() {
             self.schedule_end(member, cx);
@@ -150,7 +150,7 @@ impl Suspicions {
     }
 
     /// Updates the circuit breaker, and emits an event when it suspends or resumes evictions.
-    pub(crate) fn review_deaths(&mut self, cx: &mut Context) {
+    pub(crate) fn update_breaker(&mut self, cx: &mut Context) {
         if self.breaker.review(cx.now, &cx.config, cx.table.size()) {
             let suspects = self.running.len();
             let halted = self.breaker.is_halted();
@@ -169,7 +169,7 @@ impl Suspicions {
 
 /// Lifeguard (arXiv 1707.00788), section IV-B: a suspicion starts with the maximum timeout, and each independent
 /// confirmation shortens it logarithmically. A small cluster needs only as many confirmations as are possible.
-fn lasts(config: &Config, members: usize, suspects: usize, accusers: usize) -> Duration {
+fn suspicion_duration(config: &Config, members: usize, suspects: usize, accusers: usize) -> Duration {
     let shortest = config.suspicion_timeout(members);
     let confirmers = members.saturating_sub(suspects + 1).min(Claim::MAX_ACCUSERS - 1);
     let confirmed = accusers.saturating_sub(1);

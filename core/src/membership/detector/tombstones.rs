@@ -14,12 +14,12 @@ use crate::membership::context::{Context, Task};
 use crate::membership::protocol::event::{Event, Quarantine, QuarantineReason};
 
 #[derive(Debug, Default)]
-pub(crate) struct Departed {
+pub(crate) struct Tombstones {
     /// Why each dead member was declared dead.
     dead: BTreeMap<MemberId, QuarantineReason>,
 }
 
-impl Departed {
+impl Tombstones {
     pub(crate) fn reason(&self, member: MemberId) -> Option<QuarantineReason> {
         self.dead.get(&member).copied()
     }
@@ -27,7 +27,7 @@ impl Departed {
     /// The dead members whose ids are blocked, sorted by id.
     pub(crate) fn quarantined(&self, cx: &Context) -> Vec<Quarantine> {
         let quarantine = |(id, reason): (&MemberId, &QuarantineReason)| {
-            let until = cx.agenda.deadline(Task::Expire(*id))?;
+            let until = cx.timers.deadline(Task::Expire(*id))?;
             Some(Quarantine { member: cx.table.get(*id)?.member().clone(), reason: *reason, until })
         };
         self.dead.iter().filter_map(quarantine).collect()
@@ -35,16 +35,16 @@ impl Departed {
 
     /// Adds a member that has left (`None`) or is dead. Expires the oldest dead member if there are too many.
     pub(crate) fn add(&mut self, member: MemberId, reason: Option<QuarantineReason>, cx: &mut Context) {
-        cx.agenda.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl);
+        cx.timers.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl);
         let Some(reason) = reason else {
             self.dead.remove(&member);
             return;
         };
         self.dead.insert(member, reason);
         while self.dead.len() > cx.config.max_quarantined {
-            let until = |id: &MemberId| cx.agenda.deadline(Task::Expire(*id));
+            let until = |id: &MemberId| cx.timers.deadline(Task::Expire(*id));
             let Some(oldest) = self.dead.keys().copied().min_by_key(until) else { break };
-            cx.agenda.cancel(Task::Expire(oldest));
+            cx.timers.cancel(Task::Expire(oldest));
             self.expire(oldest, cx);
         }
     }
@@ -55,10 +55,10 @@ impl Departed {
             cx.table.forget(member);
             return false;
         };
-        cx.news.remove(member);
+        cx.broadcasts.remove(member);
         cx.table.lapse(member);
         self.dead.remove(&member);
-        cx.agenda.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl / 2);
+        cx.timers.schedule(Task::Expire(member), cx.now + cx.config.quarantine_ttl / 2);
         if record.status() == MemberStatus::Dead {
             let (member, from, to) = (record.member().clone(), Some(MemberStatus::Dead), MemberStatus::Removed);
             cx.out.event(Event::StatusChanged { member, from, to, observed_at: cx.now });

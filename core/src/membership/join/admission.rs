@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::Joining;
 use crate::membership::context::{Context, Phase, Task};
-use crate::membership::detector::tombstones::Departed;
+use crate::membership::detector::tombstones::Tombstones;
 use crate::membership::partition::Partition;
 use crate::membership::protocol::message::JoinAnswer;
 use crate::membership::table::record::Record;
@@ -16,14 +16,16 @@ pub(crate) struct Admission<'a> {
     pub(crate) cx: &'a Context,
     pub(crate) joining: &'a Joining,
     pub(crate) partition: &'a Partition,
-    pub(crate) departed: &'a Departed,
+    pub(crate) tombstones: &'a Tombstones,
 }
 
 impl Admission<'_> {
     /// The rejection to send, or `None` if the joiner is admitted.
     pub(crate) fn refusal(&self, joiner: &Record) -> Option<JoinAnswer> {
         match self.cx.phase {
-            Phase::Up if self.partition.is_losing() || self.cx.may_be_forgotten => return Some(JoinAnswer::Undecided),
+            Phase::Up if self.partition.is_minority() || self.cx.may_be_forgotten => {
+                return Some(JoinAnswer::Undecided);
+            }
             Phase::Up => {}
             Phase::Idle | Phase::Joining => return Some(self.joining.not_ready()),
             Phase::Leaving | Phase::Stopped => return Some(JoinAnswer::ShuttingDown),
@@ -34,15 +36,15 @@ impl Admission<'_> {
         }
         let blocked = |reason: String, retry_after| Some(JoinAnswer::Blocked { reason, retry_after });
         if joiner.member().address == table.me().member().address {
-            return blocked("the node that answers has this address itself".into(), Duration::ZERO);
+            return blocked("the contacted node has the same address".into(), Duration::ZERO);
         }
-        let expires = self.cx.agenda.deadline(Task::Expire(id)).map_or(Duration::ZERO, |at| at.since(self.cx.now));
-        if let Some(dead) = self.departed.quarantined(self.cx).into_iter().find(|dead| dead.member.id == id) {
+        let expires = self.cx.timers.deadline(Task::Expire(id)).map_or(Duration::ZERO, |at| at.since(self.cx.now));
+        if let Some(dead) = self.tombstones.quarantined(self.cx).into_iter().find(|dead| dead.member.id == id) {
             blocked(dead.to_string(), expires + config.quarantine_ttl / 2)
         } else if table.has_lapsed(id) || table.get(id).is_some_and(|record| record.is_gone()) {
             blocked("it was removed".into(), expires)
         } else if table.get(id).is_none() && table.is_full() {
-            blocked("the cluster has as many members as it may".into(), config.quarantine_ttl)
+            blocked("the cluster has reached its member limit".into(), config.quarantine_ttl)
         } else {
             None
         }

@@ -24,23 +24,24 @@ use crate::time::Timestamp;
 /// Rate-limits table comparisons. Digests differ briefly everywhere while updates are in flight, so comparisons are
 /// rare, and rarer still while this node has pending broadcasts.
 #[derive(Debug, Default)]
-pub(super) struct Comparisons {
+pub(super) struct AntiEntropy {
     recent: Vec<(MemberId, Timestamp)>,
     last: Timestamp,
 }
 
-impl Comparisons {
+impl AntiEntropy {
     /// The limit per sync interval.
-    const MAX: usize = 4;
+    const MAX_PER_INTERVAL: usize = 4;
     /// After this many intervals without a comparison, pending broadcasts no longer defer one.
-    const LONG: u32 = 5;
+    const MAX_DEFERRED_INTERVALS: u32 = 5;
 
     /// Starts a comparison with a member whose digest differs, if the rate limit allows it.
     pub(super) fn begin(&mut self, with: MemberId, cx: &mut Context) {
         let interval = cx.config.sync_interval;
         self.recent.retain(|(_, at)| cx.now.since(*at) < interval);
-        let is_new = self.recent.iter().all(|(member, _)| *member != with) && self.recent.len() < Self::MAX;
-        if is_new && (cx.news.is_empty() || cx.now.since(self.last) >= interval * Self::LONG) {
+        let is_new =
+            self.recent.iter().all(|(member, _)| *member != with) && self.recent.len() < Self::MAX_PER_INTERVAL;
+        if is_new && (cx.broadcasts.is_empty() || cx.now.since(self.last) >= interval * Self::MAX_DEFERRED_INTERVALS) {
             self.recent.push((with, cx.now));
             self.last = cx.now;
             cx.stats.comparisons += 1;
@@ -61,7 +62,7 @@ pub(super) fn answer(to: MemberId, theirs: &[TableDigest], cx: &mut Context) {
     }
     let (mut records, mut complete) = (Vec::new(), 0_u64);
     for (number, mut bucket) in held {
-        if !records.is_empty() && records.len() + bucket.len() > most_records(cx) {
+        if !records.is_empty() && records.len() + bucket.len() > max_records(cx) {
             cx.send_with(to, Body::Sync { complete }, core::mem::take(&mut records));
             complete = 0;
         }
@@ -82,13 +83,13 @@ pub(super) fn complete(to: MemberId, theirs: &[Arc<Record>], complete: u64, cx: 
     };
     let sent = |record: &&Arc<Record>| complete >> bucket(record.id()) & 1 == 1;
     let lacking: Vec<_> = cx.table.records().filter(sent).filter(lacks).cloned().collect();
-    for records in lacking.chunks(most_records(cx)) {
+    for records in lacking.chunks(max_records(cx)) {
         cx.send_with(to, Body::Sync { complete: 0 }, records.to_vec());
     }
 }
 
 /// The limit of records per message. A single bucket may exceed it.
-const fn most_records(cx: &Context) -> usize {
+const fn max_records(cx: &Context) -> usize {
     8 * cx.config.max_updates_per_message
 }
 

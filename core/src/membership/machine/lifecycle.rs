@@ -7,9 +7,9 @@ use gristmill_messages::MemberId;
 
 use super::Membership;
 use crate::member::{Address, MemberStatus};
-use crate::membership::context::broadcast_queue::News;
+use crate::membership::context::broadcast_queue::BroadcastQueue;
 use crate::membership::context::{Phase, Task};
-use crate::membership::join::Progress;
+use crate::membership::join::JoinProgress;
 use crate::membership::join::admission::Admission;
 use crate::membership::protocol::event::{Event, Fence};
 use crate::membership::protocol::message::{Body, ContactFailure, Effect, JoinAnswer, ProbeSequence};
@@ -19,21 +19,21 @@ use crate::outbox::RequestId;
 impl Membership {
     pub(super) fn begin(&mut self) {
         self.cx.phase = Phase::Joining;
-        self.tell(self.cx.me(), None);
+        self.emit_status_change(self.cx.me(), None);
     }
 
     pub(super) fn join_answered(&mut self, address: &Address, answer: Result<JoinAnswer, ContactFailure>) {
         if answer == Err(ContactFailure::Itself) {
-            self.joining.found(address, self.cx.me());
+            self.joining.record_contact(address, self.cx.me());
         }
         if let Ok(JoinAnswer::Accepted { records }) = &answer {
             if let Some(answerer) = records.first() {
-                self.joining.found(address, answerer.id());
+                self.joining.record_contact(address, answerer.id());
                 self.joining.heard(answerer.id(), &self.cx);
             }
             self.cx.table.reserve(records.len());
             for record in records {
-                self.learn(record, None);
+                self.merge_update(record, None);
                 if self.cx.phase == Phase::Stopped {
                     return;
                 }
@@ -49,23 +49,23 @@ impl Membership {
         }
     }
 
-    pub(super) fn progress(&mut self, progress: Progress) {
+    pub(super) fn progress(&mut self, progress: JoinProgress) {
         match progress {
-            Progress::Waiting => {}
-            Progress::Joined => {
+            JoinProgress::Waiting => {}
+            JoinProgress::Joined => {
                 self.joining.end(&mut self.cx);
                 self.partition.start(&mut self.cx);
                 self.lease.begin(&self.detector, &mut self.cx);
                 self.cx.phase = Phase::Up;
                 self.isolation.heard(self.cx.now);
                 self.advance(Stage::Up);
-                self.tell_all();
-                self.cx.agenda.schedule(Task::Gossip, self.cx.now);
-                self.cx.agenda.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
-                self.cx.agenda.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
+                self.announce_stage();
+                self.cx.timers.schedule(Task::Gossip, self.cx.now);
+                self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+                self.cx.timers.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
                 self.cx.out.event(Event::Joined);
             }
-            Progress::Failed(error) => {
+            JoinProgress::Failed(error) => {
                 self.stop();
                 self.cx.out.event(Event::JoinFailed(error));
             }
@@ -77,12 +77,12 @@ impl Membership {
         if self.cx.phase == Phase::Joining {
             self.joining.asked_by(joiner, &mut self.cx);
         }
-        let Self { cx, joining, partition, departed, .. } = self;
-        let answer = match (Admission { cx, joining, partition, departed }).refusal(joiner) {
+        let Self { cx, joining, partition, tombstones, .. } = self;
+        let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner) {
             Some(refusal) => refusal,
             None => {
                 self.check_address(joiner);
-                self.learn(&Arc::new(joiner.own_part()), None);
+                self.merge_update(&Arc::new(joiner.own_part()), None);
                 let known = self.cx.table.records().filter(|record| record.status() != MemberStatus::Removed);
                 JoinAnswer::Accepted { records: known.cloned().collect() }
             }
@@ -96,21 +96,21 @@ impl Membership {
     }
 
     /// Applies a record about this node: refutes a suspicion, or stops if it was declared dead.
-    pub(super) fn hear_of_me(&mut self, record: &Record) -> bool {
+    pub(super) fn merge_own_record(&mut self, record: &Record) -> bool {
         let me = Arc::clone(self.cx.table.me());
         let Some(heard) = me.merged(record).filter(|_| me.stage() < Stage::Removed) else { return false };
         match heard.status() {
             MemberStatus::Dead => self.declared_dead(heard.accusers().first().copied().unwrap_or(me.id())),
             MemberStatus::Suspect => {
-                self.write_me(me.rewritten(me.stage(), heard.incarnation()));
+                self.set_own_record(me.rewritten(me.stage(), heard.incarnation()));
                 // Others could not reach this node, because of a local fault or a partition.
-                self.detector.worsen(1);
+                self.detector.degrade_health(1);
                 self.partition.alert(&mut self.cx);
                 self.lease.suspected(&self.detector, &mut self.cx);
                 self.cx.out.event(Event::SuspicionRefuted { member: me.id() });
             }
             // An incarnation unknown to this node; advance past it.
-            _ => self.write_me(me.rewritten(me.stage(), heard.incarnation())),
+            _ => self.set_own_record(me.rewritten(me.stage(), heard.incarnation())),
         }
         true
     }
@@ -120,8 +120,8 @@ impl Membership {
             return self.progress(self.joining.not_reached(&self.cx));
         }
         let (me, from) = (self.cx.table.me().claimed(Verdict::Dead, by), self.me().status());
-        self.cx.table.write_me(me);
-        self.tell(self.cx.me(), Some(from));
+        self.cx.table.set_own_record(me);
+        self.emit_status_change(self.cx.me(), Some(from));
         self.cx.out.event(Event::Evicted { by });
         self.stop();
     }
@@ -138,11 +138,11 @@ impl Membership {
             self.joining.end(&mut self.cx);
             self.cx.phase = Phase::Leaving;
             self.partition.leave(self.cx.me());
-            self.cx.agenda.cancel(Task::Confirm);
+            self.cx.timers.cancel(Task::Confirm);
             // Clients get the topology from this node, which may be gone before the window ends.
-            self.cx.agenda.cancel(Task::Topology);
+            self.cx.timers.cancel(Task::Topology);
             self.advance(Stage::Leaving);
-            self.tell_all();
+            self.announce_stage();
         }
         // A node that has not joined has nothing to drain.
         if joining {
@@ -153,18 +153,18 @@ impl Membership {
     /// Announces that no grains run here any more, so that other members may activate them.
     pub(super) fn drained(&mut self) {
         if self.cx.phase == Phase::Leaving && self.me().stage() == Stage::Leaving {
-            self.cx.agenda.cancel(Task::Probe);
-            self.cx.agenda.cancel(Task::Contact);
-            self.cx.agenda.cancel(Task::Lease);
+            self.cx.timers.cancel(Task::Probe);
+            self.cx.timers.cancel(Task::Contact);
+            self.cx.timers.cancel(Task::Lease);
             self.advance(Stage::Removed);
-            self.tell_all();
-            self.cx.agenda.schedule(Task::Linger, self.cx.now + self.cx.config.leave_linger);
+            self.announce_stage();
+            self.cx.timers.schedule(Task::Linger, self.cx.now + self.cx.config.leave_linger);
         }
     }
 
     /// Sends this node's new stage directly to every member, because gossip would take several rounds.
-    fn tell_all(&mut self) {
-        let members: Vec<_> = self.cx.table.living().map(|record| record.id()).collect();
+    fn announce_stage(&mut self) {
+        let members: Vec<_> = self.cx.table.live().map(|record| record.id()).collect();
         for to in members {
             let me = Arc::clone(self.cx.table.me());
             self.cx.send_with(to, Body::Gossip, [me].into());
@@ -174,20 +174,20 @@ impl Membership {
     /// Moves this node to a later stage.
     fn advance(&mut self, stage: Stage) {
         let me = Arc::clone(self.cx.table.me());
-        self.write_me(me.rewritten(stage, me.incarnation()));
-        self.tell(me.id(), Some(me.status()));
+        self.set_own_record(me.rewritten(stage, me.incarnation()));
+        self.emit_status_change(me.id(), Some(me.status()));
     }
 
-    fn write_me(&mut self, me: Record) {
+    fn set_own_record(&mut self, me: Record) {
         self.changed = true;
-        self.cx.news.add(me.id(), false);
-        self.cx.table.write_me(me);
+        self.cx.broadcasts.add(me.id(), false);
+        self.cx.table.set_own_record(me);
     }
 
     pub(super) fn stop(&mut self) {
         self.cx.phase = Phase::Stopped;
-        self.cx.agenda.clear();
-        self.cx.news = News::default();
+        self.cx.timers.clear();
+        self.cx.broadcasts = BroadcastQueue::default();
         self.suspicions.clear();
     }
 }

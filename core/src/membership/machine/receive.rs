@@ -16,16 +16,16 @@ use crate::membership::table::record::{Record, Stage};
 impl Membership {
     pub(super) fn received(&mut self, from: MemberId, message: Message) {
         let Message { updates, digest, body } = message;
-        if !self.listens_to(from, &updates, &body) {
+        if !self.accepts_sender(from, &updates, &body) {
             return;
         }
         self.heard();
-        let mut news = false;
+        let mut has_new = false;
         for record in &updates {
             if record.id() == from {
                 self.check_address(record);
             }
-            news |= self.learn(record, None);
+            has_new |= self.merge_update(record, None);
             if self.cx.phase == Phase::Stopped {
                 return;
             }
@@ -34,7 +34,7 @@ impl Membership {
         let compares =
             matches!(&body, Body::Compare { buckets } if !buckets.is_empty()) || matches!(body, Body::Sync { .. });
         let is_equal = digest == self.cx.table.digest();
-        let differs = !is_equal && !news && !compares;
+        let differs = !is_equal && !has_new && !compares;
         match body {
             Body::Ping { sequence } => {
                 if sequence != ProbeSequence::POLL {
@@ -53,11 +53,11 @@ impl Membership {
             Body::PingRequest { sequence, target, refused } => {
                 let relay = Relay { target, origin: from, sequence };
                 let finding = self.detector.requested(relay, refused, &mut self.cx);
-                self.found(finding);
+                self.apply_finding(finding);
             }
             Body::PingReport { sequence, outcome, .. } => {
                 let finding = self.detector.reported(from, sequence, outcome, &mut self.cx);
-                self.found(finding);
+                self.apply_finding(finding);
             }
             Body::Gossip => {}
             Body::Compare { buckets } if buckets.is_empty() && is_equal => self.partition.confirm(from, &mut self.cx),
@@ -69,15 +69,15 @@ impl Membership {
         }
         if self.cx.phase == Phase::Joining {
             self.joining.heard(from, &self.cx);
-            let progress = self.joining.look(&self.cx);
+            let progress = self.joining.check_joined(&self.cx);
             self.progress(progress);
         } else if differs {
-            self.comparisons.begin(from, &mut self.cx);
+            self.anti_entropy.begin(from, &mut self.cx);
         }
     }
 
     /// Whether the sender is a live member or introduces itself. A dead sender of a ping is notified of its death.
-    fn listens_to(&mut self, from: MemberId, updates: &[Arc<Record>], body: &Body) -> bool {
+    fn accepts_sender(&mut self, from: MemberId, updates: &[Arc<Record>], body: &Body) -> bool {
         let Some(known) = self.cx.table.get(from).cloned() else {
             let introduces = |record: &Arc<Record>| record.id() == from && !record.is_gone();
             let introduced = updates.iter().any(introduces) && !self.cx.table.has_lapsed(from);
@@ -87,7 +87,7 @@ impl Membership {
             return introduced;
         };
         if known.status() == MemberStatus::Dead && matches!(body, Body::Ping { .. }) {
-            self.cx.tell_dead(&known);
+            self.cx.notify_dead(&known);
         }
         from != self.cx.me() && !known.is_gone()
     }
@@ -101,7 +101,7 @@ impl Membership {
     /// which: [`SendFailure::Superseded`].
     pub(super) fn check_address(&mut self, newcomer: &Record) {
         if self.cx.table.get(newcomer.id()).is_none() {
-            for known in self.cx.table.living_at(&newcomer.member().address) {
+            for known in self.cx.table.live_at(&newcomer.member().address) {
                 self.cx.send(known, Body::Ping { sequence: ProbeSequence::POLL });
             }
         }
@@ -110,25 +110,25 @@ impl Membership {
     pub(super) fn send_failed(&mut self, member: MemberId, failure: SendFailure) {
         match failure {
             _ if member == self.cx.me() => {}
-            SendFailure::Unreachable => self.detector.hasten(member),
+            SendFailure::Unreachable => self.detector.prioritize(member),
             SendFailure::Refused => {
                 self.isolation.end(&mut self.suspicions, &mut self.detector, &mut self.cx);
                 let finding = self.detector.refused(member, &mut self.cx);
-                self.found(finding);
+                self.apply_finding(finding);
             }
             SendFailure::Superseded { by } => {
                 let old =
-                    self.cx.table.get_living(member).filter(|old| old.stage() < Stage::Removed && by != self.cx.me());
+                    self.cx.table.get_live(member).filter(|old| old.stage() < Stage::Removed && by != self.cx.me());
                 let Some(address) = old.map(|old| old.member().address.clone()) else { return };
                 let runs_there = |by: &Arc<Record>| !by.is_gone() && by.member().address == address;
                 if by != member && self.cx.table.get(by).is_none_or(runs_there) && !self.cx.table.has_lapsed(by) {
-                    self.found(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
+                    self.apply_finding(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
                     // The new process may be a seed that is searching for its cluster.
-                    join::ask(address, &mut self.cx);
+                    join::request_join(address, &mut self.cx);
                 }
             }
             SendFailure::Blocked => {
-                if self.cx.table.get_living(member).is_some() {
+                if self.cx.table.get_live(member).is_some() {
                     self.declared_dead(member);
                 }
             }

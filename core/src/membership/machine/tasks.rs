@@ -7,36 +7,36 @@ use crate::membership::context::Task;
 use crate::membership::protocol::event::Event;
 
 impl Membership {
-    pub(super) fn timer(&mut self) {
+    pub(super) fn run_due_tasks(&mut self) {
         let cx = &mut self.cx;
-        let late = cx.agenda.lateness(cx.now);
+        let late = cx.timers.lateness(cx.now);
         if late >= cx.config.probe_timeout / 2 {
             let timeouts = late.as_nanos() / cx.config.probe_timeout.as_nanos().max(1);
-            self.detector.worsen(u32::try_from(timeouts).unwrap_or(u32::MAX).saturating_add(1));
+            self.detector.degrade_health(u32::try_from(timeouts).unwrap_or(u32::MAX).saturating_add(1));
         }
         if late >= cx.config.probe_timeout {
             self.postpone(late + self.cx.config.probe_timeout);
         }
-        while let Some(task) = self.cx.agenda.pop_due(self.cx.now) {
+        while let Some(task) = self.cx.timers.pop_due(self.cx.now) {
             match task {
                 Task::ProbeTimeout(sequence) => {
                     let finding = self.detector.ask_helpers(sequence, false, &mut self.cx);
-                    self.found(finding);
+                    self.apply_finding(finding);
                 }
                 Task::ProbeEnd(sequence) => {
                     let finding = self.detector.failed(sequence, &mut self.cx);
-                    self.found(finding);
+                    self.apply_finding(finding);
                 }
                 Task::RelayTimeout(sequence) => self.detector.relay_timed_out(sequence, &mut self.cx),
                 Task::Suspicion(member) => self.suspicion_expired(member),
-                Task::Expire(member) => self.changed |= self.departed.expire(member, &mut self.cx),
+                Task::Expire(member) => self.changed |= self.tombstones.expire(member, &mut self.cx),
                 Task::Probe => {
-                    self.suspicions.review_deaths(&mut self.cx);
+                    self.suspicions.update_breaker(&mut self.cx);
                     self.isolation.listen(&self.detector, &mut self.cx);
                     self.detector.probe_next(&mut self.cx);
                 }
                 Task::Watch => self.watch(),
-                Task::Confirm => self.partition.ask(&mut self.cx),
+                Task::Confirm => self.partition.request_confirmations(&mut self.cx),
                 Task::Lease => {
                     if let Err(fence) = self.lease.due(&self.partition, &mut self.detector, &mut self.cx) {
                         self.fence(fence);
@@ -55,8 +55,8 @@ impl Membership {
                     self.progress(progress);
                 }
                 Task::Contact => {
-                    self.cx.agenda.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
-                    if self.is_one_of_a_few() {
+                    self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+                    if self.volunteers() {
                         self.joining.contact(&mut self.cx);
                     }
                 }
@@ -70,7 +70,7 @@ impl Membership {
 
     /// Extends the timeouts after a local stall, because answers may be waiting unread.
     fn postpone(&mut self, by: Duration) {
-        self.cx.agenda.postpone(by, |task| {
+        self.cx.timers.postpone(by, |task| {
             matches!(task, Task::ProbeTimeout(_) | Task::ProbeEnd(_) | Task::RelayTimeout(_) | Task::Suspicion(_))
                 || matches!(task, Task::JoinDeadline | Task::Form | Task::Expire(_))
         });
@@ -79,14 +79,14 @@ impl Membership {
     }
 
     fn watch(&mut self) {
-        if !self.takes_part() {
+        if !self.may_run_grains() {
             return;
         }
         match self.partition.watch(&self.suspicions, &mut self.cx) {
             Ok(unreachable) => {
                 for member in unreachable {
                     let finding = self.detector.probe_indirectly(member, false, &mut self.cx);
-                    self.found(finding);
+                    self.apply_finding(finding);
                 }
             }
             Err(fence) => self.fence(fence),

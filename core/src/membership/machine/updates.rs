@@ -17,49 +17,49 @@ use crate::membership::table::Merged;
 use crate::membership::table::record::{Record, Stage, Verdict};
 
 impl Membership {
-    /// Merges a record into the table and reacts to the change. Returns whether the record had new information. `found`
-    /// is set if the change comes from this node's own failure detector.
-    pub(super) fn learn(&mut self, record: &Arc<Record>, found: Option<Finding>) -> bool {
+    /// Merges a record into the table and reacts to the change. Returns whether the record had new information.
+    /// `own_finding` is set if the change comes from this node's own failure detector.
+    pub(super) fn merge_update(&mut self, record: &Arc<Record>, own_finding: Option<Finding>) -> bool {
         let id = record.id();
         if id == self.cx.me() {
-            return self.hear_of_me(record);
+            return self.merge_own_record(record);
         }
         let Some(merged) = self.cx.table.merge(record) else { return false };
         let (from, to) = (merged.from, merged.to);
         if let Some(reason) = merged.refused {
             self.cx.out.event(Event::TransitionRefused { member: id, from, to: record.status(), reason });
         }
-        if !merged.news {
+        if !merged.is_new {
             return false;
         }
-        self.pass_on(id, to, found.is_some());
-        let begins = self.judge(id, &merged, found);
+        self.queue_broadcast(id, to, own_finding.is_some());
+        let begins = self.update_suspicion(id, &merged, own_finding);
         let is_up = self.cx.table.get(id).is_some_and(|record| record.is_active());
         self.partition.set_up(id, is_up, &mut self.cx);
-        self.tell(id, from);
+        self.emit_status_change(id, from);
         if to == MemberStatus::Suspect {
-            self.note_accusers(id, found, begins);
+            self.record_accusers(id, own_finding, begins);
         }
         true
     }
 
     /// Gossips a change, immediately if this node detected it.
-    fn pass_on(&mut self, id: MemberId, to: MemberStatus, is_own: bool) {
+    fn queue_broadcast(&mut self, id: MemberId, to: MemberStatus, is_own: bool) {
         // A joining node is not part of any topology yet.
         self.changed |= to != MemberStatus::Joining;
         if self.cx.phase != Phase::Joining {
-            self.cx.news.add(id, to == MemberStatus::Suspect);
+            self.cx.broadcasts.add(id, to == MemberStatus::Suspect);
             if is_own {
-                self.cx.agenda.schedule(Task::Gossip, self.cx.now);
+                self.cx.timers.schedule(Task::Gossip, self.cx.now);
             }
-        } else if self.cx.table.get_living(id).is_some_and(|record| record.stage() >= Stage::Up) {
+        } else if self.cx.table.get_live(id).is_some_and(|record| record.stage() >= Stage::Up) {
             // A joiner need not gossip what the members sent it, but it must reach each of them.
             self.cx.send(id, Body::Ping { sequence: ProbeSequence::POLL });
         }
     }
 
     /// Starts or ends the suspicion of a member whose record has changed. Returns whether a suspicion started.
-    fn judge(&mut self, id: MemberId, merged: &Merged, found: Option<Finding>) -> bool {
+    fn update_suspicion(&mut self, id: MemberId, merged: &Merged, own_finding: Option<Finding>) -> bool {
         let changed = merged.from != Some(merged.to);
         match merged.to {
             MemberStatus::Joining | MemberStatus::Up | MemberStatus::Leaving => self.unsuspect(id),
@@ -74,14 +74,14 @@ impl Membership {
                 self.suspicions.schedule_end(id, &mut self.cx);
                 return begins;
             }
-            MemberStatus::Dead | MemberStatus::Removed if changed => self.bury(id, merged.to, found),
+            MemberStatus::Dead | MemberStatus::Removed if changed => self.handle_departure(id, merged.to, own_finding),
             MemberStatus::Dead | MemberStatus::Removed => {}
         }
         false
     }
 
     /// Applies a result of this node's own failure detector.
-    pub(super) fn found(&mut self, finding: Option<Finding>) {
+    pub(super) fn apply_finding(&mut self, finding: Option<Finding>) {
         let me = self.cx.me();
         let (member, verdict) = match finding {
             None => return,
@@ -89,18 +89,18 @@ impl Membership {
             Some(Finding::Suspect(member, _)) => (member, Verdict::Suspect),
             Some(Finding::Dead(member, _)) => (member, Verdict::Dead),
         };
-        if let Some(record) = self.cx.table.get_living(member) {
+        if let Some(record) = self.cx.table.get_live(member) {
             let claimed = Arc::new(record.claimed(verdict, me));
             self.cx.stats.accusations += u64::from(verdict == Verdict::Suspect);
-            self.learn(&claimed, finding);
+            self.merge_update(&claimed, finding);
         }
     }
 
     /// Records the accusers. A few of the members that learn of a new suspicion also probe the suspect.
-    fn note_accusers(&mut self, id: MemberId, found: Option<Finding>, begins: bool) {
+    fn record_accusers(&mut self, id: MemberId, own_finding: Option<Finding>, begins: bool) {
         let (me, at) = (self.cx.me(), self.cx.now);
         let accusers = self.cx.table.get(id).map_or(Vec::new(), |record| record.accusers().to_vec());
-        let evidence = |by| match found {
+        let evidence = |by| match own_finding {
             Some(Finding::Suspect(_, evidence)) if by == me => evidence,
             _ => Evidence::Reported,
         };
@@ -108,11 +108,11 @@ impl Membership {
             self.suspicions.accused(id, Accusation { by, at, evidence: evidence(by) });
         }
         if let Some(by) = accusers.first().copied().filter(|_| begins) {
-            let by = if found.is_some() { me } else { by };
+            let by = if own_finding.is_some() { me } else { by };
             self.cx.out.event(Event::Suspected { member: id, by, evidence: evidence(by) });
-            self.suspicions.review_deaths(&mut self.cx);
-            if found.is_none() && self.is_one_of_a_few() {
-                self.detector.hasten(id);
+            self.suspicions.update_breaker(&mut self.cx);
+            if own_finding.is_none() && self.volunteers() {
+                self.detector.prioritize(id);
             }
         }
     }
@@ -126,46 +126,46 @@ impl Membership {
 
     /// Declares a suspect dead after its timeout, unless evictions are suspended.
     pub(super) fn suspicion_expired(&mut self, member: MemberId) {
-        self.suspicions.review_deaths(&mut self.cx);
+        self.suspicions.update_breaker(&mut self.cx);
         self.isolation.listen(&self.detector, &mut self.cx);
         // A joining node may have received its table from one side of a partition.
         let may_take_over = self.cx.phase != Phase::Joining && self.partition.may_take_over(&self.suspicions, &self.cx);
-        if may_take_over && !self.suspicions.are_deaths_halted() && !self.isolation.is_isolated() {
-            self.found(Some(Finding::Dead(member, QuarantineReason::SuspicionExpired)));
+        if may_take_over && !self.suspicions.are_evictions_halted() && !self.isolation.is_isolated() {
+            self.apply_finding(Some(Finding::Dead(member, QuarantineReason::SuspicionExpired)));
         } else {
-            self.cx.agenda.schedule(Task::Suspicion(member), self.cx.now + self.cx.config.probe_timeout);
+            self.cx.timers.schedule(Task::Suspicion(member), self.cx.now + self.cx.config.probe_timeout);
         }
     }
 
     /// Stops probing and suspecting a member that is dead or has left, and schedules the expiry of its record.
-    fn bury(&mut self, id: MemberId, status: MemberStatus, found: Option<Finding>) {
+    fn handle_departure(&mut self, id: MemberId, status: MemberStatus, own_finding: Option<Finding>) {
         self.detector.forget(id, &mut self.cx);
         let by = self.cx.table.get(id).and_then(|record| record.accusers().first().copied()).unwrap_or(id);
-        let reason = match found {
+        let reason = match own_finding {
             _ if status == MemberStatus::Removed => None,
             Some(Finding::Dead(_, reason)) => Some(reason),
             _ => Some(QuarantineReason::Declared { by }),
         };
         self.suspicions.end(id, reason.map_or(SuspicionOutcome::Left, SuspicionOutcome::Dead), &mut self.cx);
-        self.departed.add(id, reason, &mut self.cx);
+        self.tombstones.add(id, reason, &mut self.cx);
     }
 
     /// Publishes the first change after a quiet period immediately, because a joiner waits for it, and batches later
     /// ones.
-    pub(super) fn tell_topology(&mut self) {
-        if self.takes_part() && self.cx.agenda.deadline(Task::Topology).is_none() && mem::take(&mut self.changed) {
+    pub(super) fn publish_topology(&mut self) {
+        if self.may_run_grains() && self.cx.timers.deadline(Task::Topology).is_none() && mem::take(&mut self.changed) {
             self.cx.out.event(Event::TopologyChanged);
-            self.cx.agenda.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
+            self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
         }
     }
 
-    pub(super) fn tell(&mut self, id: MemberId, from: Option<MemberStatus>) {
+    pub(super) fn emit_status_change(&mut self, id: MemberId, from: Option<MemberStatus>) {
         let Some(record) = self.cx.table.get(id).cloned().filter(|record| from != Some(record.status())) else {
             return;
         };
         let (member, to, observed_at) = (record.member().clone(), record.status(), self.cx.now);
         self.cx.out.event(Event::StatusChanged { member: member.clone(), from, to, observed_at });
-        if let Some(reason) = self.departed.reason(id) {
+        if let Some(reason) = self.tombstones.reason(id) {
             let until = observed_at + self.cx.config.quarantine_ttl;
             self.cx.out.event(Event::Quarantined(Quarantine { member, reason, until }));
         } else if from == Some(MemberStatus::Suspect) && !record.is_gone() {

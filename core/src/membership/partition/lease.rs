@@ -43,11 +43,11 @@ pub(crate) struct Lease {
     until: Timestamp,
     /// An ack for a ping after this sequence number proves that this node was reachable after this time.
     mark: (ProbeSequence, Timestamp),
-    ended: Option<Ended>,
+    expiry: Option<Expiry>,
 }
 
 #[derive(Debug)]
-struct Ended {
+struct Expiry {
     noticed_at: Timestamp,
     /// The members that have answered since the expiry was noticed.
     answered: BTreeSet<MemberId>,
@@ -55,7 +55,7 @@ struct Ended {
 
 impl Lease {
     /// The number of members to ping when the lease is about to expire.
-    const A_FEW: usize = 3;
+    const RENEWAL_FANOUT: usize = 3;
 
     pub(crate) const fn until(&self) -> Timestamp {
         self.until
@@ -63,11 +63,11 @@ impl Lease {
 
     /// Renews the lease from `since`, a time at which this node was known to be alive.
     fn extend(&mut self, since: Timestamp, detector: &Detector, cx: &mut Context) {
-        let lasts = cx.config.lease(cx.table.size());
-        self.until = since + lasts;
+        let duration = cx.config.lease(cx.table.size());
+        self.until = since + duration;
         self.mark = (detector.last(), cx.now);
-        let half = Timestamp::new(self.until.since_origin().saturating_sub(lasts / 2));
-        cx.agenda.schedule(Task::Lease, half.max(cx.now));
+        let half = Timestamp::new(self.until.since_origin().saturating_sub(duration / 2));
+        cx.timers.schedule(Task::Lease, half.max(cx.now));
     }
 
     /// Starts the lease when this node has joined.
@@ -86,11 +86,11 @@ impl Lease {
         if ping <= self.mark.0 {
             return;
         }
-        if let Some(ended) = &mut self.ended {
-            ended.answered.insert(from);
+        if let Some(expiry) = &mut self.expiry {
+            expiry.answered.insert(from);
         }
         if self.is_heard(partition, cx) {
-            self.ended = None;
+            self.expiry = None;
             self.extend(self.mark.1, detector, cx);
         }
     }
@@ -98,16 +98,16 @@ impl Lease {
     /// Whether an ack renews the lease. It does not on the minority side of a partition, which the majority cannot
     /// hear.
     fn is_heard(&self, partition: &Partition, cx: &Context) -> bool {
-        !partition.is_losing() && self.ended.as_ref().is_none_or(|ended| ended.is_over(partition, cx))
+        !partition.is_minority() && self.expiry.as_ref().is_none_or(|expiry| expiry.is_over(partition, cx))
     }
 
     /// Discards earlier pings after this node has refuted a suspicion. Only acks for later pings show that the
     /// refutation arrived.
     pub(crate) fn suspected(&mut self, detector: &Detector, cx: &mut Context) {
         self.mark = (detector.last(), cx.now);
-        if let Some(ended) = &mut self.ended {
-            ended.answered.clear();
-            cx.agenda.schedule(Task::Lease, cx.now);
+        if let Some(expiry) = &mut self.expiry {
+            expiry.answered.clear();
+            cx.timers.schedule(Task::Lease, cx.now);
         }
     }
 
@@ -118,40 +118,42 @@ impl Lease {
         detector: &mut Detector,
         cx: &mut Context,
     ) -> Result<(), Fence> {
-        if self.ended.is_none() && cx.now >= self.until {
-            self.ended = Some(Ended { noticed_at: cx.now, answered: BTreeSet::new() });
+        if self.expiry.is_none() && cx.now >= self.until {
+            self.expiry = Some(Expiry { noticed_at: cx.now, answered: BTreeSet::new() });
             self.mark = (detector.last(), cx.now);
         }
         let me = cx.me();
-        let asked = match &self.ended {
+        let asked = match &self.expiry {
             None if partition.has_majority(|member| member == me) => {
                 self.extend(cx.now, detector, cx);
                 return Ok(());
             }
-            None => cx.random_members(Self::A_FEW, |_| true),
+            None => cx.random_members(Self::RENEWAL_FANOUT, |_| true),
             Some(_) if self.is_heard(partition, cx) => {
-                self.ended = None;
+                self.expiry = None;
                 self.extend(self.mark.1, detector, cx);
                 return Ok(());
             }
-            Some(ended) if ended.may_be_replaced(cx) && cx.now.since(ended.noticed_at) >= cx.config.alone_after() => {
-                let living = cx.table.living().map(|record| record.id()).collect();
-                return Err(Fence { members: partition.counted(me), unreachable: living, since: ended.noticed_at });
+            Some(expiry)
+                if expiry.may_be_replaced(cx) && cx.now.since(expiry.noticed_at) >= cx.config.alone_after() =>
+            {
+                let live = cx.table.live().map(|record| record.id()).collect();
+                return Err(Fence { members: partition.counted(me), unreachable: live, since: expiry.noticed_at });
             }
-            Some(ended) => {
-                let living = cx.table.living().map(|record| record.id());
-                living.filter(|member| !ended.answered.contains(member)).collect::<Vec<_>>()
+            Some(expiry) => {
+                let live = cx.table.live().map(|record| record.id());
+                live.filter(|member| !expiry.answered.contains(member)).collect::<Vec<_>>()
             }
         };
         for member in asked {
             detector.ping(member, cx);
         }
-        cx.agenda.schedule(Task::Lease, cx.now + cx.config.probe_timeout);
+        cx.timers.schedule(Task::Lease, cx.now + cx.config.probe_timeout);
         Ok(())
     }
 }
 
-impl Ended {
+impl Expiry {
     /// Whether others may have forgotten this node's death, and no known member has answered.
     fn may_be_replaced(&self, cx: &Context) -> bool {
         cx.may_be_forgotten && self.answered.is_empty() && !cx.table.others().is_empty()
@@ -160,7 +162,7 @@ impl Ended {
     /// Whether enough members have answered.
     fn is_over(&self, partition: &Partition, cx: &Context) -> bool {
         let has_answered = |member| member == cx.me() || self.answered.contains(&member);
-        let have_all = cx.table.living().all(|record| has_answered(record.id()));
+        let have_all = cx.table.live().all(|record| has_answered(record.id()));
         let had_time = cx.now.since(self.noticed_at) >= cx.config.probe_timeout;
         (have_all || had_time) && partition.has_majority(has_answered) && !self.may_be_replaced(cx)
     }

@@ -151,8 +151,9 @@ impl fmt::Display for Quarantine {
     }
 }
 
-/// A dead member whose id is blocked.
+/// A blocklist entry: a dead member whose id is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "blocklist")]
 pub struct Quarantine {
     /// The dead member.
     pub member: Member,
@@ -221,7 +222,7 @@ pub enum SeedFailure {
     #[error("cut off from its cluster")]
     CutOff,
     /// The seed cannot reach a majority of its cluster.
-    #[error("deciding about a partition")]
+    #[error("cannot reach a majority of its cluster")]
     Undecided,
     /// The seed rejects this node.
     #[error("refuses: {0}")]
@@ -248,7 +249,7 @@ struct Failures<'a>(&'a [(Address, SeedFailure)]);
 impl fmt::Display for Failures<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
-            return f.write_str("there is none");
+            return f.write_str("the seed list is empty");
         }
         for (index, (address, failure)) in self.0.iter().enumerate() {
             let comma = if index == 0 { "" } else { ", " };

@@ -26,7 +26,7 @@ use crate::membership::table::{BUCKETS, TableDigest};
 use crate::topology::Topology;
 
 /// Limits on a peer's input: far above what a cluster needs, and far below what could do harm.
-const MAX_RECORDS: usize = Config::MOST_MEMBERS;
+const MAX_RECORDS: usize = Config::MAX_MEMBERS;
 const MAX_ADDRESS: usize = 512;
 const MAX_KINDS: usize = Topology::MAX_KINDS;
 const MAX_KIND: usize = 256;
@@ -40,7 +40,7 @@ pub enum WireError {
     #[error(transparent)]
     Id(#[from] InvalidId),
     /// A field is longer than allowed.
-    #[error("{field} has {length} elements, {limit} are allowed")]
+    #[error("{field} has {length} elements; the limit is {limit}")]
     TooLong {
         /// The name of the field.
         field: &'static str,
@@ -50,7 +50,7 @@ pub enum WireError {
         limit: usize,
     },
     /// The address of a member is not `host:port`.
-    #[error("{0} is no host:port")]
+    #[error("{0} is not a host:port address")]
     Address(Address),
     /// A field has an unknown or invalid enum value.
     #[error("{field} is {value}")]

@@ -43,6 +43,7 @@ pub enum Verdict {
 
 /// An assertion about a member: a verdict and its accusers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "assertion")]
 pub struct Claim {
     /// The asserted status.
     pub verdict: Verdict,

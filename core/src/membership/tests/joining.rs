@@ -54,7 +54,7 @@ fn the_first_seed_forms_when_no_other_is_in_a_cluster() {
 }
 
 #[test]
-fn a_restarted_seed_joins_the_members_that_ask_it() {
+fn restarted_seed_joins_the_members_that_contact_it() {
     let mut alone = start(&["host:1"]);
     alone.run_to(999);
     assert!(!alone.has_joined(), "members may ask");
@@ -103,7 +103,7 @@ fn later_seeds_wait_for_each_seed_before_them() {
 }
 
 #[test]
-fn the_newest_list_decides_who_forms() {
+fn latest_seed_list_decides_which_node_forms() {
     let listed = |seeds: &[&str]| Input::Discovered { addresses: seeds.iter().copied().map(Address::from).collect() };
     let mut node = start(&["host:1"]);
     node.input(500, listed(&["host:2", "host:1"]));
@@ -119,7 +119,7 @@ fn the_newest_list_decides_who_forms() {
     node.run_to(6499);
     assert!(node.has_joined());
     node.run_to(9000);
-    assert!(!node.asked().contains(&"host:2"), "it is listed no more");
+    assert!(!node.asked().contains(&"host:2"), "it is no longer listed");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn no_seed_waits_for_one_that_was_cut_off() {
 }
 
 #[test]
-fn seeds_may_be_other_names_of_members() {
+fn seeds_may_be_aliases_of_members() {
     let itself = |address: &str| Input::JoinAnswered { address: address.into(), answer: Err(ContactFailure::Itself) };
     let mut first = start(&["one:1", "two:2"]);
     first.input(1, itself("one:1"));
@@ -199,7 +199,7 @@ fn a_joiner_is_up_when_all_members_have_answered() {
 }
 
 #[test]
-fn seeds_are_asked_again_with_growing_pauses() {
+fn join_is_retried_with_exponential_backoff() {
     let mut node = start(&["host:2"]);
     let mut rounds = vec![0];
     for milliseconds in 1..9000 {
@@ -214,7 +214,7 @@ fn seeds_are_asked_again_with_growing_pauses() {
 }
 
 #[test]
-fn a_start_fails_with_its_reason() {
+fn failed_join_reports_its_reason() {
     let failed = |node: Node| match node.events.last() {
         Some(Event::JoinFailed(error)) => error.to_string(),
         other => panic!("{other:?}"),
@@ -276,7 +276,7 @@ fn a_joiner_waits_while_members_answer() {
 }
 
 #[test]
-fn a_joiner_waits_as_long_as_it_took_before() {
+fn join_timeout_grows_with_slow_progress() {
     let mut node = start(&["host:2"]);
     node.answer(1, "host:2", accepted([up(B), up(C), up(D), up(MemberId::new(9))]));
     for (milliseconds, member) in [(2, B), (9000, C), (18_000, D)] {
@@ -297,11 +297,11 @@ fn a_joiner_waits_for_a_busy_seed() {
         assert!(milliseconds > 60_000 || node.membership.phase() == Phase::Joining, "after {milliseconds} ms");
         node.membership.seed_is_busy(at(milliseconds));
     }
-    assert_eq!(node.membership.phase(), Phase::Stopped, "it may stand still");
+    assert_eq!(node.membership.phase(), Phase::Stopped, "it may be stalled");
 }
 
 #[test]
-fn addresses_without_a_living_member_are_asked() {
+fn addresses_without_a_live_member_are_contacted() {
     let mut node = Node::new().among([up(B), dead(C, B)]);
     let addresses = ["host:1", "host:2", "host:4"].map(Address::from).to_vec();
     node.input(0, Input::Discovered { addresses });
@@ -321,7 +321,7 @@ fn addresses_without_a_living_member_are_asked() {
 
 // proves MG-2.1
 #[test]
-fn an_accepted_joiner_is_told_all_and_pinged() {
+fn accepted_joiner_gets_the_table_and_a_ping() {
     let mut node = Node::new().among([up(B)]);
     let joiner = record(C, 0, Stage::Joining);
     let answer = node.request(10, joiner.clone());
@@ -382,7 +382,7 @@ fn a_new_process_replaces_the_old_one_at_its_address() {
 }
 
 #[test]
-fn the_address_and_the_id_of_this_node_are_taken() {
+fn joiner_with_this_nodes_address_or_id_is_rejected() {
     let mut node = Node::new().among([]);
     let same_address = Record::new(Member::new(B, address(ME), []), Incarnation::default(), Stage::Joining);
     assert!(matches!(node.request(0, same_address), JoinAnswer::Blocked { .. }));
@@ -408,7 +408,7 @@ fn cut_off(was: u128, members: &[u128]) -> JoinAnswer {
 const FIVE: [u128; 5] = [1, 2, 3, 4, 5];
 
 #[test]
-fn a_majority_that_was_cut_off_forms_the_cluster_anew() {
+fn cut_off_majority_forms_a_new_cluster() {
     let mut node = come_back(&FIVE);
     node.answer(4001, "host:2", cut_off(2, &FIVE));
     node.answer(4002, "host:3", cut_off(3, &FIVE));
@@ -426,7 +426,7 @@ fn a_majority_that_was_cut_off_forms_the_cluster_anew() {
 }
 
 #[test]
-fn the_oldest_that_was_cut_off_forms_the_cluster() {
+fn oldest_cut_off_member_forms_the_cluster() {
     let three = [0, 1, 2];
     let mut node = come_back(&three);
     node.answer(8499, "host:2", cut_off(2, &three));
@@ -444,7 +444,7 @@ fn the_oldest_that_was_cut_off_forms_the_cluster() {
 }
 
 #[test]
-fn a_node_that_was_cut_off_goes_on_asking() {
+fn cut_off_node_keeps_trying_to_rejoin() {
     let mut node = come_back(&[1, 2]);
     let (reason, retry_after) = ("dead".into(), Duration::from_secs(7));
     node.answer(2, "host:3", JoinAnswer::Blocked { reason, retry_after });

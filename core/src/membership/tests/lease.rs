@@ -14,7 +14,7 @@ fn lease(node: &Node) -> Timestamp {
 }
 
 #[test]
-fn a_healthy_member_never_comes_near_the_end() {
+fn healthy_member_renews_its_lease_early() {
     for mut node in [among(2..=3), among(2..=4), Node::new().among([up(B), up(C)]), Node::new().among([])] {
         for milliseconds in (10_050..60_000).step_by(50) {
             node.run_with(milliseconds, milliseconds, &[B, C, D]);
@@ -24,7 +24,7 @@ fn a_healthy_member_never_comes_near_the_end() {
 }
 
 #[test]
-fn an_answer_counts_from_before_its_ping() {
+fn ack_renews_the_lease_from_before_its_ping() {
     let mut node = among(2..=3);
     let before = lease(&node);
     node.run_to(11_100);
@@ -39,7 +39,7 @@ fn an_answer_counts_from_before_its_ping() {
 }
 
 #[test]
-fn after_the_end_enough_members_must_answer() {
+fn expired_lease_needs_acks_from_a_majority() {
     let mut node = among(2..=5);
     node.timer = node.timer.map(|(_, epoch)| (at(60_000), epoch));
     node.run_to(60_000);
@@ -67,7 +67,7 @@ fn after_the_end_enough_members_must_answer() {
 }
 
 #[test]
-fn a_node_that_needs_no_majority_goes_on_alone() {
+fn node_that_is_its_own_majority_renews_alone() {
     let mut older = among(2..=2);
     older.run_with(10_050, 30_000, &[]);
     assert!(lease(&older) > at(30_000));

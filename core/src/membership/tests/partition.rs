@@ -35,7 +35,7 @@ fn the_minority_stops_before_the_majority_takes_over() {
 }
 
 #[test]
-fn of_two_halves_the_older_goes_on() {
+fn half_with_the_oldest_member_wins_a_tie() {
     let mut older = settled(2);
     older.run_with(50, 30_000, &[]);
     assert_eq!(older.membership.active(), [member(ME)]);
@@ -58,7 +58,7 @@ fn a_node_without_the_majority_admits_no_member() {
 }
 
 #[test]
-fn newcomers_make_no_majority() {
+fn unsettled_members_cannot_create_a_majority() {
     let mut node = settled(4);
     for id in ids(10..=13) {
         node.gossip(10, id, vec![up(id)]);
@@ -104,7 +104,7 @@ fn newcomers_settle_when_all_have_confirmed() {
 }
 
 #[test]
-fn a_confirmed_membership_counts_until_a_later_one_settles() {
+fn confirmed_view_counts_until_a_later_one_settles() {
     let (oldest, newcomers) = (MemberId::new(0), ids(5..=7));
     let goes_on = |confirms: bool| {
         let mut node = Node::with(Config::lan()).among([]);
@@ -124,10 +124,10 @@ fn a_confirmed_membership_counts_until_a_later_one_settles() {
 }
 
 #[test]
-fn members_that_end_are_no_reason_to_go_on() {
+fn deaths_do_not_turn_a_minority_into_a_majority() {
     let mut node = settled(5);
     node.run_with(50, 4000, &[]);
-    assert!(node.membership.partition.is_losing());
+    assert!(node.membership.partition.is_minority());
     for id in ids(2..=5) {
         node.fail(4000, id, SendFailure::Superseded { by: MemberId::new(99) });
     }
@@ -136,7 +136,7 @@ fn members_that_end_are_no_reason_to_go_on() {
 }
 
 #[test]
-fn a_member_that_others_reach_is_not_lost() {
+fn indirectly_reachable_member_counts_as_reachable() {
     let mut node = settled(3);
     // B does not answer this node, but C reaches it.
     for milliseconds in (50..30_000).step_by(50) {
@@ -156,7 +156,7 @@ fn a_member_that_others_reach_is_not_lost() {
 }
 
 #[test]
-fn large_clusters_are_polled_in_turn() {
+fn large_clusters_are_polled_round_robin() {
     let mut node = settled(200);
     node.gossip(100, B, vec![suspect(C, B)]);
     let mut polled = alloc::collections::BTreeSet::new();

@@ -5,7 +5,7 @@ use super::*;
 impl Node {
     /// Prioritizes a probe of this member, and runs until it is sent.
     fn probe(&mut self, member: MemberId) -> (u64, ProbeSequence) {
-        self.membership.detector.hasten(member);
+        self.membership.detector.prioritize(member);
         for milliseconds in (0..5000).step_by(100) {
             self.run_to(milliseconds);
             for (to, body) in self.bodies() {
@@ -71,7 +71,7 @@ fn a_failed_probe_leads_to_suspicion_then_to_death() {
 }
 
 #[test]
-fn a_suspect_is_told_first() {
+fn suspect_is_notified_first() {
     let mut node = Node::new().among([up(B), suspect(B, C)]);
     node.run_to(1000);
     let (_, ping) = node.sent().into_iter().find(|(to, _)| *to == B).unwrap();
@@ -80,7 +80,7 @@ fn a_suspect_is_told_first() {
 
 // SWIM section 3.1
 #[test]
-fn helpers_are_asked_before_a_member_is_suspected() {
+fn indirect_probe_precedes_suspicion() {
     for (outcome, status) in [(PingOutcome::Reached, MemberStatus::Up), (PingOutcome::Silent, MemberStatus::Suspect)] {
         let mut node = Node::new().among([up(B), up(C), up(D)]);
         let (began, sequence) = node.probe(B);
@@ -105,7 +105,7 @@ fn a_late_answer_counts() {
 }
 
 #[test]
-fn a_helper_reports_what_became_of_its_ping() {
+fn helper_reports_the_outcome_of_its_ping() {
     let mut node = Node::new().among([up(B), up(C)]);
     node.ask(100, B, C, false);
     let [(C, Body::Ping { sequence })] = node.bodies()[..] else { panic!("{:?}", node.effects) };
@@ -119,7 +119,7 @@ fn a_helper_reports_what_became_of_its_ping() {
 }
 
 #[test]
-fn unreachable_members_do_not_keep_others_from_being_probed() {
+fn unreachable_members_do_not_starve_other_probes() {
     let mut node = Node::new().among([up(B), up(C)]);
     let mut probed = vec![];
     for interval in 1..=8 {
@@ -140,7 +140,7 @@ fn confirmations_shorten_a_suspicion() {
         let accused =
             others[1..=accusers].iter().fold(up(others[0]), |record, by| record.claimed(Verdict::Suspect, *by));
         node.gossip(0, others[8], vec![accused]);
-        node.membership.cx.agenda.cancel(Task::Probe);
+        node.membership.cx.timers.cancel(Task::Probe);
         (1..30_u64).find(|second| {
             node.gossip(second * 1000 - 1, others[8], vec![]);
             node.run_to(second * 1000);
@@ -165,7 +165,7 @@ fn a_node_that_must_refute_probes_more_slowly() {
 
 // consul #5567
 #[test]
-fn after_a_stall_others_get_the_time_that_was_missed() {
+fn local_stall_extends_the_timeouts() {
     let mut node = Node::new().among([up(B), up(C), suspect(C, B)]);
     let (_, epoch) = node.timer.unwrap();
     node.input(9000, Input::Timer(epoch));
@@ -183,13 +183,13 @@ fn a_storm_of_suspicions_halts_evictions() {
     node.gossip(1000, others[8], others[..4].iter().map(|victim| accused(*victim)).collect());
     assert!(node.events.contains(&Event::EvictionsHalted { suspects: 4 }), "{:?}", node.events);
     node.run_with(1050, 8900, &others[4..]);
-    assert_eq!(node.membership.quarantined(), [], "though their time was over at 5 s");
+    assert_eq!(node.membership.quarantined(), [], "although their suspicions expired at 5 s");
     node.run_with(8950, 10_000, &others[4..]);
     assert_eq!(node.membership.quarantined().len(), 4);
 }
 
 #[test]
-fn a_node_that_hears_no_member_declares_none_dead() {
+fn isolated_node_evicts_no_member() {
     let mut node = Node::new().among([up(B), up(C), up(D)]);
     node.run_to(60_000);
     assert!(node.events.contains(&Event::Isolated));
@@ -197,7 +197,7 @@ fn a_node_that_hears_no_member_declares_none_dead() {
     node.gossip(60_500, C, vec![record(C, 2, Stage::Up)]);
     assert!(node.events.contains(&Event::IsolationEnded));
     node.run_to(64_400);
-    assert_eq!(node.status(B), Some(MemberStatus::Suspect), "it has its whole time again");
+    assert_eq!(node.status(B), Some(MemberStatus::Suspect), "its timeout has restarted");
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn a_suspicion_can_be_explained() {
 // Refused connections
 
 #[test]
-fn refusals_of_two_members_are_a_death() {
+fn refusals_seen_by_two_members_evict() {
     let mut node = Node::new().among([up(B), up(C), up(D)]);
     node.fail(10, B, SendFailure::Refused);
     assert_eq!(node.status(B), Some(MemberStatus::Suspect));
@@ -244,7 +244,7 @@ fn refusals_of_two_members_are_a_death() {
 }
 
 #[test]
-fn one_refusal_is_a_death_only_among_two() {
+fn one_refusal_evicts_only_in_a_cluster_of_two() {
     let mut node = Node::new().among([up(B), up(C), up(D)]);
     for milliseconds in [100, 200, 300] {
         node.fail(milliseconds, B, SendFailure::Refused);

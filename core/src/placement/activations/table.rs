@@ -18,7 +18,7 @@ use crate::placement::rendezvous::{Losses, Rendezvous};
 /// | `Active` | `Draining`, gone |
 /// | `Draining` | gone; a new `Activating` takes the slot if requests are waiting |
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum SlotState {
     Activating,
     Active,
     Draining {
@@ -34,7 +34,7 @@ pub(super) struct Slot {
     pub(super) identity: Arc<ClusterIdentity>,
     epoch: ActivationEpoch,
     pub(super) kind: u32,
-    pub(super) state: State,
+    pub(super) state: SlotState,
 }
 
 impl Slot {
@@ -43,12 +43,12 @@ impl Slot {
     }
 
     pub(super) const fn has_started(&self) -> bool {
-        matches!(self.state, State::Active | State::Draining { started: true })
+        matches!(self.state, SlotState::Active | SlotState::Draining { started: true })
     }
 }
 
 #[derive(Debug)]
-struct Kind {
+struct KindCount {
     name: KindName,
     started: usize,
 }
@@ -58,18 +58,18 @@ struct Kind {
 /// The first table maps activations to slots; the second maps identity hashes to activations. The hash is salted with
 /// this member's id, so that names cannot be chosen to collide.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct SlotTable {
     me: MemberId,
     slots: HashTable<Slot>,
     identities: HashTable<(u64, ActivationId)>,
-    kinds: Vec<Kind>,
+    kinds: Vec<KindCount>,
 }
 
-fn place(activation: ActivationId) -> u64 {
+fn slot_hash(activation: ActivationId) -> u64 {
     FnvBuildHasher::default().hash_one(activation)
 }
 
-impl Table {
+impl SlotTable {
     pub(super) const fn new(me: MemberId) -> Self {
         Self { me, slots: HashTable::new(), identities: HashTable::new(), kinds: Vec::new() }
     }
@@ -92,11 +92,11 @@ impl Table {
     }
 
     pub(super) fn of_activation(&self, activation: ActivationId) -> Option<&Slot> {
-        self.slots.find(place(activation), |slot| slot.activation == activation)
+        self.slots.find(slot_hash(activation), |slot| slot.activation == activation)
     }
 
     pub(super) fn of_activation_mut(&mut self, activation: ActivationId) -> Option<&mut Slot> {
-        self.slots.find_mut(place(activation), |slot| slot.activation == activation)
+        self.slots.find_mut(slot_hash(activation), |slot| slot.activation == activation)
     }
 
     pub(super) fn of_identity(&self, identity: &ClusterIdentity) -> Option<&Slot> {
@@ -120,10 +120,10 @@ impl Table {
         epoch: ActivationEpoch,
     ) -> &Slot {
         let kind = self.kind(&identity.kind);
-        let place_of_identity = self.hash(&identity);
-        self.identities.insert_unique(place_of_identity, (place_of_identity, activation), |(hash, _)| *hash);
-        let slot = Slot { hash, activation, identity, epoch, kind, state: State::Activating };
-        self.slots.insert_unique(place(activation), slot, |slot| place(slot.activation)).into_mut()
+        let identity_hash = self.hash(&identity);
+        self.identities.insert_unique(identity_hash, (identity_hash, activation), |(hash, _)| *hash);
+        let slot = Slot { hash, activation, identity, epoch, kind, state: SlotState::Activating };
+        self.slots.insert_unique(slot_hash(activation), slot, |slot| slot_hash(slot.activation)).into_mut()
     }
 
     /// Counts an activation of this kind as started until it is removed.
@@ -134,7 +134,7 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, activation: ActivationId) -> Option<Slot> {
-        let entry = self.slots.find_entry(place(activation), |slot| slot.activation == activation).ok()?;
+        let entry = self.slots.find_entry(slot_hash(activation), |slot| slot.activation == activation).ok()?;
         let (slot, _) = entry.remove();
         if let Ok(entry) = self.identities.find_entry(self.hash(&slot.identity), |(_, other)| *other == activation) {
             entry.remove();
@@ -160,7 +160,7 @@ impl Table {
     fn kind(&mut self, name: &str) -> u32 {
         // A node hosts only a few kinds, so a linear search is cheaper than hashing.
         let position = self.kinds.iter().position(|kind| kind.name.as_str() == name).unwrap_or_else(|| {
-            self.kinds.push(Kind { name: name.into(), started: 0 });
+            self.kinds.push(KindCount { name: name.into(), started: 0 });
             self.kinds.len() - 1
         });
         u32::try_from(position).unwrap_or(u32::MAX)

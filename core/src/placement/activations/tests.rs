@@ -25,7 +25,7 @@ fn activation(id: u64) -> ActivationId {
     ActivationId::try_from(id).unwrap()
 }
 
-/// While the clock of a [`Node`] does not advance, the epochs equal the ids.
+/// While the clock of a [`DirectoryNode`] does not advance, the epochs equal the ids.
 fn location(id: u64) -> Location {
     Location { member: ME, activation: activation(id), epoch: ActivationEpoch::new(id) }
 }
@@ -45,13 +45,13 @@ fn owned_by(owner: u128, ids: impl IntoIterator<Item = u128>) -> Arc<ClusterIden
     identities.find(|identity| rendezvous.owner(identity).unwrap().id == MemberId::new(owner)).unwrap()
 }
 
-struct Node {
+struct DirectoryNode {
     activations: Activations,
     now: Timestamp,
     events: Vec<Event>,
 }
 
-impl Node {
+impl DirectoryNode {
     fn new() -> Self {
         let activations = Activations::new(CONFIG, ME, Duration::from_micros(1));
         Self { activations, now: Timestamp::ZERO, events: vec![] }
@@ -137,7 +137,7 @@ fn announce(id: u64, identity: &Arc<ClusterIdentity>, reason: DeactivationReason
 // proves VA-1.2, VA-1.3, VA-2.1
 #[test]
 fn concurrent_requests_share_one_activation() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     assert_eq!(node.asked(1, &alice()), [spawn(1, &alice())]);
     assert_eq!(node.asked(2, &alice()), []);
     assert_eq!(node.activated(1), [found(1, 1), found(2, 1)]);
@@ -146,7 +146,7 @@ fn concurrent_requests_share_one_activation() {
 
 #[test]
 fn early_requests_do_not_wait() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     let early = |id| Input::RequestedEarly(RequestId::new(id), alice());
     assert_eq!(node.does(early(1)), [spawn(1, &alice()), found(1, 1)]);
     assert_eq!(node.does(early(2)), [found(2, 1)]);
@@ -157,8 +157,8 @@ fn early_requests_do_not_wait() {
 }
 
 #[test]
-fn early_requests_do_not_pass_waiting_ones() {
-    let mut node = Node::alone();
+fn early_requests_do_not_overtake_waiting_ones() {
+    let mut node = DirectoryNode::alone();
     assert_eq!(node.asked(1, &alice()), [spawn(1, &alice())]);
     assert_eq!(node.does(Input::RequestedEarly(RequestId::new(2), alice())), []);
     assert_eq!(node.activated(1), [found(1, 1), found(2, 1)]);
@@ -166,7 +166,7 @@ fn early_requests_do_not_pass_waiting_ones() {
 
 #[test]
 fn failed_activation_answers_all_waiters() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.asked(1, &alice());
     node.asked(2, &alice());
     let failure = || Unresolved::ActivationFailed("no disk".into());
@@ -174,15 +174,15 @@ fn failed_activation_answers_all_waiters() {
     assert_eq!(node.does(failed), [refused(1, failure()), refused(2, failure())]);
     assert_eq!(node.events, [Event::NotStarted(activation(1), alice(), failure())]);
     assert_eq!(node.asked(3, &alice()), [spawn(2, &alice())]);
-    let failure = Unresolved::ActivationFailed("it ended before it was active: panicked".into());
+    let failure = Unresolved::ActivationFailed("it stopped before it was active: panicked".into());
     assert_eq!(node.ended(2, DeactivationReason::Panicked), [refused(3, failure)]);
     assert!(node.activations.is_empty());
 }
 
 // proves VA-2.3, VA-4.1
 #[test]
-fn ended_grain_is_announced() {
-    let mut node = Node::alone();
+fn deactivation_is_announced() {
+    let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     let reason = DeactivationReason::Panicked;
     assert_eq!(node.ended(1, reason), [announce(1, &alice(), reason)]);
@@ -192,8 +192,8 @@ fn ended_grain_is_announced() {
 }
 
 #[test]
-fn request_behind_a_draining_grain_gets_the_next() {
-    let mut node = Node::alone();
+fn request_during_a_drain_gets_the_next_activation() {
+    let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     assert_eq!(node.idle(1), [drain(1, DeactivationReason::Idle)]);
     assert_eq!(node.topology(2, [1]), []);
@@ -207,7 +207,7 @@ fn request_behind_a_draining_grain_gets_the_next() {
 // proves VA-2.2
 #[test]
 fn identities_of_others_are_refused() {
-    let mut node = Node::new();
+    let mut node = DirectoryNode::new();
     assert_eq!(node.asked(1, &alice()), [refused(1, Unresolved::NotStarted)]);
     node.topology(1, [1, 2]);
     assert_eq!(node.asked(2, &owned_by(2, [1, 2])), [refused(2, Unresolved::NotOwner)]);
@@ -219,7 +219,7 @@ fn identities_of_others_are_refused() {
 // proves VA-2.4
 #[test]
 fn topology_change_drains_only_what_moved() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     let (moves, stays) = (owned_by(2, [1, 2]), owned_by(1, [1, 2]));
     node.runs(1, &moves);
     node.runs(2, &stays);
@@ -235,7 +235,7 @@ fn topology_change_drains_only_what_moved() {
 
 #[test]
 fn waiters_learn_the_new_owner() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     let (activating, draining) = (owned_by(2, [1, 2, 3]), owned_by(3, [1, 2, 3]));
     node.asked(1, &activating);
     node.runs(2, &draining);
@@ -251,8 +251,8 @@ fn waiters_learn_the_new_owner() {
 }
 
 #[test]
-fn an_end_may_overtake_the_confirmation() {
-    let (mut node, moved, other) = (Node::alone(), owned_by(2, [1, 2]), MemberId::new(2));
+fn deactivation_may_arrive_before_the_confirmation() {
+    let (mut node, moved, other) = (DirectoryNode::alone(), owned_by(2, [1, 2]), MemberId::new(2));
     node.topology(2, [1, 2]);
     let leaving = Topology::new(TopologyVersion::new(3), vec![member(1)], vec![]).with_leaving(vec![member(2)]);
     let topology = leaving.handover_hash();
@@ -273,7 +273,7 @@ fn an_end_may_overtake_the_confirmation() {
 // proves VA-1.4 as far as it owns nothing: a blocked member is in no topology
 #[test]
 fn member_outside_the_topology_owns_nothing() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     assert_eq!(node.topology(2, [2]), [drain(1, DeactivationReason::OwnershipMoved)]);
     assert_eq!(node.asked(2, &alice()), [refused(2, Unresolved::NotOwner)]);
@@ -281,7 +281,7 @@ fn member_outside_the_topology_owns_nothing() {
 
 #[test]
 fn stale_topologies_and_unknown_activations_are_ignored() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.topology(5, [1]);
     node.runs(1, &alice());
     assert_eq!(node.topology(4, [2]), []);
@@ -297,7 +297,7 @@ fn stale_topologies_and_unknown_activations_are_ignored() {
 
 #[test]
 fn waiters_and_activations_are_bounded() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.activations.config = Config { max_waiters: 1, max_activations: 1, ..CONFIG };
     assert_eq!(node.asked(1, &alice()), [spawn(1, &alice())]);
     assert_eq!(node.asked(2, &alice()), [refused(2, Unresolved::Overloaded)]);
@@ -308,7 +308,7 @@ fn waiters_and_activations_are_bounded() {
 // proves VA-3.3
 #[test]
 fn withdrawn_request_is_not_answered() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.asked(1, &alice());
     node.asked(2, &alice());
     assert_eq!(node.does(Input::Withdrawn(RequestId::new(1), alice())), []);
@@ -322,7 +322,7 @@ fn withdrawn_request_is_not_answered() {
 
 #[test]
 fn slow_drain_is_stopped() {
-    let mut node = Node::alone();
+    let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     let timer = SetTimer { after: Duration::from_millis(500), epoch: TimerEpoch::new(1) };
     let idle = DeactivationReason::Idle;
@@ -337,8 +337,8 @@ fn slow_drain_is_stopped() {
 }
 
 /// A node with one active grain, one that drains with a request behind it, and one that activates.
-fn busy() -> Node {
-    let mut node = Node::alone();
+fn busy() -> DirectoryNode {
+    let mut node = DirectoryNode::alone();
     node.runs(1, &alice());
     node.runs(2, &identity("bob"));
     node.asked(3, &identity("carol"));
@@ -369,8 +369,8 @@ fn shutdown_drains_everything() {
 
 // proves VA-2.5
 #[test]
-fn shutdown_cuts_off_at_its_deadline_alone() {
-    let mut node = Node::alone();
+fn shutdown_grace_replaces_the_drain_timeout() {
+    let mut node = DirectoryNode::alone();
     let [leaves, stays] = [2, 1].map(|number| owned_by(number, [1, 2]));
     node.runs(1, &leaves);
     node.runs(2, &stays);
@@ -412,7 +412,7 @@ fn halt_stops_everything() {
 
 #[test]
 fn empty_node_is_drained_at_once() {
-    for mut node in [Node::new(), Node::alone()] {
+    for mut node in [DirectoryNode::new(), DirectoryNode::alone()] {
         assert_eq!(node.all(Input::ShutDown(Duration::from_secs(1))), []);
         assert_eq!(node.events, [Event::Drained(0)]);
     }
@@ -420,9 +420,9 @@ fn empty_node_is_drained_at_once() {
 
 // proves VA-4.3
 #[test]
-fn count_of_a_kind_is_its_started_grains() {
-    let mut node = Node::alone();
-    let count = |node: &Node| node.activations.started().map(|(_, count)| count).sum::<usize>();
+fn only_started_grains_are_counted_per_kind() {
+    let mut node = DirectoryNode::alone();
+    let count = |node: &DirectoryNode| node.activations.started().map(|(_, count)| count).sum::<usize>();
     node.asked(1, &alice());
     assert_eq!(count(&node), 0);
     node.activated(1);
@@ -440,7 +440,7 @@ fn slot_size_is_as_documented() {
 
 /// An input, or the passing of time. Numbers select among the existing items.
 #[derive(Debug, Clone)]
-enum Step {
+enum DirectoryStep {
     Topology(u8),
     Request(u8, bool),
     Withdraw(u8),
@@ -452,27 +452,27 @@ enum Step {
     Junk(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = DirectoryStep> {
     prop_oneof![
-        2 => (0_u8..16).prop_map(Step::Topology),
-        8 => (0_u8..6, any::<bool>()).prop_map(|(name, early)| Step::Request(name, early)),
-        1 => any::<u8>().prop_map(Step::Withdraw),
-        4 => any::<u8>().prop_map(Step::Activated),
-        1 => any::<u8>().prop_map(Step::Failed),
-        3 => any::<u8>().prop_map(Step::Ended),
-        2 => any::<u8>().prop_map(Step::Deactivate),
-        1 => (0_u16..700).prop_map(Step::Later),
-        1 => any::<u64>().prop_map(Step::Junk),
+        2 => (0_u8..16).prop_map(DirectoryStep::Topology),
+        8 => (0_u8..6, any::<bool>()).prop_map(|(name, early)| DirectoryStep::Request(name, early)),
+        1 => any::<u8>().prop_map(DirectoryStep::Withdraw),
+        4 => any::<u8>().prop_map(DirectoryStep::Activated),
+        1 => any::<u8>().prop_map(DirectoryStep::Failed),
+        3 => any::<u8>().prop_map(DirectoryStep::Ended),
+        2 => any::<u8>().prop_map(DirectoryStep::Deactivate),
+        1 => (0_u16..700).prop_map(DirectoryStep::Later),
+        1 => any::<u64>().prop_map(DirectoryStep::Junk),
     ]
 }
 
 #[test]
-fn only_a_newcomer_asks_the_others() {
-    let asks = |node: &mut Node| {
+fn only_a_new_member_requests_confirmations() {
+    let asks = |node: &mut DirectoryNode| {
         let effects = node.all(Input::TopologyChanged(rendezvous(2, 1..=100)));
         effects.into_iter().filter(|effect| matches!(effect, Effect::AskConfirmation(_))).count()
     };
-    assert_eq!((asks(&mut Node::alone()), asks(&mut Node::new())), (0, 99));
+    assert_eq!((asks(&mut DirectoryNode::alone()), asks(&mut DirectoryNode::new())), (0, 99));
 }
 
 /// The running grains and the pending requests.
@@ -500,7 +500,7 @@ impl World {
                 Effect::AskConfirmation(member) => asked.push(member),
                 Effect::Confirm(..) => panic!("no member has asked"),
                 Effect::Spawn(Location { activation, .. }, identity) => {
-                    assert!(self.grains.values().all(|(alive, _)| *alive != identity), "{identity} lives already");
+                    assert!(self.grains.values().all(|(alive, _)| *alive != identity), "{identity} is already active");
                     assert!(self.grains.insert(activation, (identity, false)).is_none(), "{activation} is used twice");
                 }
                 Effect::Answer(request, answer) => {
@@ -511,7 +511,7 @@ impl World {
                     }
                 }
                 Effect::Drain(activation, _) | Effect::Stop(activation) => {
-                    assert!(self.grains.contains_key(&activation), "told to end {activation}, which is gone");
+                    assert!(self.grains.contains_key(&activation), "asked to stop {activation}, which is gone");
                 }
                 Effect::Announce(location, ..) => assert!(self.started.contains(&location.activation)),
                 Effect::SetTimer(timer) => self.timer = Some((self.now + timer.after, timer.epoch)),
@@ -552,7 +552,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
     #[test]
-    fn one_activation_and_one_answer_for_each(
+    fn one_activation_per_identity_and_answer_per_request(
         steps in proptest::collection::vec(step(), 1..120), halts_before in 1_u64..240, patient in any::<bool>(),
     ) {
         let config = Config { max_waiters: 3, max_activations: 5, ..CONFIG };
@@ -564,51 +564,51 @@ proptest! {
                 prop_assert!(world.requests.is_empty(), "{:?} wait for what never comes", world.requests);
             }
             let input = match step {
-                Step::Topology(members) => {
+                DirectoryStep::Topology(members) => {
                     let ids = (0..4_u128).filter(|bit| members >> bit & 1 == 1).map(|bit| bit + 1);
                     Input::TopologyChanged(rendezvous(version, ids))
                 }
-                Step::Request(name, early) => {
+                DirectoryStep::Request(name, early) => {
                     drawn += 1;
                     let (request, identity) = (RequestId::new(drawn), identity(name));
                     world.requests.insert(request, (Arc::clone(&identity), early));
                     if early { Input::RequestedEarly(request, identity) } else { Input::Requested(request, identity) }
                 }
-                Step::Withdraw(choice) => {
+                DirectoryStep::Withdraw(choice) => {
                     let waiting = world.requests.len().max(1);
                     let chosen = world.requests.keys().nth(usize::from(choice) % waiting).copied();
                     let Some(request) = chosen else { continue };
                     let (identity, _) = world.requests.remove(&request).unwrap();
                     Input::Withdrawn(request, identity)
                 }
-                Step::Activated(choice) => {
+                DirectoryStep::Activated(choice) => {
                     let Some(activation) = world.grain(choice) else { continue };
                     if let Some(grain) = world.grains.get_mut(&activation) {
                         grain.1 = true;
                     }
                     Input::Activated(activation)
                 }
-                Step::Failed(choice) => {
+                DirectoryStep::Failed(choice) => {
                     let Some(activation) = world.grain(choice) else { continue };
                     // A cell reports this only of a grain that has not activated.
                     if world.grains.get(&activation).is_none_or(|grain| grain.1) { continue }
                     world.grains.remove(&activation);
                     Input::ActivationFailed(activation, Unresolved::ActivationFailed("?".into()))
                 }
-                Step::Ended(choice) => {
+                DirectoryStep::Ended(choice) => {
                     let Some(activation) = world.grain(choice) else { continue };
                     world.grains.remove(&activation);
                     Input::Ended(activation, DeactivationReason::Stopped)
                 }
-                Step::Deactivate(choice) => {
+                DirectoryStep::Deactivate(choice) => {
                     let Some(activation) = world.grain(choice) else { continue };
                     Input::Deactivate(activation, DeactivationReason::Idle)
                 }
-                Step::Later(milliseconds) => {
+                DirectoryStep::Later(milliseconds) => {
                     world.later(&mut activations, Duration::from_millis(milliseconds.into()));
                     continue;
                 }
-                Step::Junk(id) => match ActivationId::try_from(id | 1 << 40) {
+                DirectoryStep::Junk(id) => match ActivationId::try_from(id | 1 << 40) {
                     Ok(activation) if id % 2 == 0 => Input::Ended(activation, DeactivationReason::Panicked),
                     Ok(activation) => Input::Activated(activation),
                     Err(_) => continue,

@@ -178,7 +178,7 @@ fn cluster() -> impl Strategy<Value = Vec<Member>> {
 proptest! {
     // proves VA-1.1
     #[test]
-    fn owner_is_that_of_the_definition(cluster in cluster(), keys in any::<[u16; 8]>()) {
+    fn owner_matches_the_reference_implementation(cluster in cluster(), keys in any::<[u16; 8]>()) {
         let mut reversed = cluster.clone();
         reversed.reverse();
         let (one, other) = (rendezvous(cluster), rendezvous(reversed));

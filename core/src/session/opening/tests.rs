@@ -15,7 +15,7 @@ fn side(is_initiator: bool, has: &str) -> Opening {
     };
     if has.contains('4') {
         side.encrypts = false;
-        side.handshake.speak(4..=4);
+        side.handshake.set_versions(4..=4);
     }
     side
 }
@@ -62,7 +62,7 @@ fn one_shared_secret_or_certificate_is_enough() {
 }
 
 #[test]
-fn a_stranger_gets_no_proof() {
+fn unauthenticated_peer_gets_no_proof() {
     for stranger in ["b", "", "b4"] {
         let refusal = run([stranger, "a!"], [0, 0], |sender, frame| match frame {
             MessageType::ConnectChallenge(challenge) => assert!(challenge.proof.is_empty()),
@@ -74,7 +74,7 @@ fn a_stranger_gets_no_proof() {
 }
 
 #[test]
-fn two_sessions_or_altered_frames_fit_no_proof() {
+fn relayed_or_altered_frames_fail_verification() {
     let changes: [fn(&mut ConnectRequest); 3] =
         [|request| request.max_version = 4, |request| request.lane = 1, |request| request.address = "eve:1".into()];
     for has in ["a", "+"] {
@@ -91,7 +91,7 @@ fn two_sessions_or_altered_frames_fit_no_proof() {
 }
 
 #[test]
-fn an_acceptor_without_proof_is_not_believed() {
+fn acceptor_without_a_proof_is_rejected() {
     let blocked = Refusal::new(RefusalKind::Blocked, "").into();
     for answer in [blocked, Default::default()].map(MessageType::ConnectResponse) {
         let ended = run(["a"; 2], [0, 0], |sender, frame| {
@@ -109,7 +109,8 @@ fn proofs_of_protocol_5_never_change() {
     let mut proofs = Vec::new();
     let version = run(["ab", "b"], [7, 7], |_, frame| {
         if let MessageType::ConnectProof(frame) = frame {
-            proofs.extend(frame.proof.chunks(PROOF).map(|proof| u32::from_be_bytes(*proof.first_chunk().unwrap())));
+            proofs
+                .extend(frame.proof.chunks(PROOF_BYTES).map(|proof| u32::from_be_bytes(*proof.first_chunk().unwrap())));
         }
     });
     assert_eq!((version, &proofs[..]), (Ok(5), &[0x4417fc29, 0x71ab769f, 0x359002aa, 0x7af63d91, 0x090fc0ef][..]));

@@ -11,27 +11,27 @@ use crate::transaction::changes::{Entry, Stored};
 use crate::transaction::commit::{RowChange, Rows, Write};
 use crate::transaction::interface::{CommitError, Effect, Event, Load, Scan};
 use crate::transaction::outcome::{CallEvent, Verdict};
-use crate::transaction::pipeline::{Batch, Kind, Phase};
+use crate::transaction::pipeline::{Batch, BatchKind, BatchPhase};
 use crate::transaction::{deletion, keys, schedule};
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     /// Reads what the first batch replaces, or else commits it.
     pub(super) fn prepare(&mut self, out: &mut Out<C, S, E>) {
-        self.pipeline.phase = Phase::Idle;
+        self.pipeline.phase = BatchPhase::Idle;
         self.discard_batches(out);
         let Some(batch) = self.pipeline.first() else { return };
         let unknown = batch.changes.schedule.iter().filter(|(_, change)| change.stored == Stored::Unknown);
         let scheduled: Vec<_> = unknown.map(|(key, _)| keys::with_marker(key)).collect();
         let (effect, phase) = match &batch.deletion {
             Some(deletion) if !deletion.ranges.is_empty() => {
-                (Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE), Phase::Preparing)
+                (Effect::Scan(Scan::Commit, deletion.ranges.clone(), deletion::PAGE), BatchPhase::Preparing)
             }
-            _ if !scheduled.is_empty() => (Effect::Scan(Scan::Commit, scheduled, 2), Phase::Preparing),
+            _ if !scheduled.is_empty() => (Effect::Scan(Scan::Commit, scheduled, 2), BatchPhase::Preparing),
             _ => {
-                let state = (batch.kind != Kind::Release)
+                let state = (batch.kind != BatchKind::Release)
                     .then(|| self.version.begin(&self.grain, batch.state.take(), batch.needs_record));
                 let (rows, statements) = (batch.changes.to_rows(), take(&mut batch.statements));
-                (Effect::Commit(Write { state: state.flatten(), rows, statements }), Phase::Committing)
+                (Effect::Commit(Write { state: state.flatten(), rows, statements }), BatchPhase::Committing)
             }
         };
         self.pipeline.phase = phase;
@@ -54,12 +54,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let Some(batch) = self.pipeline.first() else { return };
         match (result, &mut batch.kind) {
             (Ok(()), _) => self.confirm(now, out),
-            (Err(CommitError::Unknown(error)), Kind::Save) => {
+            (Err(CommitError::Unknown(error)), BatchKind::Save) => {
                 self.unresolved = Some(Box::new(error));
                 out.effect(Effect::Load(Load::Resolve));
             }
-            (Err(CommitError::NotStored(error)), Kind::Save) => self.reject_batch(error, out),
-            (Err(CommitError::Statement(error, outcome)), Kind::Exclusive(cause)) => {
+            (Err(CommitError::NotStored(error)), BatchKind::Save) => self.reject_batch(error, out),
+            (Err(CommitError::Statement(error, outcome)), BatchKind::Exclusive(cause)) => {
                 let (cause, waiters) = (cause.take(), take(&mut batch.waiters));
                 self.version.revert();
                 self.pipeline.finish(false);
@@ -75,7 +75,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 out.effect(Effect::Reload);
             }
             (Err(CommitError::Conflict(error)), kind) => {
-                self.is_void |= *kind != Kind::Release;
+                self.is_void |= *kind != BatchKind::Release;
                 self.fail(error, out);
             }
             (
@@ -103,8 +103,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Aborts the batches that a broken activation has not sent.
     pub(super) fn discard_batches(&mut self, out: &mut Out<C, S, E>) {
         while self.status == Status::Broken
-            && self.pipeline.phase == Phase::Idle
-            && self.pipeline.first().is_some_and(|batch| batch.kind != Kind::Release)
+            && self.pipeline.phase == BatchPhase::Idle
+            && self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release)
             && let Some(batch) = self.pipeline.finish(false)
         {
             self.is_void |= batch.has_turn;
@@ -115,7 +115,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     fn confirm(&mut self, now: u64, out: &mut Out<C, S, E>) {
         self.version.confirm();
         let Some(batch) = self.pipeline.finish(true) else { return };
-        self.has_saved |= batch.kind == Kind::Save;
+        self.has_saved |= batch.kind == BatchKind::Save;
         if batch.deletion.is_some() {
             self.calls = None;
             self.shut(out);
@@ -144,7 +144,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     fn reject_batch(&mut self, error: E, out: &mut Out<C, S, E>) {
         self.version.revert();
         let Some(batch) = self.pipeline.finish(false) else { return };
-        self.has_saved |= batch.kind == Kind::Save;
+        self.has_saved |= batch.kind == BatchKind::Save;
         self.is_void |= batch.has_turn;
         for (caller, _) in batch.waiters {
             out.effect(Effect::Reply(caller, Verdict::Failed(error.clone())));
@@ -152,7 +152,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     fn fail(&mut self, error: E, out: &mut Out<C, S, E>) {
-        if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != Kind::Release) {
+        if self.is_open() || self.pipeline.first().is_some_and(|batch| batch.kind != BatchKind::Release) {
             out.event(Event::CommitFailed(error.clone()));
         }
         self.shut(out);

@@ -16,7 +16,7 @@ use crate::transaction::idempotency::IdempotencyKey;
 use crate::transaction::interface::Effect;
 use crate::transaction::keys::Table;
 use crate::transaction::outcome::{Outcome, Verdict};
-use crate::transaction::pipeline::{Batch, Cause, Kind};
+use crate::transaction::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::retry;
 use crate::transaction::turn::{Outgoing, Transaction};
 
@@ -61,7 +61,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if !self.is_open() {
             return out.effect(Effect::Reply(caller, Verdict::Aborted));
         }
-        let batch = self.pipeline.open(Kind::Save);
+        let batch = self.pipeline.open(BatchKind::Save);
         batch.state = Some(state);
         entries.into_iter().for_each(|(key, change)| batch.changes.put(key, change));
         batch.waiters.push((caller, Verdict::Confirmed));
@@ -108,7 +108,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         now: u64,
     ) {
         let is_exclusive = transaction.as_ref().is_some_and(|transaction| transaction.is_exclusive());
-        let kind = if is_exclusive { Kind::Exclusive(None) } else { Kind::Shared };
+        let kind = if is_exclusive { BatchKind::Exclusive(None) } else { BatchKind::Shared };
         match cause.as_deref() {
             Some(Cause::Durable(entry)) if matches!(outcome, Outcome::Interrupted) => return self.interrupt(entry),
             Some(Cause::Durable(entry)) => self.record_call(entry, outcome, kind, now),
@@ -126,7 +126,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let Some(batch) = self.pipeline.last() else { return };
         batch.has_turn = true;
         if is_exclusive {
-            batch.kind = Kind::Exclusive(cause);
+            batch.kind = BatchKind::Exclusive(cause);
         }
         if let Some(transaction) = transaction {
             self.record_transaction(*transaction);
@@ -152,7 +152,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: Kind, now: u64) {
+    fn record_call(&mut self, entry: &Entry, outcome: Outcome, kind: BatchKind, now: u64) {
         let Batch { number, changes, events, .. } = self.pipeline.open(kind);
         match outcome {
             Outcome::Rejected(rejection) => {
