@@ -1,9 +1,9 @@
-//! The backends, and the code that several of them share.
+//! The storage backends and the code they share.
 
 #[cfg(any(feature = "redb", feature = "sqlite"))]
-mod files;
+mod file_ops;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod lists;
+mod listing;
 pub(crate) mod memory;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;

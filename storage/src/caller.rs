@@ -1,7 +1,7 @@
-//! Tells a backend on whose behalf an operation runs, which decides how long it may wait.
+//! The context of a storage operation, which determines its timeouts and its priority.
 //!
-//! The methods of [`GrainStorage`](crate::GrainStorage) have no parameter for this, so it is a task-local value. It
-//! passes through a user's backend that wraps one of this crate.
+//! The methods of [`GrainStorage`](crate::GrainStorage) have no parameter for the context, so it is task-local. It
+//! therefore also reaches a built-in backend that is wrapped by a custom one.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod budget;
@@ -20,11 +20,11 @@ tokio::task_local! {
 /// The context of a storage operation. The default applies to an operation that the application calls directly.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
-    /// When the call that waits for the operation times out.
+    /// The deadline of the call that is waiting for the operation.
     pub deadline: Option<Instant>,
-    /// Set for an active grain, whose operation nothing would retry after a failure.
+    /// Set for an active grain, because nothing retries its operations after a failure.
     pub is_last_attempt: bool,
-    /// Set for background work, which yields to operations for which callers wait.
+    /// Set for background work, which yields to operations that callers are waiting for.
     pub background: Option<Arc<Priority>>,
 }
 

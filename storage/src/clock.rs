@@ -1,4 +1,4 @@
-//! The wall clock, from which stored times are taken.
+//! The wall clock used for stored timestamps.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, OnceLock};
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::sync::lock;
 
-/// How far tests have moved the wall clock of their runtimes. Never set in other programs.
+/// The offsets by which tests have advanced the wall clock, per runtime. Only tests set this.
 static JUMPS: OnceLock<Mutex<HashMap<Id, Duration>>> = OnceLock::new();
 
-/// The wall clock. Where a test has paused the time of tokio, it stands still, too.
+/// Returns the time since the Unix epoch. If a test has paused Tokio's clock, this clock follows it.
 #[must_use]
 pub fn since_1970() -> Duration {
     static ANCHOR: OnceLock<(Duration, std::time::Instant)> = OnceLock::new();
@@ -29,18 +29,18 @@ pub fn since_1970() -> Duration {
     since_1970 + jumped().unwrap_or_default()
 }
 
-/// Moves the wall clock of all nodes on the current runtime ahead.
+/// Advances the wall clock of all nodes on the current runtime.
 pub fn jump_clock(by: Duration) {
     *lock(JUMPS.get_or_init(Mutex::default)).entry(Handle::current().id()).or_default() += by;
 }
 
-/// The wall clock, in milliseconds since 1970.
+/// Returns the wall clock time in milliseconds since the Unix epoch.
 #[must_use]
 pub fn wall_clock() -> u64 {
     milliseconds(since_1970())
 }
 
-/// At most a thousand years, so that sums fit the columns of a database.
+/// Converts a duration to milliseconds, capped at 1,000 years so that sums fit in a database column.
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(1_000 * 365 * 24 * 60 * 60 * 1_000)

@@ -4,28 +4,28 @@ use gristmill_messages::ClusterIdentity;
 
 use crate::sql::Sql;
 
-/// Changes that belong together: a storage makes all of them or none.
+/// A set of changes that a storage backend applies atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Commit {
-    /// The state of one grain.
+    /// The change to one grain's state.
     pub state: Option<StateChange>,
-    /// Rows by their keys. No key is there twice, apart from that of [`RowChange::Append`].
+    /// The row changes, by key. Keys are unique, except those of [`RowChange::Append`].
     pub rows: Vec<(Bytes, RowChange)>,
-    /// Statements of the user, which run in their order if the conditions of the other changes hold. If one fails, the
-    /// commit is refused with [`Constraint`](crate::StorageError::Constraint) or
+    /// The application's SQL statements. They run in order if the preconditions of the other changes hold. If one
+    /// fails, the commit fails with [`Constraint`](crate::StorageError::Constraint) or
     /// [`Statement`](crate::StorageError::Statement).
     pub sql: Vec<Sql>,
 }
 
 impl Commit {
-    /// A commit of these changes.
+    /// Creates a commit without SQL statements.
     #[must_use]
     pub const fn new(state: Option<StateChange>, rows: Vec<(Bytes, RowChange)>) -> Self {
         Self { state, rows, sql: Vec::new() }
     }
 
-    /// One that puts `new` in the place of the version `old`.
+    /// Creates a commit that replaces the record with version `old` by `new`.
     #[doc(hidden)]
     #[must_use]
     pub fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> Self {
@@ -34,13 +34,13 @@ impl Commit {
     }
 }
 
-/// Whether a record has a state. That of a grain with only rows or statements has just a version.
+/// Returns whether a record contains state. The record of a grain that uses only rows or SQL has just a version.
 #[must_use]
 pub const fn has_state(record: &Record) -> bool {
     record.schema != 0 || !record.data.is_empty()
 }
 
-/// Random, so that none comes back after a removal.
+/// Generates a version. It is random so that a deleted and recreated record does not reuse an earlier version.
 #[must_use]
 pub fn version() -> u64 {
     rand::random::<u64>() >> 1

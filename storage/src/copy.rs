@@ -1,4 +1,4 @@
-//! Copies one storage to another.
+//! Copies all data from one storage backend to another.
 
 mod contents;
 mod target;
@@ -6,48 +6,49 @@ mod target;
 use futures_util::future::try_join_all;
 use gristmill_messages::ClusterIdentity;
 
-use self::contents::{Comparison, Grains, compare, or_none, reminders, rows_after};
+use self::contents::{Comparison, GrainCursor, compare, or_empty, reminders, rows_after};
 use crate::commit::{Commit, RowChange};
 use crate::error::StorageError;
 use crate::grain_storage::GrainStorage;
 
-/// The prefix of the names of the records that hold the status of an index.
+/// The name prefix of the records that hold index status.
 pub const INDEX_PREFIX: &str = "gristmill/index/";
 
-/// Copies all that is stored from one storage to another, such as from a file to PostgreSQL, and returns the number of
-/// grains. Your own tables are not copied.
+/// Copies all data from one storage backend to another, for example from SQLite to PostgreSQL, and returns the number
+/// of grains copied. The application's own SQL tables are not copied.
 ///
-/// Stop all members first: what they save later is missing. The target must be empty. After a failure, call it again:
-/// it continues a copy as long as the source still has all that was copied, and no member has started on the target.
+/// Stop all members first, because later writes are not copied. The target must be empty. To resume after a failure,
+/// call this function again. That works as long as the source still contains everything that was copied, and no member
+/// has started on the target.
 ///
 /// # Errors
-/// [`StorageError::Failed`] with the reason, before anything is copied, if the target holds other data, is in use, or
-/// is the source. In a target without [`GrainStorage::grains`], grains that the source lacks go unnoticed.
+/// Returns [`StorageError::Failed`] before copying anything if the target contains other data, is in use, or is the
+/// source. If the target does not implement [`GrainStorage::grains`], grains that exist only there are not detected.
 ///
-/// It also fails if one of the storages does, or if members have changed the source or started on the target meanwhile.
+/// Also fails if either backend fails, or if members change the source or start on the target during the copy.
 pub async fn copy_storage(from: &dyn GrainStorage, to: &dyn GrainStorage) -> Result<u64, StorageError> {
     target::prepare(from, to).await?;
-    let members = target::named_members(from).await?;
-    // First, so that a target never has rows whose numbers it would assign again.
-    let appended = or_none(from.appended(0).await)?;
+    let members = target::registered_members(from).await?;
+    // Copy the sequence first, so that the target never reuses the sequence number of a copied row.
+    let appended = or_empty(from.appended(0).await)?;
     if appended > 0 {
         to.appended(appended).await?;
     }
-    let (mut grains, mut copied) = (Grains::of(from), 0);
+    let (mut grains, mut copied) = (GrainCursor::of(from), 0);
     while let Some(page) = grains.next_page().await? {
         copy_grains(from, to, &page).await?;
         copied += page.len() as u64;
     }
     copy_rows(from, to).await?;
-    // Last, so that no index is complete before its entries are there.
+    // Copy these last, so that no index is marked complete before its entries exist.
     copy_grains(from, to, &grains.progress).await?;
 
     if target::is_claimed(to).await? {
-        return Err(overlapped("a member has started on the target"));
+        return Err(concurrent_change("a member has started on the target"));
     }
-    if let Some((_, members)) = members.or(target::named_members(from).await?) {
+    if let Some((_, members)) = members.or(target::registered_members(from).await?) {
         verify(from, to, appended).await?;
-        tracing::warn!("{members} may still be running on the source: what it saves from now on is not in the copy");
+        tracing::warn!("{members} may still be running on the source: its later writes are not in the copy");
     }
     Ok(copied)
 }
@@ -66,7 +67,7 @@ async fn copy_grain(
     grain: &ClusterIdentity,
 ) -> Result<(), StorageError> {
     let changed = |error| match error {
-        StorageError::StaleWriter => overlapped(&format!("{grain} has changed")),
+        StorageError::StaleWriter => concurrent_change(&format!("{grain} has changed")),
         error => error,
     };
     let record = from.load(grain).await?;
@@ -91,17 +92,19 @@ async fn copy_rows(from: &dyn GrainStorage, to: &dyn GrainStorage) -> Result<(),
     Ok(())
 }
 
-/// Fails if the source has changed. The copy could then have one half of a transaction, and lose or repeat a call.
+/// Fails if the source has changed. The copy might then contain half a transaction, and lose or repeat a call.
 async fn verify(from: &dyn GrainStorage, to: &dyn GrainStorage, appended: u64) -> Result<(), StorageError> {
-    let missing = compare(from, to, &mut Grains::of(from)).await?;
+    let missing = compare(from, to, &mut GrainCursor::of(from)).await?;
     let outdated = compare(to, from, &mut target::grains_in(to, from).await?).await?;
     match missing.max(outdated) {
-        Comparison::Differs(what) => Err(overlapped(&format!("{what} has changed in the source"))),
-        _ if or_none(from.appended(0).await)? != appended => Err(overlapped("the source has stored durable calls")),
+        Comparison::Differs(what) => Err(concurrent_change(&format!("{what} has changed in the source"))),
+        _ if or_empty(from.appended(0).await)? != appended => {
+            Err(concurrent_change("the source has stored durable calls"))
+        }
         _ => Ok(()),
     }
 }
 
-fn overlapped(event: &str) -> StorageError {
+fn concurrent_change(event: &str) -> StorageError {
     StorageError::Failed(format!("{event} during the copy: stop all members, and copy to an empty target"))
 }

@@ -14,32 +14,44 @@ use crate::error::StorageError;
 use crate::reminder::Reminder;
 use crate::sql::{Sql, SqlRow};
 
-/// Names or rows that are read at once to count them, where a storage cannot count.
-const COUNTED: usize = 1_000;
+/// The page size with which the default methods count names and rows.
+const COUNT_PAGE_SIZE: usize = 1_000;
 
-/// A boxed future, so that storages can be chosen at run time.
+/// The future that [`GrainStorage`] methods return. It is boxed so that the backend can be chosen at run time.
 pub type StorageFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StorageError>> + Send + 'a>>;
 
-/// Keeps one record for each grain, and its reminders. Shipped: [`MemoryStorage`](crate::MemoryStorage), and with the features of their names
-/// `SqliteStorage`, `PostgresStorage` and `RedbStorage`.
+/// A storage backend: the database that holds a cluster's persistent data.
 ///
-/// Each cluster needs a storage of its own, as its members take all reminders that are due. They tell storages apart by
-/// a record of the grain `gristmill/storage`, and name themselves in one of `gristmill/members`, so that no other
-/// cluster starts on the same storage.
+/// A backend stores three kinds of data:
 ///
-/// Two activations of a grain may overlap after a partition, and both may write. So each record has a version, and a
-/// write names the one that it replaces.
+/// - one versioned [`Record`] per grain, which holds its state;
+/// - ordered key-value *rows*, which hold collections, index entries, durable and scheduled calls, dead letters and the
+///   replies stored under idempotency keys;
+/// - [`Reminder`]s.
+///
+/// It may also run the application's [`Sql`] statements. Every backend implements [`load`](Self::load), and either
+/// [`commit`](Self::commit) or [`replace`](Self::replace). The other methods enable optional features. The built-in
+/// backends are [`MemoryStorage`](crate::MemoryStorage) and, behind the Cargo features `sqlite`, `postgres` and `redb`,
+/// `SqliteStorage`, `PostgresStorage` and the legacy `RedbStorage`.
+///
+/// Each cluster needs its own backend, because its members process all pending calls and due reminders in it. Members
+/// identify a backend by the record `gristmill/storage`. They register in the record `gristmill/members`, which
+/// prevents a second cluster from starting on the same backend.
+///
+/// After a network partition, two activations of a grain may overlap and both may write. Writes therefore use
+/// optimistic concurrency: each one names the version of the record that it replaces.
+#[doc(alias = "storage backend", alias = "persistence")]
 pub trait GrainStorage: Debug + Send + Sync + 'static {
-    /// What is stored of a grain, if anything is.
+    /// Loads the record of a grain, if it has one.
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>>;
 
-    /// Replaces the record of the version `old` by `new`, where `None` stands for no record. When this returns, a crash
-    /// does not undo it.
+    /// Replaces the record with version `old` by `new` (compare-and-swap). `None` means that there is no record. On
+    /// success the change is durable.
     ///
-    /// Fails with [`StorageError::StaleWriter`] if another version is stored, and with [`StorageError::Unavailable`] if
-    /// nothing has happened for another reason. After other errors it may have happened.
+    /// Fails with [`StorageError::StaleWriter`] if the stored version differs, and with [`StorageError::Unavailable`]
+    /// if nothing was changed for another reason. After any other error the outcome is unknown.
     ///
-    /// A storage with [`commit`](Self::commit) needs no method of its own for this.
+    /// The default implementation calls [`commit`](Self::commit).
     fn replace<'a>(
         &'a self,
         grain: &'a ClusterIdentity,
@@ -50,16 +62,17 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(async move { self.commit(&commit).await })
     }
 
-    /// The reminders of a grain, in any order. Without this method and the next two, grains have no reminders.
+    /// Returns the reminders of a grain, in any order. Reminders require this method,
+    /// [`replace_reminder`](Self::replace_reminder) and [`due_reminders`](Self::due_reminders).
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         let _ = grain;
         Box::pin(ready(Err(StorageError::NoReminders)))
     }
 
-    /// Puts `new` in the place of the reminder with this method and the version `old`. Without `old` there is none yet;
-    /// without `new` it is removed.
+    /// Replaces the reminder for `method` with version `old` by `new`. If `old` is `None`, the reminder must not exist
+    /// yet. If `new` is `None`, it is removed.
     ///
-    /// Fails with [`StorageError::StaleWriter`] if something else is stored.
+    /// Fails with [`StorageError::StaleWriter`] if the stored version differs.
     fn replace_reminder<'a>(
         &'a self,
         grain: &'a ClusterIdentity,
@@ -71,45 +84,44 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoReminders)))
     }
 
-    /// Returns reminders that are due at `now`, at most `limit`, those first that have waited longest. No member
-    /// gets these again before `again`. The replacement of one can be returned as soon as it is due. The times are
-    /// milliseconds since 1970.
+    /// Leases up to `limit` reminders that are due at `now`, the most overdue first. They are not returned again, to
+    /// any member, before `again`. A reminder that replaces a leased one can be returned as soon as it is due. Times
+    /// are in milliseconds since the Unix epoch.
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
         let _ = (now, again, limit);
         Box::pin(ready(Err(StorageError::NoReminders)))
     }
 
-    /// Makes all changes of a commit, or none. When this returns, a crash does not undo them. Without this method and
-    /// [`scan`](Self::scan), grains have no turns that send calls.
+    /// Applies all changes of a commit atomically. On success they are durable. Transactional turns and durable calls
+    /// require this method and [`scan`](Self::scan).
     ///
-    /// Fails with [`StorageError::StaleWriter`] if a condition does not hold, and with [`StorageError::Unavailable`] if
-    /// nothing has happened for another reason. After other errors it may have happened.
+    /// Fails with [`StorageError::StaleWriter`] if a precondition does not hold, and with [`StorageError::Unavailable`]
+    /// if nothing was changed for another reason. After any other error the outcome is unknown.
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
         let _ = commit;
         Box::pin(ready(Err(StorageError::NoTurns)))
     }
 
-    /// The rows from one key up to another, which is not included: the first ones in this order of their keys, at most
-    /// `limit`.
+    /// Returns the first `limit` rows in the half-open range `keys`, sorted by key in the given order.
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         let _ = (keys, order, limit);
         Box::pin(ready(Err(StorageError::NoTurns)))
     }
 
-    /// How many rows there are from one key up to another. By default they are read.
+    /// Counts the rows in the half-open range `keys`. The default implementation reads them all.
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
         Box::pin(async move {
             let (mut count, mut start) = (0, keys.start.to_vec());
             loop {
-                let rows = self.scan(&start..keys.end, Order::Ascending, COUNTED).await?;
+                let rows = self.scan(&start..keys.end, Order::Ascending, COUNT_PAGE_SIZE).await?;
                 let Some((last, _)) = rows.last() else { return Ok(count) };
                 (count, start) = (count + rows.len() as u64, [&**last, &[0]].concat());
             }
         })
     }
 
-    /// The names of the grains of a kind that have a record: those that follow `after` in this order, at most `limit`.
-    /// How text sorts is up to the storage. Without this method grains cannot be found (`ClusterContext::find`).
+    /// Returns the names of up to `limit` grains of a kind that have a record, starting after `after` in the given
+    /// order. The backend chooses the collation. Queries (`ClusterContext::find`) require this method.
     fn names<'a>(
         &'a self,
         kind: &'a str,
@@ -121,12 +133,12 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoList)))
     }
 
-    /// How many grains of a kind have a record. By default their names are read.
+    /// Counts the grains of a kind that have a record. The default implementation reads all their names.
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
         Box::pin(async move {
             let (mut count, mut last) = (0, None);
             loop {
-                let mut names = self.names(kind, last.as_deref(), Order::Ascending, COUNTED).await?;
+                let mut names = self.names(kind, last.as_deref(), Order::Ascending, COUNT_PAGE_SIZE).await?;
                 (count, last) = (count + names.len() as u64, names.pop());
                 if last.is_none() {
                     return Ok(count);
@@ -135,42 +147,45 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         })
     }
 
-    /// What [`load`](Self::load) returns for each of these grains of a kind, in their order. A storage whose commits
-    /// overlap waits for those that have begun to change one of these records: the build of an index relies on it.
+    /// Returns the result of [`load`](Self::load) for each of the named grains of a kind, in the same order. A backend
+    /// that runs commits concurrently must wait for those that have started to change one of these records. Index
+    /// builds rely on this.
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
         let load = move |name| async move { self.load(&ClusterIdentity::new(kind, name)).await };
         Box::pin(try_join_all(names.iter().map(load)))
     }
 
-    /// Whether [`commit`](Self::commit) runs the statements in [`Commit::sql`]. If not, it gets none.
+    /// Returns whether [`commit`](Self::commit) runs the statements in [`Commit::sql`]. If not, that list is always
+    /// empty.
     fn runs_sql(&self) -> bool {
         false
     }
 
-    /// The rows of a statement that only reads. One that would change something fails with
+    /// Runs a read-only query and returns its rows. A statement that would write fails with
     /// [`StorageError::Statement`].
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         let _ = sql;
         Box::pin(ready(Err(StorageError::NoSql)))
     }
 
-    /// Returns warnings about the configuration of the database, a sentence for each: above all, settings under which
-    /// it can lose a confirmed commit. A member checks at its start and every few seconds, logs each new warning, and
-    /// reports them in `Health::warnings`.
+    /// Returns warnings about the database's configuration, one sentence each, especially for settings under which it
+    /// can lose an acknowledged commit. A member calls this at startup and every few seconds, logs each new warning,
+    /// and reports the warnings in `Health::warnings`.
     ///
-    /// Fails with [`StorageError::Invalid`] if the storage cannot work at all. Then a member does not start.
+    /// Fails with [`StorageError::Invalid`] if the backend cannot work at all, which prevents the member from starting.
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
         Box::pin(ready(Ok(Vec::new())))
     }
 
-    /// Raises the number of the last appended row to `at_least`, and returns it. Only [`copy_storage`](crate::copy_storage) uses this.
+    /// Raises the sequence number of the last appended row to at least `at_least`, and returns its new value. Only
+    /// [`copy_storage`](crate::copy_storage) uses this method.
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         let _ = at_least;
         Box::pin(ready(Err(StorageError::NoTurns)))
     }
 
-    /// The grains that have a record or reminders: those that follow this one in some order, at most `limit`. Only
-    /// [`copy_storage`](crate::copy_storage) uses this.
+    /// Returns up to `limit` grains that have a record or reminders, starting after `after` in any consistent order.
+    /// Only [`copy_storage`](crate::copy_storage) uses this method.
     fn grains<'a>(
         &'a self,
         after: Option<&'a ClusterIdentity>,

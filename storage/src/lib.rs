@@ -1,5 +1,4 @@
-//! Storage backends for Gristmill: where the state, collections, indexes, durable calls and reminders of grains are
-//! persisted.
+//! Storage backends for Gristmill. They persist the state, collections, indexes, durable calls and reminders of grains.
 //!
 //! Applications use these items through `gristmill::storage`, and enable the features on `gristmill`. Depend on this
 //! crate to publish a backend of your own: implement [`GrainStorage`], and run the contract suite in

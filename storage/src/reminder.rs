@@ -5,26 +5,27 @@ use prost::Message;
 use crate::clock::{milliseconds, since_1970};
 use crate::commit::version;
 
-/// A call that a grain has asked for: see `GrainContext::remind`. The called method may
-/// take it as its message.
+/// A persistent timer that calls a method of a grain. The method may take the reminder as its message.
+///
+/// Reminders (`GrainContext::remind`) are a legacy API. Use scheduled calls in new programs.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Reminder {
-    /// The method that is called.
+    /// The method to call.
     #[prost(string, tag = "1")]
     pub method: String,
-    /// When, in milliseconds since 1970.
+    /// The due time, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub due: u64,
-    /// Milliseconds until the next call; 0: there is one call.
+    /// The period in milliseconds, or 0 if the reminder fires only once.
     #[prost(uint64, tag = "3")]
     pub period: u64,
-    /// Another one for each reminder that is stored. Below 2^63, as databases have it.
+    /// A value that changes whenever the reminder is stored. It is below 2^63, so it fits in a signed 64-bit column.
     #[prost(uint64, tag = "4")]
     pub version: u64,
 }
 
 impl Reminder {
-    /// A reminder that is due `after` this time, with a new version.
+    /// Creates a reminder with a new version that is due `after` from now.
     #[doc(hidden)]
     #[must_use]
     pub fn new(method: &str, after: Duration, period: Duration) -> Self {
@@ -32,13 +33,13 @@ impl Reminder {
         Self { method: method.into(), due, period: milliseconds(period), version: version() }
     }
 
-    /// How long ago it was due. After an outage, since the first call that was missed.
+    /// Returns how overdue the reminder is. After an outage this is the time since the first missed call.
     #[must_use]
     pub fn late(&self) -> Duration {
         since_1970().saturating_sub(Duration::from_millis(self.due))
     }
 
-    /// What follows when it is taken now. Calls that were missed do not.
+    /// Returns the next occurrence of a periodic reminder that fires now. Missed periods are skipped.
     #[doc(hidden)]
     #[must_use]
     pub fn next(&self) -> Option<Self> {

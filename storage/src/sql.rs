@@ -1,4 +1,4 @@
-//! Statements for the user's own tables, their values, and the rows that they return.
+//! SQL statements for the application's own tables, with their values and result rows.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod time;
@@ -10,63 +10,64 @@ use std::time::SystemTime;
 
 use crate::error::StorageError;
 
-/// One SQL statement with its values, for `Turn::execute` and
-/// `GrainContext::query`. `$1` stands for the first value, in PostgreSQL and in SQLite.
+/// An SQL statement with its bound values, for `Turn::execute` and `GrainContext::query`. Parameters are written `$1`,
+/// `$2` and so on, in both PostgreSQL and SQLite.
 ///
 /// ```
 /// let sql = gristmill_storage::Sql::new("UPDATE accounts SET cents = $2 WHERE name = $1").bind("alice").bind(70);
 /// assert_eq!(sql.values().len(), 2);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use = "a statement does nothing unless it is handed to a turn, or to a query"]
+#[must_use = "a statement does nothing unless it is passed to a turn or a query"]
 pub struct Sql {
     text: Cow<'static, str>,
     values: Vec<SqlValue>,
-    /// A value could not be bound.
+    /// Set if a value was out of range and could not be bound.
     overflows: bool,
 }
 
-/// A value of a statement or of a row. A database may return any value but `NULL` as text.
+/// A parameter value or a column value. A database may return any value except `NULL` as text.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum SqlValue {
     /// `NULL`, which is `None` in Rust.
     Null,
-    /// In SQLite 0 or 1.
+    /// A boolean. SQLite stores it as 0 or 1.
     Bool(bool),
     /// An integer of any width.
     Integer(i64),
-    /// A floating-point number. SQLite cannot store NaN, so a statement with it fails there.
+    /// A floating-point number. SQLite cannot store NaN, so binding NaN makes the statement fail there.
     Real(f64),
-    /// Text. It also stands for each type of PostgreSQL that has no variant here, such as `uuid`, `numeric` or `jsonb`.
+    /// Text. It also represents every PostgreSQL type without its own variant, such as `uuid`, `numeric` or `jsonb`.
     Text(String),
-    /// `bytea`, or a `BLOB`.
+    /// A `bytea` or a `BLOB`.
     Bytes(Vec<u8>),
-    /// A `timestamptz`, rounded down to the microsecond. In SQLite text in UTC, as its date functions read it. A
-    /// statement with a time outside the years 1 to 9999 can fail.
+    /// A `timestamptz`, rounded down to the microsecond. SQLite stores it as UTC text that its date functions accept. A
+    /// time outside the years 1 to 9999 can make the statement fail.
     Time(SystemTime),
 }
 
-/// A row that a query has returned.
+/// A row in the result of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqlRow {
     columns: Arc<[String]>,
     values: Vec<SqlValue>,
 }
 
-/// A type as which a column can be read: see [`SqlRow::get`].
+/// A type that can be read from a column with [`SqlRow::get`].
 pub trait FromSqlValue: Sized {
-    /// None if the value has another type, or does not fit.
+    /// Converts a value. Returns `None` if it has an incompatible type or is out of range.
     fn from_sql_value(value: &SqlValue) -> Option<Self>;
 }
 
 impl Sql {
-    /// A statement without values yet. Input of users belongs into [`bind`](Self::bind), never into the text.
+    /// Creates a statement without values. To prevent SQL injection, pass user input to [`bind`](Self::bind) and never
+    /// put it into the text.
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self { text: text.into(), values: Vec::new(), overflows: false }
     }
 
-    /// Adds the next value. With a `u64` that fits no `BIGINT` the statement fails.
+    /// Binds the next parameter. A `u64` that does not fit in a `BIGINT` makes the statement fail.
     pub fn bind(mut self, value: impl TryInto<SqlValue>) -> Self {
         match value.try_into() {
             Ok(value) => self.values.push(value),
@@ -75,25 +76,26 @@ impl Sql {
         self
     }
 
-    /// The statement as it was written.
+    /// Returns the text of the statement.
     #[must_use]
     pub fn text(&self) -> &str {
-        // A file that is included may begin with a byte order mark.
+        // Text from `include_str!` may begin with a byte order mark.
         self.text.trim_start_matches('\u{feff}')
     }
 
-    /// The values of `$1`, `$2` and so on.
+    /// Returns the values of `$1`, `$2` and so on.
     #[must_use]
     pub fn values(&self) -> &[SqlValue] {
         &self.values
     }
 
-    /// Refuses what could end the transaction of a commit, or change a connection that other grains use.
+    /// Rejects statements that could end the commit's transaction or alter a connection that other grains use.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), StorageError> {
         const VERBS: [&str; 9] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE", "CALL", "VALUES"];
         if self.overflows {
-            let problem = "a number fits no BIGINT: bind it as text, for a NUMERIC column or, in SQLite, a TEXT column";
+            let problem = "a number is out of range for BIGINT: bind it as text, for a NUMERIC column or, in SQLite, \
+                           a TEXT column";
             return Err(StorageError::Statement(problem.into()));
         }
         let mut rest = self.text();
@@ -104,18 +106,18 @@ impl Sql {
                 Some("/*") => "*/",
                 _ => break rest.split(|it: char| !it.is_alphabetic()).next().unwrap_or_default(),
             };
-            let (comment, behind) = rest.get(2..).and_then(|rest| rest.split_once(end_of_comment)).unwrap_or_default();
+            let (comment, after) = rest.get(2..).and_then(|rest| rest.split_once(end_of_comment)).unwrap_or_default();
             // Only PostgreSQL nests comments.
-            rest = if end_of_comment == "*/" && comment.contains("/*") { "" } else { behind };
+            rest = if end_of_comment == "*/" && comment.contains("/*") { "" } else { after };
         };
         if VERBS.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
             return Ok(());
         }
         let verbs = VERBS.join(", ");
-        Err(StorageError::Statement(format!("it begins with `{verb}`, but a grain runs only {verbs}")))
+        Err(StorageError::Statement(format!("it begins with `{verb}`, but a grain may run only {verbs}")))
     }
 
-    /// How many bytes it has, roughly.
+    /// Returns the approximate size in bytes.
     #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> usize {
@@ -129,17 +131,17 @@ impl Sql {
 }
 
 impl SqlRow {
-    /// A row with one value for each of these columns.
+    /// Creates a row with one value per column.
     #[must_use]
     pub const fn new(columns: Arc<[String]>, values: Vec<SqlValue>) -> Self {
         Self { columns, values }
     }
 
-    /// The value of the column with this name. One that may be `NULL` is read as an `Option`.
+    /// Returns the value of the named column. Read a nullable column as an `Option`.
     ///
     /// # Errors
-    /// [`StorageError::Statement`] if there is no such column, its value is no `T`, or several columns have this name
-    /// and different values.
+    /// Returns [`StorageError::Statement`] if the column does not exist, its value cannot be converted to `T`, or
+    /// several columns have this name and different values.
     pub fn get<T: FromSqlValue>(&self, column: &str) -> Result<T, StorageError> {
         let mut named = self.columns.iter().zip(&self.values).filter(|(name, _)| *name == column);
         let Some((_, value)) = named.next() else {
@@ -152,15 +154,15 @@ impl SqlRow {
             )));
         }
         T::from_sql_value(value).ok_or_else(|| {
-            let (found, asked) = (value.described(), type_name::<T>());
-            StorageError::Statement(format!("the column `{column}` has {found}, which cannot be read as {asked}"))
+            let (found, requested) = (value.type_description(), type_name::<T>());
+            StorageError::Statement(format!("the column `{column}` has {found}, which cannot be read as {requested}"))
         })
     }
 }
 
 impl SqlValue {
-    /// Without the value itself, since errors reach callers and logs.
-    const fn described(&self) -> &'static str {
+    /// Describes the type. The value is omitted because errors reach callers and logs.
+    const fn type_description(&self) -> &'static str {
         match self {
             Self::Null => "NULL",
             Self::Bool(_) => "a boolean",
@@ -268,7 +270,7 @@ impl FromSqlValue for SystemTime {
         match value {
             SqlValue::Time(time) => Some(*time),
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
-            SqlValue::Text(text) => time::read(text),
+            SqlValue::Text(text) => time::parse(text),
             _ => None,
         }
     }
@@ -286,7 +288,7 @@ impl<T: FromSqlValue> FromSqlValue for Option<T> {
     }
 }
 
-/// The nearest `f64`. None for a number outside its range, and for an integer that it would change.
+/// Parses the nearest `f64`. Returns `None` if the number is out of range, or is an integer that would lose precision.
 fn parse_real(text: &str) -> Option<f64> {
     let real: f64 = text.parse().ok()?;
     let mantissa = text.split(['e', 'E']).next()?;
@@ -302,13 +304,13 @@ fn parse_real(text: &str) -> Option<f64> {
     (digits == format!("{size:.0}") || digits == size.to_string()).then_some(real)
 }
 
-/// Two hexadecimal digits for each byte.
+/// Encodes bytes as lowercase hexadecimal.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The bytes of which the text has two hexadecimal digits each.
+/// Decodes hexadecimal text. Returns `None` if it is malformed.
 #[must_use]
 pub fn from_hex(text: &str) -> Option<Vec<u8>> {
     // `from_str_radix` accepts a sign.

@@ -11,22 +11,22 @@ use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 use crate::sync::lock;
 
-/// Keeps what is stored as long as the process lives: for tests. A clone has the same content.
+/// An in-memory storage backend for tests. Clones share their data, which is lost when the process exits.
 #[derive(Debug, Clone, Default)]
-pub struct MemoryStorage(Arc<Mutex<Content>>);
+pub struct MemoryStorage(Arc<Mutex<MemoryData>>);
 
 #[derive(Debug, Default)]
-struct Content {
+struct MemoryData {
     records: HashMap<ClusterIdentity, Record>,
-    /// By grain and method, with the time from which it can be taken.
+    /// The reminders by grain and method, each with the time from which it can be leased.
     reminders: HashMap<(ClusterIdentity, String), (Reminder, u64)>,
     rows: BTreeMap<Bytes, Bytes>,
-    /// The number of the last row that was appended.
+    /// The sequence number of the last appended row.
     appended: u64,
 }
 
-impl Content {
-    fn allows(&self, Commit { state, rows, .. }: &Commit) -> bool {
+impl MemoryData {
+    fn meets_preconditions(&self, Commit { state, rows, .. }: &Commit) -> bool {
         let state = state
             .as_ref()
             .is_none_or(|StateChange { grain, old, .. }| self.records.get(grain).map(|record| record.version) == *old);
@@ -64,7 +64,7 @@ impl Content {
 }
 
 impl MemoryStorage {
-    /// An empty one.
+    /// Creates an empty backend.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -78,9 +78,9 @@ impl GrainStorage for MemoryStorage {
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         Box::pin(async move {
-            let content = lock(&self.0);
-            let own = content.reminders.iter().filter(|((other, _), _)| other == grain);
-            Ok(own.map(|(_, (reminder, _))| reminder.clone()).collect())
+            let data = lock(&self.0);
+            let matching = data.reminders.iter().filter(|((other, _), _)| other == grain);
+            Ok(matching.map(|(_, (reminder, _))| reminder.clone()).collect())
         })
     }
 
@@ -106,24 +106,24 @@ impl GrainStorage for MemoryStorage {
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
         Box::pin(async move {
-            let mut content = lock(&self.0);
-            let mut due: Vec<_> = content.reminders.iter_mut().filter(|(_, (_, from))| *from <= now).collect();
+            let mut data = lock(&self.0);
+            let mut due: Vec<_> = data.reminders.iter_mut().filter(|(_, (_, from))| *from <= now).collect();
             due.sort_unstable_by_key(|(_, (_, from))| *from);
-            let taken = due.into_iter().take(limit).map(|((grain, _), (reminder, from))| {
+            let leased = due.into_iter().take(limit).map(|((grain, _), (reminder, from))| {
                 *from = again;
                 (grain.clone(), reminder.clone())
             });
-            Ok(taken.collect())
+            Ok(leased.collect())
         })
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
         Box::pin(async move {
-            let mut content = lock(&self.0);
-            if !content.allows(commit) {
+            let mut data = lock(&self.0);
+            if !data.meets_preconditions(commit) {
                 return Err(StorageError::StaleWriter);
             }
-            content.apply(commit);
+            data.apply(commit);
             Ok(())
         })
     }
@@ -131,10 +131,10 @@ impl GrainStorage for MemoryStorage {
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         Box::pin(async move {
             if keys.is_empty() {
-                return Ok(Vec::new()); // `BTreeMap::range` panics if the start is behind the end
+                return Ok(Vec::new()); // `BTreeMap::range` panics if the start is after the end
             }
-            let content = lock(&self.0);
-            let rows = content.rows.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
+            let data = lock(&self.0);
+            let rows = data.rows.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
             let copy = |(key, value): (&Bytes, &Bytes)| (key.clone(), value.clone());
             Ok(match order {
                 Order::Ascending => rows.take(limit).map(copy).collect(),
@@ -153,8 +153,8 @@ impl GrainStorage for MemoryStorage {
         Box::pin(async move {
             let compare =
                 |one: &str, other: &str| if order == Order::Ascending { one.cmp(other) } else { other.cmp(one) };
-            let content = lock(&self.0);
-            let names = content.records.keys().filter(|grain| grain.kind == kind).map(|grain| &*grain.identity);
+            let data = lock(&self.0);
+            let names = data.records.keys().filter(|grain| grain.kind == kind).map(|grain| &*grain.identity);
             let mut names: Vec<_> =
                 names.filter(|name| after.is_none_or(|after| compare(name, after).is_gt())).collect();
             names.sort_unstable_by(|one, other| compare(one, other));
@@ -164,9 +164,9 @@ impl GrainStorage for MemoryStorage {
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
         Box::pin(async move {
-            let mut content = lock(&self.0);
-            content.appended = content.appended.max(at_least);
-            Ok(content.appended)
+            let mut data = lock(&self.0);
+            data.appended = data.appended.max(at_least);
+            Ok(data.appended)
         })
     }
 
@@ -176,8 +176,8 @@ impl GrainStorage for MemoryStorage {
         limit: usize,
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
         Box::pin(async move {
-            let (content, after) = (lock(&self.0), after.map(|grain| (&grain.kind, &grain.identity)));
-            let grains = content.records.keys().chain(content.reminders.keys().map(|(grain, _)| grain));
+            let (data, after) = (lock(&self.0), after.map(|grain| (&grain.kind, &grain.identity)));
+            let grains = data.records.keys().chain(data.reminders.keys().map(|(grain, _)| grain));
             let grains = grains.map(|grain| (&grain.kind, &grain.identity)).filter(|grain| Some(*grain) > after);
             let sorted: BTreeSet<_> = grains.collect();
             Ok(sorted.into_iter().take(limit).map(|(kind, name)| ClusterIdentity::new(kind, name)).collect())

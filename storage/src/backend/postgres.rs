@@ -1,23 +1,28 @@
-//! State and reminders in PostgreSQL.
+//! The PostgreSQL backend.
+//!
+//! Each module imports only from those below it:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | [`schema`] | creates the tables, and checks privileges and server settings |
+//! | [`user_sql`] | runs the application's statements, queries and scripts |
+//! | [`batch`] | combines pending commits or scans into one statement |
+//! | [`database`] | runs a job on a connection, with retries |
+//! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
+//! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
+//! | [`statement`] | defines statements and jobs |
+//! | [`failure`] | classifies errors |
 
-mod abandoned;
-mod address;
-mod connections;
-mod durability;
+mod batch;
+mod connect;
+mod database;
 mod failure;
-mod hosts;
-mod joint;
-mod own;
-mod scan;
+mod pool;
 mod schema;
-mod session;
 mod statement;
-mod tables;
-mod tls;
+mod user_sql;
 
-use std::error::Error;
 use std::future::ready;
-use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -29,14 +34,16 @@ use tokio::time::timeout_at;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
-use self::connections::Connections;
-use self::hosts::Hosts;
-use self::joint::{Request as _, Waiting};
-use self::own::{Select, Transaction};
-use self::scan::Scan;
-use self::session::Script;
-use self::statement::{Access, Database, Statement, Values};
-use crate::backend::lists;
+use self::batch::scan::Scan;
+use self::batch::{BatchQueue, Batchable as _};
+use self::connect::Connector;
+use self::database::Database;
+use self::pool::ConnectionPool;
+use self::schema::durability;
+use self::statement::{Access, Statement, Values};
+use self::user_sql::session::Script;
+use self::user_sql::{Select, SqlCommit};
+use crate::backend::listing;
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::commit::{Commit, Order, Record};
@@ -45,23 +52,25 @@ use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 use crate::sql::{Sql, SqlRow};
 
-/// Keeps all that is stored in a PostgreSQL database, which all members reach: in its tables `gristmill_state`,
-/// `gristmill_reminders` and `gristmill_rows` in the current schema, which are created if they are missing.
+/// A storage backend that keeps all data in a PostgreSQL database, which every member must be able to reach.
+///
+/// It uses the tables `gristmill_state`, `gristmill_reminders` and `gristmill_rows` in the current schema, and creates
+/// them if they are missing.
 #[derive(Clone)]
 pub struct PostgresStorage {
     database: Arc<Database>,
-    commits: Arc<Waiting<Commit>>,
-    scans: Arc<Waiting<Scan>>,
-    /// Queries of the user leave half of the connections to commits.
+    commits: Arc<BatchQueue<Commit>>,
+    scans: Arc<BatchQueue<Scan>>,
+    /// Limits application queries to half of the connections, leaving the rest for commits.
     queries: Arc<Semaphore>,
-    /// Databases of before may have none, and not allow to make them.
+    /// False if the database predates `gristmill_rows` and this role may not create the table.
     has_rows: bool,
-    /// The schema of its tables when it connected.
+    /// The schema that contained the tables when the backend connected.
     schema: Arc<str>,
     warns_of_durability: bool,
 }
 
-/// How to connect to a database: see [`PostgresStorage::builder`].
+/// A builder for a [`PostgresStorage`], returned by [`PostgresStorage::builder`].
 #[derive(Clone)]
 pub struct PostgresBuilder {
     address: String,
@@ -71,42 +80,42 @@ pub struct PostgresBuilder {
 impl PostgresStorage {
     /// Connects to a database, such as `postgres://user:password@host/database`.
     ///
-    /// The address is a connection string as for `psql`: a URI, or a list of `keyword=value`. What it leaves out comes
-    /// from the service file, the `PG*` environment variables, the password file and `~/.postgresql`. A parameter
-    /// that is not supported is refused by name.
+    /// The address is a connection string as for `psql`: a URI or a list of `keyword=value` pairs. Omitted parameters
+    /// come from the service file, the `PG*` environment variables, the password file and `~/.postgresql`. An
+    /// unsupported parameter causes an error that names it.
     ///
-    /// By default TLS is used if the server offers it. Only `sslmode=verify-full` also protects against an attacker
-    /// that can redirect connections. Of several hosts, as in `postgres://one,two/database`, the one that accepts
-    /// writes is used, also after a failover.
+    /// By default, TLS is used if the server offers it. Only `sslmode=verify-full` also protects against an attacker
+    /// who can redirect connections. If the address lists several hosts, as in `postgres://one,two/database`, the
+    /// backend uses the one that accepts writes, and follows a failover.
     ///
     /// # Errors
-    /// The address is wrong, or the database does not answer.
+    /// Fails if the address is invalid or the database is unreachable.
     pub async fn connect(url: &str) -> Result<Self, StorageError> {
         Self::builder(url).connect().await
     }
 
-    /// As [`connect`](Self::connect), with other settings than the default.
+    /// Returns a builder for connecting with custom settings.
     #[must_use]
     pub fn builder(url: &str) -> PostgresBuilder {
         PostgresBuilder { address: url.into(), connections: 10 }
     }
 
-    /// Uses connections of your own. They have the limits and the encryption that you have given the pool.
+    /// Creates a backend on an existing connection pool, whose limits and TLS settings apply.
     ///
     /// # Errors
-    /// The database does not answer, or refuses to create the tables.
+    /// Fails if the database is unreachable or the tables cannot be created.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
-        Self::with(Connections::of_pool(pool)).await
+        Self::with(ConnectionPool::external(pool)).await
     }
 
-    /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
-    /// starts. Members that do so at the same time wait for each other.
+    /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
+    /// IF NOT EXISTS …` before the member starts. An advisory lock serializes the scripts of all members.
     ///
-    /// What they do to their session, such as `SET search_path`, has no effect on other work. A `COMMIT` among them
-    /// ends the transaction, and other members do not wait for the statements after it.
+    /// Changes to the session, such as `SET search_path`, do not affect other work. A `COMMIT` in the script ends the
+    /// transaction and releases the lock, so other members do not wait for the statements after it.
     ///
     /// # Errors
-    /// A statement has failed, or they have taken more than a minute.
+    /// Fails if a statement fails or the script takes more than a minute.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
         self.database.run(Script::new(statements)).await.map_err(as_failed)
     }
@@ -119,8 +128,8 @@ impl PostgresStorage {
         self
     }
 
-    async fn with(connections: Connections) -> Result<Self, StorageError> {
-        let queries = Arc::new(Semaphore::new(connections.most().div_ceil(2)));
+    async fn with(connections: ConnectionPool) -> Result<Self, StorageError> {
+        let queries = Arc::new(Semaphore::new(connections.max_size().div_ceil(2)));
         let database = Arc::new(Database::new(connections));
         let has_rows = schema::prepare(&database).await.map_err(as_failed)?;
         let schema = schema::in_use(&database).await.map_err(as_failed)?.unwrap_or_default().into();
@@ -132,12 +141,12 @@ impl PostgresStorage {
         Ok(self.database.run(Statement::read(text, values)).await?.0)
     }
 
-    /// For a statement that locks rows or sets a sequence.
+    /// Runs an idempotent statement that locks rows or sets a sequence.
     async fn read_and_lock(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
         Ok(self.database.run(Statement { access: Access::IdempotentWrite, ..Statement::read(text, values) }).await?.0)
     }
 
-    /// Fails if no row was changed.
+    /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
     async fn change(&self, text: &'static str, size: usize, values: Values) -> Result<(), StorageError> {
         match self.database.run(Statement { text, values, access: Access::Write, size }).await? {
             (_, 0) => Err(StorageError::StaleWriter),
@@ -147,36 +156,33 @@ impl PostgresStorage {
 }
 
 impl PostgresBuilder {
-    /// How many connections this member opens at most; 10 by default. Each carries a statement at a time, and further
-    /// ones wait. So more of them save more states at once, until the database is busy. Each is a process of the
-    /// server, and those of all members have to fit into its `max_connections`.
+    /// Sets the maximum number of connections that this member opens. The default is 10.
     ///
-    /// Writes leave one connection to reads. With a limit of 1, a second one is opened while a commit hangs.
+    /// Each connection runs one statement at a time, and further statements queue. More connections therefore raise
+    /// write throughput until the database is saturated. Each connection is a server process, and the total for all
+    /// members must fit within the server's `max_connections`.
+    ///
+    /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
+    /// stalled.
     #[must_use]
     pub fn connections(mut self, at_most: usize) -> Self {
         self.connections = at_most.max(1);
         self
     }
 
-    /// Connects.
+    /// Connects to the database.
     ///
     /// # Errors
-    /// The address is wrong, or the database does not answer.
+    /// Fails if the address is invalid or the database is unreachable.
     pub async fn connect(self) -> Result<PostgresStorage, StorageError> {
-        let address = address::Address::read(&self.address, &address::Environment::of_process());
-        let hosts = Hosts::new(address.map_err(StorageError::Failed)?);
-        PostgresStorage::with(Connections::new(hosts, self.connections)).await
+        let connector = Connector::new(&self.address).map_err(StorageError::Failed)?;
+        PostgresStorage::with(ConnectionPool::new(connector, self.connections)).await
     }
 }
 
-/// `Unavailable` would speak of a state that was not loaded.
+/// Converts `Unavailable` to `Failed` where its message, that the state was not loaded, would be misleading.
 fn as_failed(error: StorageError) -> StorageError {
     if let StorageError::Unavailable(text) = error { StorageError::Failed(text) } else { error }
-}
-
-/// The errors of tokio-postgres say what happened only in their causes.
-fn causes(error: &(dyn Error + 'static)) -> String {
-    successors(Some(error), |&error| error.source()).map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 fn text(text: &str) -> (Box<dyn ToSql + Sync + Send>, Type) {
@@ -191,8 +197,8 @@ fn number(number: u64) -> (Box<dyn ToSql + Sync + Send>, Type) {
     (Box::new(number.cast_signed()), Type::INT8)
 }
 
-/// A limit that fits a column.
-fn most(limit: usize) -> u64 {
+/// Clamps a limit to the range of a `BIGINT`.
+fn clamp_limit(limit: usize) -> u64 {
     u64::try_from(limit).unwrap_or(u64::MAX).min(u64::MAX >> 1)
 }
 
@@ -215,8 +221,8 @@ impl GrainStorage for PostgresStorage {
         })
     }
 
-    // A change locks the row first, and does not wait for that. So while another session has locked a row, its grain
-    // tries again and again, but keeps no connection from the others.
+    // A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
+    // does not tie up a connection that other grains need.
     fn replace<'a>(
         &'a self,
         grain: &'a ClusterIdentity,
@@ -237,7 +243,7 @@ impl GrainStorage for PostgresStorage {
             WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
         Box::pin(async move {
             if self.has_rows {
-                // It is planned already, and takes half the time.
+                // The commit function has cached plans, which halves the latency.
                 return self.commit(&Commit::replace(grain, old, new)).await;
             }
             let mut values = vec![text(&grain.kind), text(&grain.identity)];
@@ -308,7 +314,7 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
-        // Members that ask at the same time get different ones.
+        // `SKIP LOCKED` gives members that poll concurrently different reminders.
         const TAKE: &str = "WITH taken AS MATERIALIZED (
                 SELECT kind, identity, method FROM gristmill_reminders
                 WHERE taken_until <= $1 ORDER BY taken_until LIMIT $3 FOR UPDATE SKIP LOCKED
@@ -318,11 +324,11 @@ impl GrainStorage for PostgresStorage {
                 AND all_of_them.method = taken.method
             RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
-            let values = [now, again, most(limit)].map(number).into();
+            let values = [now, again, clamp_limit(limit)].map(number).into();
             let (rows, _) = self.database.run(Statement { text: TAKE, values, access: Access::Write, size: 0 }).await?;
-            let taken =
+            let leased =
                 |row: &Row| (ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1)), reminder(row));
-            Ok(rows.iter().map(taken).collect())
+            Ok(rows.iter().map(leased).collect())
         })
     }
 
@@ -332,10 +338,10 @@ impl GrainStorage for PostgresStorage {
                 return Err(StorageError::NoTurns);
             }
             if commit.sql.is_empty() {
-                return self.database.ask(&self.commits, commit.clone()).await;
+                return self.database.run_batched(&self.commits, commit.clone()).await;
             }
             let first = Commit::statement(&[Arc::new(Commit::new(commit.state.clone(), commit.rows.clone()))]);
-            self.database.run(Transaction { first, sql: commit.sql.clone() }).await
+            self.database.run(SqlCommit { first, sql: commit.sql.clone() }).await
         })
     }
 
@@ -347,9 +353,9 @@ impl GrainStorage for PostgresStorage {
                 return Err(StorageError::NoTurns);
             }
             if order == Order::Ascending {
-                return self.database.ask(&self.scans, Scan::new(keys, limit)).await;
+                return self.database.run_batched(&self.scans, Scan::new(keys, limit)).await;
             }
-            let rows = self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(most(limit))]).await?;
+            let rows = self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
             Ok(rows.iter().map(|row| (row.get::<_, Vec<u8>>(0).into(), row.get::<_, Vec<u8>>(1).into())).collect())
         })
     }
@@ -362,8 +368,8 @@ impl GrainStorage for PostgresStorage {
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async move {
-            let values = vec![text(kind), text(after.unwrap_or_default()), number(most(limit))];
-            Ok(self.read(lists::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
+            let values = vec![text(kind), text(after.unwrap_or_default()), number(clamp_limit(limit))];
+            Ok(self.read(listing::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
         })
     }
 
@@ -381,11 +387,11 @@ impl GrainStorage for PostgresStorage {
         if !self.has_rows {
             return Box::pin(ready(Err(StorageError::NoTurns)));
         }
-        Box::pin(lists::count_rows(self, keys))
+        Box::pin(listing::count_rows(self, keys))
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
-        Box::pin(lists::count_names(self, kind))
+        Box::pin(listing::count_names(self, kind))
     }
 
     fn runs_sql(&self) -> bool {
@@ -395,12 +401,15 @@ impl GrainStorage for PostgresStorage {
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         Box::pin(async move {
             sql.check()?;
-            let (until, background) = (Budget::of_caller().until, Caller::current().background);
-            // First, so that callers do not queue behind a backlog for their place.
-            let _permit = self.database.admit(background.as_deref(), until).await.map_err(StorageError::Unavailable)?;
-            let place = timeout_at(until, Arc::clone(&self.queries).acquire_owned()).await.ok().and_then(Result::ok);
-            let _place = place.ok_or_else(|| StorageError::Unavailable("other queries take too long".into()))?;
-            self.database.run(Select { sql: sql.clone(), until, _place }).await
+            let (deadline, background) = (Budget::current().deadline, Caller::current().background);
+            // Admit background work first, so that callers do not queue behind a backlog for a query permit.
+            let _permit =
+                self.database.admit(background.as_deref(), deadline).await.map_err(StorageError::Unavailable)?;
+            let permit =
+                timeout_at(deadline, Arc::clone(&self.queries).acquire_owned()).await.ok().and_then(Result::ok);
+            let _query_permit =
+                permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
+            self.database.run(Select { sql: sql.clone(), deadline, _query_permit }).await
         })
     }
 
@@ -416,7 +425,7 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
-        // The value of a new sequence is 1 before its first use, too. A needless `setval` could undo a `nextval`.
+        // A new sequence reports 1 even before its first use. An unnecessary `setval` could undo a `nextval`.
         const RAISE: &str = "SELECT CASE WHEN $1 > last THEN setval('gristmill_appended', $1) ELSE last END
             FROM (SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM gristmill_appended) AS counter (last)";
         Box::pin(async move {
@@ -442,7 +451,7 @@ impl GrainStorage for PostgresStorage {
             ) AS grains ORDER BY 1, 2 LIMIT $3";
         Box::pin(async move {
             let (kind, name) = after.map(|grain| (&*grain.kind, &*grain.identity)).unwrap_or_default();
-            let rows = self.read(LIST, vec![text(kind), text(name), number(most(limit))]).await?;
+            let rows = self.read(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
             Ok(rows.iter().map(|row| ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1))).collect())
         })
     }
@@ -456,7 +465,7 @@ impl std::fmt::Debug for PostgresStorage {
 
 impl std::fmt::Debug for PostgresBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The address may have a password.
+        // The address may contain a password.
         f.debug_struct("PostgresBuilder").field("connections", &self.connections).finish_non_exhaustive()
     }
 }

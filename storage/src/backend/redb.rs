@@ -1,4 +1,4 @@
-//! State and reminders in a file, with redb.
+//! The legacy redb backend, which stores state and reminders in a file.
 
 mod file;
 
@@ -13,42 +13,45 @@ use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition, Wr
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use self::file::{File, failed};
-use crate::backend::files;
+use self::file::{RedbFile, failed};
+use crate::backend::file_ops;
 use crate::commit::Record;
 use crate::error::StorageError;
 use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 
-/// By kind and identity: version, schema, data.
+/// Maps kind and identity to version, schema number and data.
 const STATE: TableDefinition<'_, (&str, &str), (u64, u32, &[u8])> = TableDefinition::new("state");
 
-const REMINDERS: TableDefinition<'_, Method, Stored> = TableDefinition::new("reminders");
+const REMINDERS: TableDefinition<'_, ReminderKey, ReminderValue> = TableDefinition::new("reminders");
 
 /// Kind, identity and method.
-type Method = (&'static str, &'static str, &'static str);
+type ReminderKey = (&'static str, &'static str, &'static str);
 
-/// The version of a reminder, when it is due, its period, and the time from which it can be taken.
-type Stored = (u64, u64, u64, u64);
+/// A reminder's version, due time and period, and the time from which it can be leased.
+type ReminderValue = (u64, u64, u64, u64);
 
-/// The reminders by the time from which they can be taken: kind, identity, method.
+/// An index of the reminders, keyed by the time from which they can be leased, kind, identity and method.
 const DUE: TableDefinition<'_, (u64, &str, &str, &str), ()> = TableDefinition::new("due");
 
-/// Changes of one transaction, at most.
-const TOGETHER: usize = 1_000;
+/// The maximum number of operations in one transaction.
+const MAX_BATCH: usize = 1_000;
 
-/// Keeps state and reminders in a file of this machine, with [redb](https://docs.rs/redb). All members on the machine
-/// may open the same file. Members on several machines need a database that all of them reach.
+/// A legacy storage backend that keeps state and reminders in a local [redb](https://docs.rs/redb) file.
 ///
-/// Saving waits for the disk. What is saved at the same time shares one transaction, in which loading takes part, too.
-/// A process that is stopped while it writes blocks the others until it goes on or ends.
+/// It does not support transactions, durable calls, collections, indexes or SQL, and gets no new features. Use
+/// `SqliteStorage` in new programs, and migrate with [`copy_storage`](crate::copy_storage).
+///
+/// All members on one machine may open the same file. Members on several machines need a database server. A save waits
+/// for a disk sync. Concurrent saves and loads share one redb transaction. A process that is suspended while it writes
+/// blocks the others until it resumes or exits.
 #[derive(Debug, Clone)]
 pub struct RedbStorage {
-    file: Arc<File>,
-    changes: mpsc::Sender<Box<dyn Change>>,
+    file: Arc<RedbFile>,
+    changes: mpsc::Sender<Box<dyn RedbOperation>>,
 }
 
-/// How to open a file: see [`RedbStorage::builder`].
+/// A builder for a [`RedbStorage`], returned by [`RedbStorage::builder`].
 #[derive(Debug, Clone)]
 pub struct RedbBuilder {
     path: PathBuf,
@@ -57,28 +60,28 @@ pub struct RedbBuilder {
 
 struct Tables<'a> {
     state: Table<'a, (&'static str, &'static str), (u64, u32, &'static [u8])>,
-    reminders: Table<'a, Method, Stored>,
+    reminders: Table<'a, ReminderKey, ReminderValue>,
     due: Table<'a, (u64, &'static str, &'static str, &'static str), ()>,
 }
 
-/// A part of a transaction.
-trait Change: Send {
+/// One operation in a batched transaction.
+trait RedbOperation: Send {
     fn run(&mut self, tables: &mut Tables<'_>) -> Result<(), redb::Error>;
 
-    fn only_reads(&self) -> bool;
+    fn is_read_only(&self) -> bool;
 
-    /// Tells who waits for it.
-    fn end(self: Box<Self>, committed: Result<(), StorageError>);
+    /// Sends the result to the caller.
+    fn reply(self: Box<Self>, committed: Result<(), StorageError>);
 }
 
-struct Waiting<F, T> {
+struct PendingOperation<F, T> {
     change: F,
-    only_reads: bool,
+    is_read_only: bool,
     outcome: Result<T, StorageError>,
     caller: oneshot::Sender<Result<T, StorageError>>,
 }
 
-impl<F, T: Send> Change for Waiting<F, T>
+impl<F, T: Send> RedbOperation for PendingOperation<F, T>
 where
     F: FnMut(&mut Tables<'_>) -> Result<Result<T, StorageError>, redb::Error> + Send,
 {
@@ -87,75 +90,77 @@ where
         Ok(())
     }
 
-    fn only_reads(&self) -> bool {
-        self.only_reads
+    fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
-    fn end(self: Box<Self>, committed: Result<(), StorageError>) {
-        // Fails if the grain no longer waits.
+    fn reply(self: Box<Self>, committed: Result<(), StorageError>) {
+        // Fails if the grain has stopped waiting.
         drop(self.caller.send(committed.and(self.outcome)));
     }
 }
 
 impl RedbStorage {
-    /// Opens the file, or creates it. If no other process has it open, all of it is read and checked.
+    /// Opens or creates the file. Unless another process has it open, the whole file is read and verified.
     ///
     /// # Errors
-    /// The file cannot be opened, is not a redb database, or is damaged. `:memory:` and URIs are refused.
+    /// Fails if the file cannot be opened, is not a redb database, or is corrupt. `:memory:` and URIs are rejected.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
         Self::builder(path).open()
     }
 
-    /// As [`open`](Self::open), with other settings than the default.
+    /// Returns a builder for opening the file with custom settings.
     #[must_use]
     pub fn builder(path: impl Into<PathBuf>) -> RedbBuilder {
         RedbBuilder { path: path.into(), cache: 64 << 20 }
     }
 
-    /// Copies what is stored now to a new file, which can be opened like this one and has its permissions. The members
-    /// continue meanwhile.
+    /// Writes a consistent snapshot to a new file with the same permissions. Members keep running during the backup,
+    /// and the new file can be opened like the original.
     ///
-    /// Other programs may copy a part of the file before a change and a part after it: such a copy is damaged.
+    /// A copy that another program makes of a file in use may be corrupt, because the file can change while it is read.
     ///
     /// # Errors
-    /// There is a file at `path` already, or it cannot be written.
+    /// Fails if `path` already exists or cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
-        // Only a transaction that can write finds what a process has saved just before it was killed.
+        // Only a write transaction sees what another process saved just before it was killed.
         self.change(false, |_| Ok(Ok(()))).await?;
-        let (file, path) = (Arc::clone(&self.file), files::resolve(&path.into())?);
+        let (file, path) = (Arc::clone(&self.file), file_ops::resolve(&path.into())?);
         spawn_blocking(move || file.copy(&path)).await.map_err(failed)?
     }
 
     async fn change<T: Send + 'static>(
         &self,
-        only_reads: bool,
+        is_read_only: bool,
         change: impl FnMut(&mut Tables<'_>) -> Result<Result<T, StorageError>, redb::Error> + Send + 'static,
     ) -> Result<T, StorageError> {
         let (caller, outcome) = oneshot::channel();
-        let not_run = Err(failed("the transaction did not come to this"));
-        self.changes.send(Box::new(Waiting { change, only_reads, outcome: not_run, caller })).map_err(failed)?;
+        let not_run = Err(failed("the transaction ended before this operation ran"));
+        self.changes
+            .send(Box::new(PendingOperation { change, is_read_only, outcome: not_run, caller }))
+            .map_err(failed)?;
         outcome.await.map_err(failed)?
     }
 }
 
 impl RedbBuilder {
-    /// How many bytes of the file this process keeps in memory at most; 64 MiB by default. With a greater cache more
-    /// grains load their state without reading from the disk.
+    /// Sets the maximum size of this process's page cache, in bytes. The default is 64 MiB. With a larger cache, more
+    /// grains load their state without a disk read.
     #[must_use]
     pub fn cache(mut self, bytes: usize) -> Self {
         self.cache = bytes;
         self
     }
 
-    /// Opens the file, or creates it.
+    /// Opens or creates the file.
     ///
     /// # Errors
-    /// The file cannot be opened, is not a redb database, or is damaged. `:memory:` and URIs are refused.
+    /// Fails if the file cannot be opened, is not a redb database, or is corrupt. `:memory:` and URIs are rejected.
     pub fn open(self) -> Result<RedbStorage, StorageError> {
-        let file = Arc::new(File::open(files::resolve(&self.path)?, self.cache)?);
+        let file = Arc::new(RedbFile::open(file_ops::resolve(&self.path)?, self.cache)?);
         let (changes, waiting) = mpsc::channel();
         let written = Arc::clone(&file);
-        // It ends with the last handle.
+        // The thread exits when the last handle is dropped.
         thread::Builder::new()
             .name("gristmill-redb".into())
             .spawn(move || write(&written, &waiting))
@@ -164,22 +169,22 @@ impl RedbBuilder {
     }
 }
 
-fn write(file: &File, waiting: &mpsc::Receiver<Box<dyn Change>>) {
+fn write(file: &RedbFile, waiting: &mpsc::Receiver<Box<dyn RedbOperation>>) {
     while let Ok(first) = waiting.recv() {
-        let mut changes: Vec<_> = once(first).chain(waiting.try_iter()).take(TOGETHER).collect();
+        let mut changes: Vec<_> = once(first).chain(waiting.try_iter()).take(MAX_BATCH).collect();
         let committed = file.with(|database| commit(database, &mut changes));
-        changes.into_iter().for_each(|change| change.end(committed.clone()));
+        changes.into_iter().for_each(|change| change.reply(committed.clone()));
     }
 }
 
-/// Does all in one transaction.
-fn commit(database: &Database, changes: &mut [Box<dyn Change>]) -> Result<(), redb::Error> {
+/// Runs all operations in one transaction.
+fn commit(database: &Database, changes: &mut [Box<dyn RedbOperation>]) -> Result<(), redb::Error> {
     let transaction = database.begin_write()?;
     let mut tables = Tables::open(&transaction)?;
     changes.iter_mut().try_for_each(|change| change.run(&mut tables))?;
     drop(tables);
-    let only_reads = changes.iter().all(|change| change.only_reads());
-    if only_reads { Ok(transaction.abort()?) } else { Ok(transaction.commit()?) }
+    let is_read_only = changes.iter().all(|change| change.is_read_only());
+    if is_read_only { Ok(transaction.abort()?) } else { Ok(transaction.commit()?) }
 }
 
 impl<'a> Tables<'a> {
@@ -188,7 +193,7 @@ impl<'a> Tables<'a> {
         Ok(Self { state, reminders, due: transaction.open_table(DUE)? })
     }
 
-    /// Writes a reminder, which can be taken from this time on, or removes it.
+    /// Writes a reminder with the time from which it can be leased, or removes it.
     fn put(
         &mut self,
         ClusterIdentity { kind, identity }: &ClusterIdentity,
@@ -214,7 +219,7 @@ impl<'a> Tables<'a> {
 impl GrainStorage for RedbStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
         let grain = grain.clone();
-        // With the changes: only a transaction that can write sees what a process has saved just before it was killed.
+        // Only a write transaction sees what another process saved just before it was killed.
         Box::pin(self.change(true, move |Tables { state, .. }| {
             let record = state.get((grain.kind.as_str(), grain.identity.as_str()))?;
             Ok(Ok(record.map(|record| {
@@ -247,16 +252,16 @@ impl GrainStorage for RedbStorage {
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         let ClusterIdentity { kind, identity } = grain.clone();
         Box::pin(self.change(true, move |Tables { reminders, .. }| {
-            let mut own = Vec::new();
+            let mut matching = Vec::new();
             for stored in reminders.range((kind.as_str(), identity.as_str(), "")..)? {
                 let (key, value) = stored?;
                 let ((other_kind, other, method), (version, due, period, _)) = (key.value(), value.value());
                 if (other_kind, other) != (&*kind, &*identity) {
                     break;
                 }
-                own.push(Reminder { method: method.into(), due, period, version });
+                matching.push(Reminder { method: method.into(), due, period, version });
             }
-            Ok(Ok(own))
+            Ok(Ok(matching))
         }))
     }
 
@@ -280,31 +285,31 @@ impl GrainStorage for RedbStorage {
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
         Box::pin(async move {
-            // Mostly there is none. To read costs far less than a transaction that writes.
+            // Usually nothing is due, and a read is much cheaper than a write transaction.
             let file = Arc::clone(&self.file);
-            let some_due = move |database: &Database| {
-                Ok(database.begin_read()?.open_table(DUE)?.range(..until(now))?.next().is_some())
+            let any_due = move |database: &Database| {
+                Ok(database.begin_read()?.open_table(DUE)?.range(..due_bound(now))?.next().is_some())
             };
-            if !spawn_blocking(move || file.with(some_due)).await.map_err(failed)?? {
+            if !spawn_blocking(move || file.with(any_due)).await.map_err(failed)?? {
                 return Ok(Vec::new());
             }
             self.change(false, move |tables| {
-                let mut taken = Vec::new();
-                for due in tables.due.range(..until(now))?.take(limit) {
+                let mut leased = Vec::new();
+                for due in tables.due.range(..due_bound(now))?.take(limit) {
                     let (key, _) = due?;
                     let (_, kind, identity, method) = key.value();
                     if let Some(stored) = tables.reminders.get((kind, identity, method))? {
                         let (version, due, period, _) = stored.value();
-                        taken.push((
+                        leased.push((
                             ClusterIdentity::new(kind, identity),
                             Reminder { method: method.into(), due, period, version },
                         ));
                     }
                 }
-                for (grain, reminder) in &taken {
+                for (grain, reminder) in &leased {
                     tables.put(grain, &reminder.method, Some((reminder, again)))?;
                 }
-                Ok(Ok(taken))
+                Ok(Ok(leased))
             })
             .await
         })
@@ -315,7 +320,7 @@ impl GrainStorage for RedbStorage {
         after: Option<&'a ClusterIdentity>,
         limit: usize,
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
-        // No name has a NUL character, so this is the next one.
+        // Names contain no NUL character, so this key sorts immediately after the previous name.
         let start = after.map(|grain| (grain.kind.clone(), format!("{}\0", grain.identity))).unwrap_or_default();
         Box::pin(self.change(true, move |Tables { state, reminders, .. }| {
             let (kind, name) = (start.0.as_str(), start.1.as_str());
@@ -340,7 +345,7 @@ impl GrainStorage for RedbStorage {
     }
 }
 
-/// The end of the range of reminders that can be taken `now`.
-fn until(now: u64) -> (u64, &'static str, &'static str, &'static str) {
+/// Returns the exclusive upper bound of the reminders that can be leased at `now`.
+fn due_bound(now: u64) -> (u64, &'static str, &'static str, &'static str) {
     (now + 1, "", "", "")
 }

@@ -1,12 +1,12 @@
-//! State, reminders and rows in a file, with SQLite.
+//! The SQLite backend.
 
 mod change;
 mod file;
-mod own;
 mod parameters;
 mod pragma;
 mod script;
 mod syntax;
+mod user_sql;
 mod writer;
 
 use std::ops::Range;
@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use self::writer::{Taken, Waiting, Writer};
-use crate::backend::{files, lists};
+use self::writer::{LeasedReminders, PendingWrite, Writer};
+use crate::backend::{file_ops, listing};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::commit::{Commit, Order, Record};
@@ -33,24 +33,26 @@ use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 use crate::sql::{Sql, SqlRow};
 
-/// Keeps all that is stored in a file of this machine, with [SQLite](https://sqlite.org). All members on the machine
-/// may open the same file. It must not be on a network file system: members on several machines need PostgreSQL.
+/// A storage backend that keeps all data in a local [SQLite](https://sqlite.org) file.
 ///
-/// Saving waits for the disk. What is saved at the same time shares one transaction. Loading does not wait for changes.
-/// A process that is stopped while it writes blocks the others until it goes on or ends.
+/// All members on one machine may open the same file. It must not be on a network file system, so members on several
+/// machines need PostgreSQL.
+///
+/// A save waits for a disk sync. Concurrent saves share one transaction (group commit), and loads do not wait for
+/// writes. A process that is suspended while it writes blocks the others until it resumes or exits.
 #[derive(Debug, Clone)]
 pub struct SqliteStorage {
     path: Arc<Path>,
-    reads: mpsc::Sender<Read>,
-    /// Queries of the user have a thread of their own, so that a slow one delays no activation.
-    queries: mpsc::Sender<Read>,
-    changes: mpsc::Sender<Waiting>,
-    /// The last field, so that the channels above are closed when the last handle is dropped.
+    reads: mpsc::Sender<ReadJob>,
+    /// Application queries run on their own thread, so that a slow query does not delay activations.
+    queries: mpsc::Sender<ReadJob>,
+    changes: mpsc::Sender<PendingWrite>,
+    /// This field must be last, so that the channels above are closed before the threads are joined.
     _threads: Arc<Threads>,
 }
 
-/// Those that read and write. Dropping it waits until they have closed the file, so that a process that ends in order
-/// leaves all that it has saved in one file.
+/// The reader and writer threads. Dropping this waits until they have closed the database, so that after a graceful
+/// shutdown all data is in the main file, not in the write-ahead log.
 #[derive(Debug)]
 struct Threads(Option<JoinHandle<()>>);
 
@@ -60,53 +62,54 @@ impl Drop for Threads {
     }
 }
 
-type Read = Box<dyn FnOnce(&Connection) + Send>;
+type ReadJob = Box<dyn FnOnce(&Connection) + Send>;
 
 impl SqliteStorage {
-    /// Opens the file, or creates it.
+    /// Opens or creates the file.
     ///
     /// # Errors
-    /// The file cannot be opened or written, is not a SQLite database, or was written by a newer version of this crate.
-    /// `:memory:`, an empty path and URIs are refused: use [`MemoryStorage`](crate::MemoryStorage) or a temporary file.
+    /// Fails if the file cannot be opened or written, is not a SQLite database, or has the format of a newer version of
+    /// this crate. `:memory:`, an empty path and URIs are rejected: use [`MemoryStorage`](crate::MemoryStorage) or a
+    /// temporary file.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
-        let path: Arc<Path> = files::resolve(&path.into())?.into();
+        let path: Arc<Path> = file_ops::resolve(&path.into())?.into();
         let mut writer = file::open(&path)?;
-        own::guard(&mut writer).map_err(failed)?;
-        writer.busy_handler(Some(wait_for_others)).map_err(failed)?;
-        let ((reads, reads_end), (queries, queries_end)) = (start_reader(&path)?, start_reader(&path)?);
-        let ((changes, to_change), written) = (mpsc::channel(), Arc::clone(&path));
-        let changes_end = start(move || {
-            Writer { path: &written, connection: &writer }.serve(&to_change);
-            // Only the last connection that is closed leaves one file.
-            drop((reads_end.join(), queries_end.join()));
+        user_sql::install_hooks(&mut writer).map_err(failed)?;
+        writer.busy_handler(Some(busy_handler)).map_err(failed)?;
+        let ((reads, read_thread), (queries, query_thread)) = (start_reader(&path)?, start_reader(&path)?);
+        let ((changes, write_queue), written) = (mpsc::channel(), Arc::clone(&path));
+        let write_thread = start(move || {
+            Writer { path: &written, connection: &writer }.serve(&write_queue);
+            // Close the writer last: only the last connection checkpoints and removes the write-ahead log.
+            drop((read_thread.join(), query_thread.join()));
         })?;
-        let threads = Threads(Some(changes_end));
+        let threads = Threads(Some(write_thread));
         Ok(Self { path, reads, queries, changes, _threads: Arc::new(threads) })
     }
 
-    /// Runs statements without values in one transaction, such as `CREATE TABLE IF NOT EXISTS …` before the member
-    /// starts.
+    /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
+    /// IF NOT EXISTS …` before the member starts.
     ///
-    /// The script has its own connection, so its settings and temporary tables end with it. It may contain `BEGIN` and
-    /// `COMMIT`, and is still stored as a whole or not at all. `PRAGMA foreign_keys = OFF` works as in SQLite's
+    /// The script has its own connection, so its settings and temporary tables are discarded afterwards. It may contain
+    /// `BEGIN` and `COMMIT`, and is still applied atomically. `PRAGMA foreign_keys = OFF` works as in SQLite's
     /// [procedure for changing a table](https://sqlite.org/lang_altertable.html#otheralter). `VACUUM` must be the only
-    /// statement.
+    /// statement in its script.
     ///
     /// # Errors
-    /// A statement has failed or cannot take effect, the script would leave a foreign key violated, or the file stays
-    /// locked.
+    /// Fails if a statement fails or cannot take effect, the script would leave a foreign key violated, or the file
+    /// stays locked.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
         let (path, statements) = (Arc::clone(&self.path), statements.to_owned());
         spawn_blocking(move || script::run(&path, &statements)).await.map_err(failed)?
     }
 
-    /// Copies what is stored now to a new file, which can be opened like this one and has its permissions. The members
-    /// continue meanwhile.
+    /// Writes a consistent snapshot to a new file with the same permissions. Members keep running during the backup,
+    /// and the new file can be opened like the original.
     ///
     /// # Errors
-    /// There is a file at `path` already, or it cannot be written.
+    /// Fails if `path` already exists or cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), StorageError> {
-        let (from, to) = (Arc::clone(&self.path), files::resolve(&path.into())?);
+        let (from, to) = (Arc::clone(&self.path), file_ops::resolve(&path.into())?);
         spawn_blocking(move || file::copy(&from, &to)).await.map_err(failed)?
     }
 
@@ -114,65 +117,71 @@ impl SqliteStorage {
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StorageError> {
-        ask(&self.reads, read).await?.map_err(|error| self.unavailable(&error))
+        run_on_reader(&self.reads, read).await?.map_err(|error| self.unavailable(&error))
     }
 
     fn unavailable(&self, error: &rusqlite::Error) -> StorageError {
-        StorageError::Unavailable(file::told(&self.path, error))
+        StorageError::Unavailable(file::describe_error(&self.path, error))
     }
 
     async fn change(
         &self,
-        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
-    ) -> Result<Taken, StorageError> {
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send + 'static,
+    ) -> Result<LeasedReminders, StorageError> {
         self.change_with(Vec::new(), change).await
     }
 
     async fn change_with(
         &self,
         sql: Vec<Sql>,
-        change: impl Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send + 'static,
-    ) -> Result<Taken, StorageError> {
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send + 'static,
+    ) -> Result<LeasedReminders, StorageError> {
         let (caller, outcome) = oneshot::channel();
         let background = Caller::current().background.filter(|_| !sql.is_empty());
-        let waiting = Waiting { change: Box::new(change), sql, background, until: Budget::of_caller().outage, caller };
+        let waiting = PendingWrite {
+            change: Box::new(change),
+            sql,
+            background,
+            deadline: Budget::current().outage_deadline,
+            caller,
+        };
         self.changes.send(waiting).map_err(failed)?;
         outcome.await.map_err(failed)?
     }
 }
 
-fn start_reader(path: &Path) -> Result<(mpsc::Sender<Read>, JoinHandle<()>), StorageError> {
-    let mut connection = file::connect(path).map_err(|error| failed(file::told(path, &error)))?;
-    own::guard(&mut connection).map_err(failed)?;
-    let (reads, to_read) = mpsc::channel::<Read>();
-    Ok((reads, start(move || to_read.into_iter().for_each(|read| read(&connection)))?))
+fn start_reader(path: &Path) -> Result<(mpsc::Sender<ReadJob>, JoinHandle<()>), StorageError> {
+    let mut connection = file::connect(path).map_err(|error| failed(file::describe_error(path, &error)))?;
+    user_sql::install_hooks(&mut connection).map_err(failed)?;
+    let (reads, read_queue) = mpsc::channel::<ReadJob>();
+    Ok((reads, start(move || read_queue.into_iter().for_each(|read| read(&connection)))?))
 }
 
-async fn ask<T: Send + 'static>(
-    reader: &mpsc::Sender<Read>,
+async fn run_on_reader<T: Send + 'static>(
+    reader: &mpsc::Sender<ReadJob>,
     read: impl FnOnce(&Connection) -> T + Send + 'static,
 ) -> Result<T, StorageError> {
-    let (caller, answer) = oneshot::channel();
+    let (caller, result) = oneshot::channel();
     let read = move |connection: &Connection| {
         if !caller.is_closed() {
-            // Fails if the grain no longer waits.
+            // Fails if the grain has stopped waiting.
             drop(caller.send(read(connection)));
         }
     };
     reader.send(Box::new(read)).map_err(failed)?;
-    answer.await.map_err(failed)
+    result.await.map_err(failed)
 }
 
 fn failed(error: impl ToString) -> StorageError {
     StorageError::Failed(error.to_string())
 }
 
-/// An error for SQL of the user that this crate refuses.
-fn wrong(problem: impl Into<String>) -> rusqlite::Error {
+/// Creates an error for application SQL that this crate rejects.
+fn invalid_sql(problem: impl Into<String>) -> rusqlite::Error {
     rusqlite::Error::ToSqlConversionFailure(problem.into().into())
 }
 
-/// Some statements, such as `PRAGMA incremental_vacuum`, do a part of their work for each row that they return.
+/// Steps through all rows, because statements such as `PRAGMA incremental_vacuum` do part of their work per row.
 fn run_to_end(connection: &Connection, text: &str) -> rusqlite::Result<()> {
     let mut statement = connection.prepare(text)?;
     let mut rows = statement.raw_query();
@@ -184,9 +193,8 @@ fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, Storage
     thread::Builder::new().name("gristmill-sqlite".into()).spawn(task).map_err(failed)
 }
 
-/// Looks often whether another process has ended its transaction: with the pauses of SQLite, which grow, one process
-/// may get no turn for seconds.
-fn wait_for_others(tries: i32) -> bool {
+/// Polls the file lock at a short, fixed interval. SQLite's default backoff can starve a process for seconds.
+fn busy_handler(tries: i32) -> bool {
     thread::sleep(Duration::from_micros(200));
     tries < 500
 }
@@ -242,21 +250,21 @@ impl GrainStorage for SqliteStorage {
                 SELECT rowid FROM gristmill_reminders WHERE taken_until <= ?1 ORDER BY taken_until LIMIT ?3
             ) RETURNING kind, identity, method, version, due, period";
         Box::pin(async move {
-            // Mostly there is none. To read costs far less than a transaction that writes.
-            let some = move |connection: &Connection| {
-                let some = "SELECT EXISTS (SELECT * FROM gristmill_reminders WHERE taken_until <= ?1)";
-                connection.prepare_cached(some)?.query_row([now.cast_signed()], |row| row.get(0))
+            // Usually nothing is due, and a read is much cheaper than a write transaction.
+            let any_due = move |connection: &Connection| {
+                let any_due = "SELECT EXISTS (SELECT * FROM gristmill_reminders WHERE taken_until <= ?1)";
+                connection.prepare_cached(any_due)?.query_row([now.cast_signed()], |row| row.get(0))
             };
-            if !self.read(some).await? {
+            if !self.read(any_due).await? {
                 return Ok(Vec::new());
             }
             self.change(move |connection| {
-                let taken = |row: &Row<'_>| {
+                let leased = |row: &Row<'_>| {
                     Ok((ClusterIdentity::new(row.get::<_, String>(0)?, row.get::<_, String>(1)?), reminder(row)?))
                 };
                 let limit = i64::try_from(limit).unwrap_or(i64::MAX);
                 let values = [now.cast_signed(), again.cast_signed(), limit];
-                connection.prepare_cached(TAKE)?.query_map(values, taken)?.collect::<Result<_, _>>().map(Some)
+                connection.prepare_cached(TAKE)?.query_map(values, leased)?.collect::<Result<_, _>>().map(Some)
             })
             .await
         })
@@ -291,7 +299,7 @@ impl GrainStorage for SqliteStorage {
         order: Order,
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
-        let text = lists::names(after, order);
+        let text = listing::names(after, order);
         let values = (kind.to_owned(), after.unwrap_or_default().to_owned(), i64::try_from(limit).unwrap_or(i64::MAX));
         Box::pin(
             self.read(move |connection| {
@@ -301,11 +309,11 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
-        Box::pin(lists::count_rows(self, keys))
+        Box::pin(listing::count_rows(self, keys))
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
-        Box::pin(lists::count_names(self, kind))
+        Box::pin(listing::count_names(self, kind))
     }
 
     fn runs_sql(&self) -> bool {
@@ -317,9 +325,10 @@ impl GrainStorage for SqliteStorage {
         Box::pin(async move {
             sql.check()?;
             let limit =
-                Budget::of_caller().until.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
-            let rows = ask(&self.queries, move |connection| own::select(connection, &sql, limit)).await?;
-            rows.map_err(|error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error)))
+                Budget::current().deadline.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
+            let rows =
+                run_on_reader(&self.queries, move |connection| user_sql::select(connection, &sql, limit)).await?;
+            rows.map_err(|error| user_sql::statement_error(&error).unwrap_or_else(|| self.unavailable(&error)))
         })
     }
 
@@ -328,7 +337,7 @@ impl GrainStorage for SqliteStorage {
         const READ: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
         Box::pin(async move {
             let raise = move |connection: &Connection| connection.execute(RAISE, [at_least.cast_signed()]);
-            self.change(move |connection| raise(connection).map(|_| Some(Taken::new()))).await?;
+            self.change(move |connection| raise(connection).map(|_| Some(LeasedReminders::new()))).await?;
             self.read(|connection| connection.query_row(READ, [], |row| row.get(0))).await.map(i64::cast_unsigned)
         })
     }

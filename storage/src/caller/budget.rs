@@ -4,34 +4,36 @@ use tokio::time::Instant;
 
 use super::Caller;
 
-/// How long something waits at most for which no caller waits. A failover of a database mostly takes less.
-const NO_CALLER: Duration = Duration::from_secs(60);
+/// The timeout of an operation that no caller is waiting for. A database failover usually takes less.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long something waits for a storage that is not reached, if it is tried again after that.
-const TRIED_AGAIN: Duration = Duration::from_secs(2);
+/// How long an operation waits for an unreachable backend if it will be retried anyway.
+const RETRIED_OUTAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a caller waits for a storage.
+/// The time budget of a storage operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Budget {
-    /// As long as the storage is busy.
-    pub(crate) until: Instant,
-    /// As long as the storage is not reached, or locked.
-    pub(crate) outage: Instant,
+    /// The deadline while the backend is busy.
+    pub(crate) deadline: Instant,
+    /// The deadline while the backend is unreachable or locked.
+    pub(crate) outage_deadline: Instant,
 }
 
 impl Budget {
-    /// As long as the caller of the grain that runs, and a little less, so that it is told the reason.
+    /// Returns a budget that expires shortly before the current call's deadline, so that the caller receives the
+    /// storage error instead of a timeout.
     ///
-    /// One-way messages, timers and `on_deactivate` have no caller that would try again, and wait longer. An
-    /// activation, and what runs outside of a grain, is tried again, and waits only for a moment.
-    pub(crate) fn of_caller() -> Self {
+    /// One-way messages, timers and `on_deactivate` have no caller that would retry, so they wait longer. Activations
+    /// and work outside a grain are retried, so they wait only briefly during an outage.
+    pub(crate) fn current() -> Self {
         let (caller, now) = (Caller::current(), Instant::now());
-        let left = caller.deadline.map(|end| end.saturating_duration_since(now)).filter(|left| !left.is_zero());
-        match left.map(|left| now + left - (left / 10).min(Duration::from_millis(100))) {
-            Some(until) => Self { until, outage: until },
+        let remaining =
+            caller.deadline.map(|end| end.saturating_duration_since(now)).filter(|remaining| !remaining.is_zero());
+        match remaining.map(|remaining| now + remaining - (remaining / 10).min(Duration::from_millis(100))) {
+            Some(deadline) => Self { deadline, outage_deadline: deadline },
             None => {
-                let outage = if caller.is_last_attempt { NO_CALLER } else { TRIED_AGAIN };
-                Self { until: now + NO_CALLER, outage: now + outage }
+                let outage_timeout = if caller.is_last_attempt { DEFAULT_TIMEOUT } else { RETRIED_OUTAGE_TIMEOUT };
+                Self { deadline: now + DEFAULT_TIMEOUT, outage_deadline: now + outage_timeout }
             }
         }
     }

@@ -3,8 +3,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 
-/// Marks storage operations of a grain as background work, which yields to operations for which callers wait. It is
-/// raised when a call arrives, since that call may be waiting behind them (priority inheritance).
+/// Marks a grain's storage operations as background work, which yields to operations that callers are waiting for. The
+/// priority is raised when a call arrives, because that call may be queued behind them (priority inheritance).
 #[derive(Debug, Default)]
 pub struct Priority {
     is_raised: AtomicBool,
@@ -12,7 +12,7 @@ pub struct Priority {
 }
 
 impl Priority {
-    /// A call has arrived.
+    /// Raises the priority because a call has arrived.
     #[inline]
     pub fn raise(&self) {
         if !self.is_raised() {
@@ -21,12 +21,12 @@ impl Priority {
         }
     }
 
-    /// No call is waiting any more.
+    /// Lowers the priority because no call is waiting.
     pub fn lower(&self) {
         self.is_raised.store(false, Ordering::SeqCst);
     }
 
-    /// Whether a call may be waiting.
+    /// Returns whether a call may be waiting.
     #[must_use]
     pub fn is_raised(&self) -> bool {
         self.is_raised.load(Ordering::SeqCst)

@@ -1,6 +1,6 @@
-//! Times as the databases write them.
+//! Formats and parses the timestamps of the databases.
 //!
-//! This uses civil times, since a `jiff::Timestamp` ends before the last day of 9999, a common value for "never".
+//! Civil times are used because the range of `jiff::Timestamp` excludes the end of 9999, a common value for "never".
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,11 +10,11 @@ use jiff::fmt::temporal::Pieces;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// The Gregorian calendar repeats after 400 years, which have this many seconds.
-const CYCLE: i64 = 146_097 * 24 * 60 * 60;
+/// The length in seconds of the Gregorian calendar's 400-year cycle.
+const CYCLE_SECONDS: i64 = 146_097 * 24 * 60 * 60;
 
-/// The time in UTC, without an offset, rounded down to the microsecond.
-pub(crate) fn written(time: SystemTime) -> Result<String, String> {
+/// Formats a time in UTC, without an offset, rounded down to the microsecond.
+pub(crate) fn format(time: SystemTime) -> Result<String, String> {
     let civil = match time.duration_since(UNIX_EPOCH) {
         Ok(after) => EPOCH.checked_add(after),
         Err(before) => EPOCH.checked_sub(before.duration()),
@@ -25,11 +25,11 @@ pub(crate) fn written(time: SystemTime) -> Result<String, String> {
     }
 }
 
-/// A time without an offset is in UTC.
-pub(super) fn read(text: &str) -> Option<SystemTime> {
+/// Parses a time. One without an offset is interpreted as UTC.
+pub(super) fn parse(text: &str) -> Option<SystemTime> {
     let since_epoch = match distant_year(text) {
         Some((year, rest)) => {
-            let cycles = SignedDuration::from_secs((year.div_euclid(400) - 5) * CYCLE);
+            let cycles = SignedDuration::from_secs((year.div_euclid(400) - 5) * CYCLE_SECONDS);
             since_epoch(&format!("{}-{rest}", 2000 + year.rem_euclid(400)))?.checked_add(cycles)?
         }
         None => since_epoch(text)?,
@@ -41,7 +41,7 @@ pub(super) fn read(text: &str) -> Option<SystemTime> {
     }
 }
 
-/// Splits off a year that PostgreSQL does not write as ISO 8601 does: one BC, or after 9999.
+/// Splits off a year for which PostgreSQL departs from ISO 8601: a year BC or after 9999.
 fn distant_year(text: &str) -> Option<(i64, &str)> {
     let (digits, rest) = text.split_once('-')?;
     let year = i64::from(digits.parse::<u32>().ok()?);

@@ -1,51 +1,60 @@
-//! What an error of the database means for its transaction and for its connection.
+//! Classifies database errors by their effect on the transaction and on the connection.
 
+use std::iter::successors;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_postgres::Error;
 use tokio_postgres::error::{Severity, SqlState};
 
-use super::{causes, tables};
 use crate::error::StorageError;
 
-/// Why there is no answer, or a bad one.
+/// The SQLSTATE that the commit function raises if a precondition does not hold.
+const STALE_WRITER: &str = "GM001";
+
+/// The outcome of a failed transaction.
 pub(super) enum Fault {
-    /// Nothing was changed, and the next try may succeed.
-    Again(String),
-    /// Nothing was changed.
-    Refused(StorageError),
-    /// It may have been done, or not.
-    Lost(String),
+    /// Nothing was changed, and a retry may succeed.
+    Retryable(String),
+    /// Nothing was changed, and the error is returned without a retry.
+    Rejected(StorageError),
+    /// The transaction may or may not have committed.
+    UnknownOutcome(String),
 }
 
-/// A fault, and what it means for the connection.
+/// A fault and its effect on the connection.
 pub(super) struct Failure {
     pub(super) fault: Fault,
     /// The connection must not be used again.
-    pub(super) closes: bool,
+    pub(super) closes_connection: bool,
 }
 
-pub(super) async fn in_time<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, Failure> {
-    timeout(limit, answer).await.map_err(|_| {
-        let fault = Fault::Lost(format!("the database has not answered within {limit:?}"));
-        Failure { fault, closes: true }
+/// Formats an error with its sources, because tokio-postgres puts the details only there.
+pub(super) fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    successors(Some(error), |&error| error.source()).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+pub(super) async fn with_timeout<T>(limit: Duration, response: impl Future<Output = T>) -> Result<T, Failure> {
+    timeout(limit, response).await.map_err(|_| {
+        let fault = Fault::UnknownOutcome(format!("the database did not respond within {limit:?}"));
+        Failure { fault, closes_connection: true }
     })
 }
 
 impl Failure {
-    /// The same, where no change was sent yet.
+    /// Reclassifies a failure that occurred before any change was sent, so its outcome is known.
     pub(super) fn before_changes(self) -> Self {
-        let fault = if let Fault::Lost(text) = self.fault { Fault::Again(text) } else { self.fault };
-        Self { fault, closes: true }
+        let fault = if let Fault::UnknownOutcome(text) = self.fault { Fault::Retryable(text) } else { self.fault };
+        Self { fault, closes_connection: true }
     }
 }
 
 impl From<&Error> for Failure {
     fn from(error: &Error) -> Self {
         let fault = Fault::of(error);
-        let closes = matches!(fault, Fault::Lost(_)) || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
-        Self { fault, closes }
+        let closes_connection =
+            matches!(fault, Fault::UnknownOutcome(_)) || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+        Self { fault, closes_connection }
     }
 }
 
@@ -56,35 +65,36 @@ impl From<Error> for Failure {
 }
 
 impl From<StorageError> for Failure {
-    fn from(refusal: StorageError) -> Self {
-        Self { fault: Fault::Refused(refusal), closes: false }
+    fn from(error: StorageError) -> Self {
+        Self { fault: Fault::Rejected(error), closes_connection: false }
     }
 }
 
 impl Fault {
     fn of(error: &Error) -> Self {
-        let text = causes(error);
-        let Some(told) = error.as_db_error() else { return Self::Lost(text) };
-        let (class, code) = (told.code().code().get(..2).unwrap_or_default(), told.code());
+        let text = error_chain(error);
+        let Some(db_error) = error.as_db_error() else { return Self::UnknownOutcome(text) };
+        let (class, code) = (db_error.code().code().get(..2).unwrap_or_default(), db_error.code());
         // pgbouncer closes the connection at `BEGIN`.
-        if *code == SqlState::PROTOCOL_VIOLATION && told.message().contains("statement pool") {
+        if *code == SqlState::PROTOCOL_VIOLATION && db_error.message().contains("statement pool") {
             let remedy = "statements and queries of your own need a pooler in transaction or session mode";
-            return Self::Refused(StorageError::Statement(format!("{}: {remedy}", told.message())));
+            return Self::Rejected(StorageError::Statement(format!("{}: {remedy}", db_error.message())));
         }
-        // An `ERROR` undoes the statement. After a worse one, or one of a pooler, that is not certain.
-        if told.parsed_severity() != Some(Severity::Error)
+        // An `ERROR` rolls back the statement. After a more severe error, or one from a pooler, that is not certain.
+        if db_error.parsed_severity() != Some(Severity::Error)
             || class == "08"
             || *code == SqlState::T_R_STATEMENT_COMPLETION_UNKNOWN
         {
-            return Self::Lost(text);
+            return Self::UnknownOutcome(text);
         }
-        // Another transaction was quicker, holds the row, or is in the way; the server has become read-only; or the
-        // statement was cancelled.
-        let passes = [&SqlState::LOCK_NOT_AVAILABLE, &SqlState::READ_ONLY_SQL_TRANSACTION, &SqlState::QUERY_CANCELED];
-        if class == "40" || passes.contains(&code) {
-            return Self::Again(text);
+        // Transient errors: a serialization failure, deadlock or lock timeout; a server that has become read-only; or a
+        // cancelled statement.
+        let transient =
+            [&SqlState::LOCK_NOT_AVAILABLE, &SqlState::READ_ONLY_SQL_TRANSACTION, &SqlState::QUERY_CANCELED];
+        if class == "40" || transient.contains(&code) {
+            return Self::Retryable(text);
         }
-        let stale = code.code() == tables::STALE;
-        Self::Refused(if stale { StorageError::StaleWriter } else { StorageError::Unavailable(text) })
+        let stale = code.code() == STALE_WRITER;
+        Self::Rejected(if stale { StorageError::StaleWriter } else { StorageError::Unavailable(text) })
     }
 }

@@ -1,20 +1,24 @@
-//! Finds this storage's tables in the current schema, and creates those that are missing.
+//! Finds the backend's tables in the current schema, and creates those that are missing.
 //!
-//! Statements do not name the schema. They reach these tables since the current schema is the first in `search_path`.
+//! Statements use unqualified names, which resolve to these tables because the current schema is first in
+//! `search_path`.
+
+pub(super) mod durability;
+mod tables;
 
 use std::sync::Arc;
 
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::session::Script;
-use super::statement::{Database, Statement};
-use super::tables;
+use super::database::Database;
+use super::statement::Statement;
+use super::user_sql::session::Script;
 use crate::error::StorageError;
 
-/// Tables of a later schema in the path are another cluster's, unless this user has created them under the same path:
-/// then the current schema did not exist yet. A comment records that path. Versions before 0.1.2 wrote none, and for
-/// their tables the default is assumed.
+/// Tables in a later schema of the path belong to another cluster, unless this user created them under the same path
+/// before the current schema existed. A table comment records that path. Versions before 0.1.2 wrote no comment, so the
+/// default path is assumed for their tables.
 const FIND: &str = r#"WITH visible AS (
         SELECT relnamespace, nspname, path, nspname = current_schema() AS is_current,
             pg_get_userbyid(relowner) = current_user AND translate(COALESCE(path, '$user,public'), ' "', '')
@@ -39,7 +43,7 @@ const FIND: &str = r#"WITH visible AS (
             )
         ) AS has_rows"#;
 
-/// The first schema of the path that exists, if the user may not use it. PostgreSQL skips it without an error.
+/// Returns a `GRANT` if the user may not use the first existing schema in the path, which PostgreSQL silently skips.
 const SKIPPED: &str = r#"SELECT (
         SELECT CASE WHEN NOT has_schema_privilege(schema::oid, 'USAGE')
             THEN format('GRANT USAGE ON SCHEMA %s TO %I', schema, current_user) END
@@ -50,13 +54,13 @@ const SKIPPED: &str = r#"SELECT (
         WHERE schema IS NOT NULL ORDER BY position LIMIT 1
     )"#;
 
-/// For [`FIND`].
+/// Records the search path for [`FIND`].
 const RECORD_PATH: &str = "DO $$ BEGIN
         EXECUTE format('COMMENT ON TABLE gristmill_reminders IS %L', 'search_path: ' || current_setting('search_path'));
     END $$";
 
-/// A statement for each object on which the user lacks a privilege, and whether every save needs it. Row-level security
-/// without a policy hides all rows.
+/// Returns a corrective statement for each object on which the user lacks a privilege, and whether every save needs it.
+/// Row-level security without a policy hides all rows.
 const MISSING_PRIVILEGES: &str = "WITH objects AS (
         SELECT name, kind, needed, object, (pg_identify_object(catalog::regclass, object, 0)).schema
         FROM (VALUES
@@ -83,11 +87,11 @@ const MISSING_PRIVILEGES: &str = "WITH objects AS (
     SELECT format('ALTER TABLE %s.%s DISABLE ROW LEVEL SECURITY', schema, name), name = 'gristmill_state' FROM objects
     WHERE kind = 'TABLE' AND row_security_active(object) AND object NOT IN (SELECT polrelid FROM pg_policy)";
 
-/// Returns whether there are the objects for transactional turns. A database of 0.1.0 has none, and its user may not
-/// be allowed to create them.
+/// Creates missing objects, and returns whether those for transactions exist. A database created by 0.1.0 lacks them,
+/// and its user may not be allowed to create them.
 ///
 /// # Errors
-/// The tables are missing and cannot be created.
+/// Fails if the state tables are missing and cannot be created.
 pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageError> {
     if let Some(grant) = read_one(database, SKIPPED).await?.get::<_, Option<&str>>(0) {
         let problem = "the database user may not use the first schema in its search_path";
@@ -106,7 +110,7 @@ pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageErr
     Ok(has_rows || may_create)
 }
 
-/// The schema of the tables that statements reach now, if there are any.
+/// Returns the schema to which the table names currently resolve, if any.
 pub(super) async fn in_use(database: &Arc<Database>) -> Result<Option<String>, StorageError> {
     const SCHEMA: &str = "SELECT (
         SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
@@ -115,7 +119,7 @@ pub(super) async fn in_use(database: &Arc<Database>) -> Result<Option<String>, S
     Ok(read_one(database, SCHEMA).await?.get(0))
 }
 
-/// Fails with [`StorageError::Invalid`] if statements no longer reach the tables of this schema.
+/// Fails with [`StorageError::Invalid`] if the table names no longer resolve to this schema.
 pub(super) async fn check_unchanged(database: &Arc<Database>, schema: &str) -> Result<(), StorageError> {
     let now = match in_use(database).await? {
         Some(now) if now == schema => return Ok(()),
@@ -127,7 +131,7 @@ pub(super) async fn check_unchanged(database: &Arc<Database>, schema: &str) -> R
     )))
 }
 
-/// Decides whether the tables are created in the current schema.
+/// Checks whether the tables should be created in the current schema.
 fn check_creation(found: &Row) -> Result<(), String> {
     let user: &str = found.get("user");
     let Some(schema) = found.get::<_, Option<&str>>("schema") else {
@@ -150,7 +154,7 @@ fn check_creation(found: &Row) -> Result<(), String> {
         return Err(format!("{missing}, and the user {user} may not create them: {remedy}{hint}"));
     }
     match other {
-        // Earlier versions used them with this path, and new tables would hide them from members that still run.
+        // Earlier versions used those tables with this path, and new tables would hide them from running members.
         Some(other) if found.get("is_legacy") => {
             Err(format!("{missing}{hint}. To create new ones, connect once without {other} in search_path"))
         }
@@ -162,10 +166,10 @@ fn check_creation(found: &Row) -> Result<(), String> {
     }
 }
 
-/// A warning with the statements that grant what the user lacks, if it lacks anything.
+/// Returns a warning with the required `GRANT` statements if the user lacks privileges.
 ///
 /// # Errors
-/// The same as [`StorageError::Invalid`] if no grain can be loaded, or none saved.
+/// Returns the warning as [`StorageError::Invalid`] if no grain can be loaded or none can be saved.
 pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -> Result<Option<String>, StorageError> {
     let values = vec![(Box::new(has_rows) as _, Type::BOOL)];
     let (rows, _) = database.run(Statement::read(MISSING_PRIVILEGES, values)).await?;
@@ -175,7 +179,7 @@ pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -
     if rows.iter().any(|row| row.get(1)) { Err(StorageError::Invalid(problem)) } else { Ok(Some(problem)) }
 }
 
-pub(super) async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
+async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
     let (mut rows, _) = database.run(Statement::read(text, Vec::new())).await?;
-    rows.pop().ok_or_else(|| StorageError::Failed("the database gave no answer".into()))
+    rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }

@@ -1,4 +1,4 @@
-//! The file of a [`RedbStorage`](super::RedbStorage): opened, opened again after a failure, and copied.
+//! Opens the file of a [`RedbStorage`](super::RedbStorage), reopens it after a failure, and backs it up.
 
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
@@ -12,17 +12,17 @@ use redb::backends::FileBackend;
 use redb::{Builder, ConcurrencyMode, Database, ReadableDatabase, ReadableTable, StorageBackend as _};
 
 use super::{DUE, REMINDERS, STATE, Tables};
-use crate::backend::files;
+use crate::backend::file_ops;
 use crate::error::StorageError;
 
-/// redb locks this byte, far behind the end of the file, for as long as a process has the file open.
-const IN_USE: Bound<u64> = Bound::Included((1 << 62) + 1);
+/// redb locks this byte, far beyond the end of the file, while a process has the file open.
+const IN_USE_LOCK: Bound<u64> = Bound::Included((1 << 62) + 1);
 
-/// Locked by a process that opens the file. The next one waits until it is known whether the file is whole.
-const OPENING: Bound<u64> = Bound::Included((1 << 62) - 1);
+/// A process locks this byte while it opens the file, so that others wait for the result of its integrity check.
+const OPENING_LOCK: Bound<u64> = Bound::Included((1 << 62) - 1);
 
 #[derive(Debug)]
-pub(super) struct File {
+pub(super) struct RedbFile {
     path: PathBuf,
     cache: usize,
     database: ArcSwap<Database>,
@@ -32,19 +32,19 @@ pub(super) fn failed(error: impl Display) -> StorageError {
     StorageError::Failed(error.to_string())
 }
 
-impl File {
-    /// Opens it, or creates it, with a cache of so many bytes.
+impl RedbFile {
+    /// Opens or creates the file, with a cache of `cache` bytes.
     pub(super) fn open(path: PathBuf, cache: usize) -> Result<Self, StorageError> {
-        let opened = careful(|| {
+        let opened = catch_panic(|| {
             if !path.exists() {
-                // Another process may be quicker.
+                // Another process may create it first.
                 create(&path, cache).or_else(|error| if path.exists() { Ok(()) } else { Err(error) })?;
             }
-            // While no process had it open, another program may have put a damaged copy in its place. A file in use was
-            // checked by the first process, and to do it again would hold up all that save.
+            // While the file was closed, another program may have replaced it with a corrupt copy. A file in use was
+            // checked by the first process that opened it, and another check would block all writers.
             let locks = FileBackend::new(OpenOptions::new().read(true).write(true).open(&path)?);
-            locks.lock_range(OPENING, OPENING)?;
-            let in_use = locks.query_lock_range(IN_USE, IN_USE)?;
+            locks.lock_range(OPENING_LOCK, OPENING_LOCK)?;
+            let in_use = locks.query_lock_range(IN_USE_LOCK, IN_USE_LOCK)?;
             let database = settings(cache).set_check_integrity_on_open(!in_use).create(&path)?;
             let transaction = database.begin_write()?;
             Tables::open(&transaction)?;
@@ -52,27 +52,25 @@ impl File {
             Ok(database)
         });
         let database = opened.map_err(|error| {
-            failed(format_args!(
-                "{}: {error}. Copies of a file in use are made with RedbStorage::backup",
-                path.display()
-            ))
+            failed(format_args!("{}: {error}. To copy a file that is in use, call RedbStorage::backup", path.display()))
         })?;
         Ok(Self { path, cache, database: ArcSwap::from_pointee(database) })
     }
 
-    /// After an error, such as a full disk, redb refuses everything until the file is opened again.
-    pub(super) fn with<T>(&self, act: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, StorageError> {
-        careful(|| act(&self.database.load())).map_err(|error| {
-            if let Ok(database) = careful(|| Ok(settings(self.cache).open(&self.path)?)) {
+    /// Runs `action`, and reopens the file if it fails: after an error such as a full disk, redb rejects all
+    /// operations.
+    pub(super) fn with<T>(&self, action: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, StorageError> {
+        catch_panic(|| action(&self.database.load())).map_err(|error| {
+            if let Ok(database) = catch_panic(|| Ok(settings(self.cache).open(&self.path)?)) {
                 self.database.store(Arc::new(database));
             }
             failed(error)
         })
     }
 
-    /// Copies what is in it now to a new file.
+    /// Writes a snapshot to a new file.
     pub(super) fn copy(&self, to: &Path) -> Result<(), StorageError> {
-        files::create_backup(&self.path, to, |empty| self.copy_tables(empty))
+        file_ops::create_backup(&self.path, to, |empty| self.copy_tables(empty))
     }
 
     fn copy_tables(&self, to: &Path) -> Result<(), StorageError> {
@@ -102,23 +100,23 @@ fn settings(cache: usize) -> Builder {
     builder
 }
 
-/// redb may panic when a file is damaged.
-fn careful<T>(act: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, String> {
-    match catch_unwind(AssertUnwindSafe(act)) {
+/// Converts a panic to an error, because redb may panic on a corrupt file.
+fn catch_panic<T>(action: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, String> {
+    match catch_unwind(AssertUnwindSafe(action)) {
         Ok(done) => done.map_err(|error| error.to_string()),
         Err(_) => Err("the file is damaged".into()),
     }
 }
 
-/// Creates a file under another name first: redb cannot open one whose creation was cut short.
+/// Creates the file under a temporary name first, because redb cannot open a partially created file.
 fn create(path: &Path, cache: usize) -> Result<(), redb::Error> {
-    let new = files::temporary_name(path);
+    let new = file_ops::temporary_name(path);
     let named = initialize(&new, cache, |_| Ok(())).and_then(|()| Ok(fs::hard_link(&new, path)?));
     drop(fs::remove_file(&new));
     named
 }
 
-/// Makes a database of a file that is empty or missing.
+/// Initializes a database in an empty or missing file.
 fn initialize(
     path: &Path,
     cache: usize,

@@ -1,24 +1,24 @@
-//! The changes of a transaction. Each returns None if one of its conditions does not hold.
+//! Applies commits and reminder changes inside a transaction. Each returns `None` if a precondition does not hold.
 
 use gristmill_messages::ClusterIdentity;
 use rusqlite::{Connection, OptionalExtension as _, Params, Result, params};
 
-use super::Taken;
+use super::LeasedReminders;
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 use crate::reminder::Reminder;
 
-/// Returns how many rows the statement has changed.
+/// Executes a statement and returns the number of changed rows.
 fn run(connection: &Connection, statement: &str, values: impl Params) -> Result<usize> {
     connection.prepare_cached(statement)?.execute(values)
 }
 
-/// The number that a statement finds.
+/// Runs a query that returns at most one integer.
 fn number(connection: &Connection, statement: &str, values: impl Params) -> Result<Option<u64>> {
     let found = connection.prepare_cached(statement)?.query_row(values, |row| row.get(0)).optional()?;
     Ok(found.map(i64::cast_unsigned))
 }
 
-pub(super) fn commit(connection: &Connection, Commit { state, rows, .. }: &Commit) -> Result<Option<Taken>> {
+pub(super) fn commit(connection: &Connection, Commit { state, rows, .. }: &Commit) -> Result<Option<LeasedReminders>> {
     if let Some(change) = state
         && !replace(connection, change)?
     {
@@ -29,7 +29,7 @@ pub(super) fn commit(connection: &Connection, Commit { state, rows, .. }: &Commi
             return Ok(None);
         }
     }
-    Ok(Some(Taken::new()))
+    Ok(Some(LeasedReminders::new()))
 }
 
 fn replace(connection: &Connection, StateChange { grain, old, new }: &StateChange) -> Result<bool> {
@@ -80,17 +80,17 @@ pub(super) fn reminder(
     method: &str,
     old: Option<u64>,
     new: Option<&Reminder>,
-) -> Result<Option<Taken>> {
-    let own = [kind.as_str(), identity.as_str(), method];
+) -> Result<Option<LeasedReminders>> {
+    let key = [kind.as_str(), identity.as_str(), method];
     let stored = "SELECT version FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2 AND method = ?3";
-    if number(connection, stored, own)? != old {
+    if number(connection, stored, key)? != old {
         return Ok(None);
     }
-    run(connection, "DELETE FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2 AND method = ?3", own)?;
+    run(connection, "DELETE FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2 AND method = ?3", key)?;
     if let Some(Reminder { version, due, period, .. }) = new {
         let [version, due, period] = [version, due, period].map(|number| number.cast_signed());
-        let values = (own[0], own[1], own[2], version, due, period);
+        let values = (key[0], key[1], key[2], version, due, period);
         run(connection, "INSERT INTO gristmill_reminders VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?5)", values)?;
     }
-    Ok(Some(Taken::new()))
+    Ok(Some(LeasedReminders::new()))
 }

@@ -1,31 +1,31 @@
 //! Binds the values of a statement to its parameters.
 //!
-//! For SQLite, `$2` and `$2::bigint` are two names, and names get their positions in the order of their first use. Here
-//! both stand for the second value, as in PostgreSQL.
+//! SQLite treats `$2` and `$2::bigint` as different names, and numbers named parameters in order of first use. Here
+//! both refer to the second value, as in PostgreSQL.
 
 use rusqlite::types::Null;
 use rusqlite::{CachedStatement, Connection, Result};
 
-use super::{syntax, wrong};
+use super::{invalid_sql, syntax};
 use crate::sql::{Sql, SqlValue, time};
 
-/// Prepares the statement, and binds its values.
-pub(super) fn bound<'a>(connection: &'a Connection, sql: &Sql) -> Result<CachedStatement<'a>> {
-    let statements = syntax::statements(sql.text()).map_err(wrong)?;
+/// Prepares the statement and binds its values.
+pub(super) fn prepare_and_bind<'a>(connection: &'a Connection, sql: &Sql) -> Result<CachedStatement<'a>> {
+    let statements = syntax::statements(sql.text()).map_err(invalid_sql)?;
     let [only] = statements.as_slice() else {
-        return Err(wrong(format!("each Sql must be one statement, but this one has {}", statements.len())));
+        return Err(invalid_sql(format!("each Sql must be one statement, but this one has {}", statements.len())));
     };
     let mut statement = connection.prepare_cached(sql.text())?;
     let numbers = value_numbers(&statement, &only.parameters)?;
     let (needed, given) = (numbers.iter().copied().max().unwrap_or_default(), sql.values().len());
     if needed != given {
-        return Err(wrong(format!("the statement takes {needed} values, but {given} are bound")));
+        return Err(invalid_sql(format!("the statement takes {needed} values, but {given} are bound")));
     }
     let mut used = vec![false; given];
     for (position, number) in (1_usize..).zip(numbers) {
         let index = number.wrapping_sub(1);
         let Some((value, is_used)) = sql.values().get(index).zip(used.get_mut(index)) else {
-            return Err(wrong("parameters begin at $1"));
+            return Err(invalid_sql("parameters begin at $1"));
         };
         *is_used = true;
         match value {
@@ -33,21 +33,23 @@ pub(super) fn bound<'a>(connection: &'a Connection, sql: &Sql) -> Result<CachedS
             SqlValue::Bool(value) => statement.raw_bind_parameter(position, *value),
             SqlValue::Integer(value) => statement.raw_bind_parameter(position, *value),
             SqlValue::Real(value) if value.is_nan() => {
-                Err(wrong(format!("value {number} is NaN, which SQLite would store as NULL")))
+                Err(invalid_sql(format!("value {number} is NaN, which SQLite would store as NULL")))
             }
             SqlValue::Real(value) => statement.raw_bind_parameter(position, *value),
             SqlValue::Text(text) => statement.raw_bind_parameter(position, text.as_str()),
             SqlValue::Bytes(bytes) => statement.raw_bind_parameter(position, bytes.as_slice()),
-            SqlValue::Time(value) => statement.raw_bind_parameter(position, time::written(*value).map_err(wrong)?),
+            SqlValue::Time(value) => statement.raw_bind_parameter(position, time::format(*value).map_err(invalid_sql)?),
         }?;
     }
     match used.iter().position(|is_used| !is_used) {
-        Some(index) => Err(wrong(format!("a value is bound for ${}, which the statement does not use", index + 1))),
+        Some(index) => {
+            Err(invalid_sql(format!("a value is bound for ${}, which the statement does not use", index + 1)))
+        }
         None => Ok(statement),
     }
 }
 
-/// The number of the value for each position of the statement, counted from 1.
+/// Returns the 1-based number of the value to bind at each parameter position.
 fn value_numbers(statement: &CachedStatement<'_>, parameters: &[&str]) -> Result<Vec<usize>> {
     let is_mixed = !parameters.iter().all(|parameter| is_numbered(parameter));
     let value_number = |position: usize| {
@@ -55,18 +57,18 @@ fn value_numbers(statement: &CachedStatement<'_>, parameters: &[&str]) -> Result
             return Ok(position);
         };
         match name.get(1..).and_then(|rest| rest.split("::").next()?.parse().ok()) {
-            None => Err(wrong(format!("{name} is not a parameter: write $1, $2 and so on"))),
-            // The other parameters go by position, so two of them could share a value or a position.
-            Some(number) if is_mixed && number != position => {
-                Err(wrong(format!("{name} is mixed with another style of parameters: write only $1, $2 and so on")))
-            }
+            None => Err(invalid_sql(format!("{name} is not a parameter: write $1, $2 and so on"))),
+            // The other parameters are positional, so two parameters could share a value or a position.
+            Some(number) if is_mixed && number != position => Err(invalid_sql(format!(
+                "{name} is mixed with another style of parameters: write only $1, $2 and so on"
+            ))),
             Some(number) => Ok(number),
         }
     };
     (1..=statement.parameter_count()).map(value_number).collect()
 }
 
-/// Whether the parameter is a name that begins with a digit. SQLite itself gives `?2` the second position.
+/// Returns whether the parameter is a name that begins with a digit. SQLite itself gives `?2` the second position.
 fn is_numbered(parameter: &str) -> bool {
     matches!(parameter.as_bytes(), [prefix, digit, ..] if *prefix != b'?' && digit.is_ascii_digit())
 }

@@ -1,13 +1,13 @@
-//! The [pragmas](https://sqlite.org/pragma.html) of a script. SQLite ignores unknown ones, and several others within a
-//! transaction. Here each one takes effect or is reported.
+//! Checks the [pragmas](https://sqlite.org/pragma.html) in a script. SQLite silently ignores unknown pragmas, and
+//! several others inside a transaction. Here each one either takes effect or is reported.
 
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension as _, Result};
 
-use super::syntax::Statement;
-use super::{run_to_end, wrong};
+use super::syntax::ParsedStatement;
+use super::{invalid_sql, run_to_end};
 
-/// Switches of a connection that change what statements do, each with its setting on the connections of the storage.
+/// Boolean connection settings that change the behaviour of statements, with their values on the backend's connections.
 const SWITCHES: [(&str, bool); 11] = [
     ("case_sensitive_like", false),
     ("defer_foreign_keys", false),
@@ -22,7 +22,7 @@ const SWITCHES: [(&str, bool); 11] = [
     ("writable_schema", false),
 ];
 
-/// Settings of a connection that concern only performance and resources.
+/// Connection settings that affect only performance and resource use.
 const TUNING: [&str; 14] = [
     "analysis_limit",
     "automatic_index",
@@ -40,10 +40,10 @@ const TUNING: [&str; 14] = [
     "wal_autocheckpoint",
 ];
 
-/// Settings that the storage relies on, or that are fixed once the file exists.
+/// Settings that the backend relies on, or that are fixed once the file exists.
 const FIXED: [&str; 6] = ["auto_vacuum", "encoding", "journal_mode", "locking_mode", "page_size", "synchronous"];
 
-/// Settings of all connections in the process.
+/// Settings that affect all connections in the process.
 const GLOBAL: [&str; 4] = ["data_store_directory", "hard_heap_limit", "soft_heap_limit", "temp_store_directory"];
 
 /// `PRAGMA schema.name = value` or `PRAGMA schema.name(value)`. Name and value are in lower case, without quotes.
@@ -55,7 +55,7 @@ pub(super) struct Pragma<'a> {
 }
 
 impl<'a> Pragma<'a> {
-    pub(super) fn parse(statement: &Statement<'a>) -> Option<Self> {
+    pub(super) fn parse(statement: &ParsedStatement<'a>) -> Option<Self> {
         let (schema, name, rest) = match statement.head.as_slice() {
             _ if !statement.has(0, &["PRAGMA"]) => return None,
             [_, schema, ".", name, rest @ ..] => (*schema, name, rest),
@@ -66,16 +66,16 @@ impl<'a> Pragma<'a> {
         Some(Self { name: plain(name), schema, value: rest.get(1).map(plain), text: statement.text })
     }
 
-    /// The new setting, if this pragma switches foreign keys on or off.
+    /// Returns the new setting if this pragma turns foreign keys on or off.
     pub(super) fn foreign_keys(&self) -> Option<bool> {
         self.switch().filter(|_| self.name == "foreign_keys")
     }
 
-    /// `is_last` says that only pragmas follow in the script.
+    /// Executes the pragma. `is_last` is true if only pragmas follow it in the script.
     pub(super) fn execute(&self, connection: &Connection, is_last: bool) -> Result<()> {
         let name = self.name.as_str();
         if !connection.prepare_cached("SELECT * FROM pragma_pragma_list WHERE name = ?1")?.exists([name])? {
-            return Err(wrong(format!("SQLite has no PRAGMA {name}")));
+            return Err(invalid_sql(format!("SQLite has no PRAGMA {name}")));
         }
         match (name, &self.value) {
             ("foreign_key_check", _) => return self.check_foreign_keys(connection),
@@ -83,7 +83,9 @@ impl<'a> Pragma<'a> {
             (_, None) => {}
             (_, Some(value)) if FIXED.contains(&name) => return self.require(connection, value),
             _ if GLOBAL.contains(&name) => {
-                return Err(wrong(format!("PRAGMA {name} would affect all connections of the process: remove it")));
+                return Err(invalid_sql(format!(
+                    "PRAGMA {name} would affect all connections of the process: remove it"
+                )));
             }
             _ if TUNING.contains(&name) => tracing::warn!("PRAGMA {name} applies only to the script that contains it"),
             _ => self.check_switch(is_last)?,
@@ -102,16 +104,16 @@ impl<'a> Pragma<'a> {
     fn check_switch(&self, is_last: bool) -> Result<()> {
         let Some((name, default)) = SWITCHES.iter().find(|(name, _)| *name == self.name) else { return Ok(()) };
         match self.switch() {
-            // SQLite takes every other word for OFF.
-            None => Err(wrong(format!("PRAGMA {name} must be ON or OFF"))),
-            Some(setting) if is_last && setting != *default => Err(wrong(format!(
+            // SQLite would treat any other word as OFF.
+            None => Err(invalid_sql(format!("PRAGMA {name} must be ON or OFF"))),
+            Some(setting) if is_last && setting != *default => Err(invalid_sql(format!(
                 "PRAGMA {name} lasts only until the end of its script: put the statements that need it after it"
             ))),
             Some(_) => Ok(()),
         }
     }
 
-    /// Succeeds if the setting has this value already.
+    /// Succeeds only if the setting already has this value.
     fn require(&self, connection: &Connection, value: &str) -> Result<()> {
         let Self { name, schema, .. } = self;
         let current = match connection.query_row(&format!("PRAGMA {schema}.{name}"), [], |row| row.get(0))? {
@@ -129,17 +131,17 @@ impl<'a> Pragma<'a> {
         if value == current {
             return Ok(());
         }
-        Err(wrong(format!("PRAGMA {name} is {current}, and a script cannot change it: remove the statement")))
+        Err(invalid_sql(format!("PRAGMA {name} is {current}, and a script cannot change it: remove the statement")))
     }
 
     fn check_foreign_keys(&self, connection: &Connection) -> Result<()> {
         let tables = connection.query_row(self.text, [], |row| Ok((row.get(0)?, row.get(2)?))).optional()?;
         let Some((table, parent)): Option<(String, String)> = tables else { return Ok(()) };
-        Err(wrong(format!("FOREIGN KEY constraint failed: a row of {table} has no parent in {parent}")))
+        Err(invalid_sql(format!("FOREIGN KEY constraint failed: a row of {table} has no parent in {parent}")))
     }
 
     fn check_integrity(&self, connection: &Connection) -> Result<()> {
         let result: String = connection.query_row(self.text, [], |row| row.get(0))?;
-        if result == "ok" { Ok(()) } else { Err(wrong(format!("PRAGMA {} has failed: {result}", self.name))) }
+        if result == "ok" { Ok(()) } else { Err(invalid_sql(format!("PRAGMA {} has failed: {result}", self.name))) }
     }
 }

@@ -1,13 +1,13 @@
 //! Splits SQL into statements and finds their parameters, by the rules of SQLite's tokenizer and `sqlite3_complete`.
 //!
-//! SQLite cannot be asked for this: a `PRAGMA` takes effect as soon as it is prepared, and some versions of rusqlite
-//! ignore what follows the first statement.
+//! SQLite cannot be used for this: a `PRAGMA` takes effect as soon as it is prepared, and some versions of rusqlite
+//! ignore everything after the first statement.
 
 /// The number of leading tokens that identify a statement. `PRAGMA main.name = value` has the most.
-const HEAD: usize = 6;
+const HEAD_TOKENS: usize = 6;
 
 #[derive(Default)]
-pub(super) struct Statement<'a> {
+pub(super) struct ParsedStatement<'a> {
     /// The text without the final semicolon.
     pub(super) text: &'a str,
     /// The position of the text in the script, in bytes.
@@ -18,8 +18,8 @@ pub(super) struct Statement<'a> {
     pub(super) parameters: Vec<&'a str>,
 }
 
-impl Statement<'_> {
-    /// Whether the token at this position is one of the keywords.
+impl ParsedStatement<'_> {
+    /// Returns whether the token at this position is one of the keywords.
     pub(super) fn has(&self, position: usize, keywords: &[&str]) -> bool {
         self.head.get(position).is_some_and(|token| keywords.iter().any(|word| word.eq_ignore_ascii_case(token)))
     }
@@ -33,12 +33,12 @@ impl Statement<'_> {
     }
 }
 
-/// The statements of a script, without the empty ones.
-pub(super) fn statements(script: &str) -> Result<Vec<Statement<'_>>, String> {
+/// Splits a script into its non-empty statements.
+pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, String> {
     if script.contains('\0') {
         return Err("the SQL contains a NUL character, after which SQLite would ignore it".into());
     }
-    let (mut all, mut current, mut previous) = (Vec::new(), Statement::default(), ["", ""]);
+    let (mut all, mut current, mut previous) = (Vec::new(), ParsedStatement::default(), ["", ""]);
     for (offset, token) in tokens(script) {
         // The body of a trigger contains semicolons.
         let ends_body = matches!(previous, [";", last] if last.eq_ignore_ascii_case("END"));
@@ -50,7 +50,7 @@ pub(super) fn statements(script: &str) -> Result<Vec<Statement<'_>>, String> {
         if current.head.is_empty() {
             current.offset = offset;
         }
-        if current.head.len() < HEAD {
+        if current.head.len() < HEAD_TOKENS {
             current.head.push(token);
         }
         if token.starts_with(['?', '$', ':', '@', '#']) {
@@ -63,7 +63,7 @@ pub(super) fn statements(script: &str) -> Result<Vec<Statement<'_>>, String> {
     Ok(all)
 }
 
-/// The tokens with their offsets, without white space and comments.
+/// Returns the tokens with their offsets, skipping whitespace and comments.
 fn tokens(script: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = script;
     let all = std::iter::from_fn(move || {
@@ -76,7 +76,7 @@ fn tokens(script: &str) -> impl Iterator<Item = (usize, &str)> {
     all.filter(|(_, token)| !token.starts_with("--") && !token.starts_with("/*"))
 }
 
-/// The length of the first token. A doubled quote splits a literal into two tokens, which does no harm here.
+/// Returns the length of the first token. A doubled quote splits a literal into two tokens, which is harmless here.
 fn token_length(text: &str) -> Option<usize> {
     let after = |start: usize| text.get(start..).unwrap_or_default();
     let through = |start: usize, end: &str| after(start).find(end).map_or(text.len(), |at| start + at + end.len());

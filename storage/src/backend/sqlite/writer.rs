@@ -1,4 +1,4 @@
-//! The thread that writes. Changes that wait share one transaction, in which each is made whole or not at all.
+//! The writer thread. Pending writes share one transaction (group commit), and a savepoint makes each of them atomic.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,42 +10,42 @@ use rusqlite::{Connection, Error};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{failed, file, own};
+use super::{failed, file, user_sql};
 use crate::caller::priority::Priority;
 use crate::error::StorageError;
 use crate::reminder::Reminder;
 use crate::sql::Sql;
 
-/// Changes of one transaction, at most.
-const TOGETHER: usize = 1_000;
+/// The maximum number of queued writes that are added to a transaction at once.
+const MAX_BATCH: usize = 1_000;
 
-/// SQLite appends changes to another file first. After a pause of this length they are moved, so that those who copy
-/// the file, or put another one in its place, can hardly go wrong.
-const IDLE: Duration = Duration::from_secs(1);
+/// The idle time after which the write-ahead log is checkpointed. This makes it less dangerous to copy or replace the
+/// main file without its log.
+const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a statement of the user may take, as in PostgreSQL.
-const STATEMENT: Duration = Duration::from_secs(2);
+/// The timeout of an application statement, the same as with PostgreSQL.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a transaction takes further statements for which no caller waits.
+/// How long a transaction keeps running background writes before it defers the rest to the next transaction.
 const BACKGROUND_SLICE: Duration = Duration::from_millis(50);
 
-/// A part of a transaction. Returns None if a condition does not hold.
-type Change = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<Taken>> + Send>;
+/// One operation in a transaction. Returns `None` if a precondition does not hold.
+type WriteJob = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send>;
 
-/// The reminders that a change has taken, if it does that.
-pub(super) type Taken = Vec<(ClusterIdentity, Reminder)>;
+/// The reminders that an operation has leased, if any.
+pub(super) type LeasedReminders = Vec<(ClusterIdentity, Reminder)>;
 
-type Outcome = Result<Taken, StorageError>;
+type WriteResult = Result<LeasedReminders, StorageError>;
 
-pub(super) struct Waiting {
-    pub(super) change: Change,
-    /// Statements of the user, which follow the change.
+pub(super) struct PendingWrite {
+    pub(super) change: WriteJob,
+    /// The application's statements, which run after the change.
     pub(super) sql: Vec<Sql>,
-    /// Set if it has statements, which may be slow, and no caller waits for them.
+    /// Set if there are statements, which may be slow, and no caller is waiting for them.
     pub(super) background: Option<Arc<Priority>>,
-    /// How long it waits while another program has locked the file.
-    pub(super) until: Instant,
-    pub(super) caller: oneshot::Sender<Outcome>,
+    /// The time until which the write waits for another program's lock on the file.
+    pub(super) deadline: Instant,
+    pub(super) caller: oneshot::Sender<WriteResult>,
 }
 
 pub(super) struct Writer<'a> {
@@ -53,20 +53,20 @@ pub(super) struct Writer<'a> {
     pub(super) connection: &'a Connection,
 }
 
-impl Waiting {
+impl PendingWrite {
     fn is_background(&self) -> bool {
         self.background.as_ref().is_some_and(|priority| !priority.is_raised())
     }
 }
 
 impl Writer<'_> {
-    /// Makes changes until the last handle of the storage is dropped.
-    pub(super) fn serve(&self, waiting: &Receiver<Waiting>) {
+    /// Processes writes until the last handle of the backend is dropped.
+    pub(super) fn serve(&self, waiting: &Receiver<PendingWrite>) {
         loop {
-            let first = match waiting.recv_timeout(IDLE) {
+            let first = match waiting.recv_timeout(CHECKPOINT_DELAY) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => {
-                    // Fails while others use the file. Then the last of them does it.
+                    // Fails while other connections use the file. The last of them then does the checkpoint.
                     drop(self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)"));
                     let Ok(first) = waiting.recv() else { return };
                     first
@@ -77,66 +77,66 @@ impl Writer<'_> {
         }
     }
 
-    /// Makes these changes, and those that have come by the time that the file is free.
-    fn write(&self, mut changes: Vec<Waiting>, more: Option<&Receiver<Waiting>>) {
+    /// Applies these writes, together with those that arrive while it waits for the write lock.
+    fn write(&self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
         while !changes.is_empty() {
             let begun = self.connection.execute_batch("BEGIN IMMEDIATE");
-            changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(TOGETHER));
+            changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
-                // Callers come first. The sort is stable.
-                changes.sort_by_cached_key(Waiting::is_background);
+                // Run background writes last. The sort is stable.
+                changes.sort_by_cached_key(PendingWrite::is_background);
                 changes = self.finish(changes);
                 continue;
             };
             let (locked, now) = (file::is_locked(&error), Instant::now());
-            let gives_up = |change: &mut Waiting| !locked || change.until <= now || change.caller.is_closed();
-            for Waiting { caller, .. } in changes.extract_if(.., gives_up) {
+            let gives_up = |change: &mut PendingWrite| !locked || change.deadline <= now || change.caller.is_closed();
+            for PendingWrite { caller, .. } in changes.extract_if(.., gives_up) {
                 drop(caller.send(Err(self.unavailable(&error))));
             }
         }
     }
 
-    /// Ends a transaction that has begun, and tells the callers. Returns the changes that are left for the next one.
-    fn finish(&self, mut changes: Vec<Waiting>) -> Vec<Waiting> {
-        let (mut outcomes, mut left) = (Vec::with_capacity(changes.len()), Vec::new());
-        let outcomes = match self.commit(&mut changes, &mut left, &mut outcomes) {
+    /// Completes the open transaction and replies to the callers. Returns the writes deferred to the next transaction.
+    fn finish(&self, mut changes: Vec<PendingWrite>) -> Vec<PendingWrite> {
+        let (mut outcomes, mut deferred) = (Vec::with_capacity(changes.len()), Vec::new());
+        let outcomes = match self.commit(&mut changes, &mut deferred, &mut outcomes) {
             Ok(()) => outcomes,
-            // A statement has undone the changes of others, too: it was interrupted, or has `ON CONFLICT ROLLBACK`.
+            // One statement rolled back the whole transaction: it was interrupted, or has `ON CONFLICT ROLLBACK`.
             Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
                 if outcomes.len() < changes.len() =>
             {
                 drop(changes.remove(outcomes.len()).caller.send(Err(error)));
                 return changes;
             }
-            // A deferred constraint: halves find the change that violates it.
+            // A deferred constraint failed. Bisect the batch to find the write that violates it.
             Err(StorageError::Constraint { .. }) if changes.len() > 1 => {
                 let second = changes.split_off(changes.len() / 2);
                 [changes, second].into_iter().for_each(|half| self.write(half, None));
-                return left;
+                return deferred;
             }
             Err(error) => vec![Err(error); changes.len()],
         };
-        for (Waiting { caller, .. }, outcome) in changes.into_iter().zip(outcomes) {
-            // Fails if the grain no longer waits.
+        for (PendingWrite { caller, .. }, outcome) in changes.into_iter().zip(outcomes) {
+            // Fails if the grain has stopped waiting.
             drop(caller.send(outcome));
         }
-        left
+        deferred
     }
 
     fn commit(
         &self,
-        changes: &mut Vec<Waiting>,
-        left: &mut Vec<Waiting>,
-        outcomes: &mut Vec<Outcome>,
+        changes: &mut Vec<PendingWrite>,
+        deferred: &mut Vec<PendingWrite>,
+        outcomes: &mut Vec<WriteResult>,
     ) -> Result<(), StorageError> {
         let mut slice = None;
         while let Some(change) = changes.get(outcomes.len()) {
             if change.is_background() && slice.get_or_insert_with(Instant::now).elapsed() > BACKGROUND_SLICE {
-                *left = changes.split_off(outcomes.len());
+                *deferred = changes.split_off(outcomes.len());
                 break;
             }
-            match self.whole(change) {
-                // Some errors, such as a full disk, undo the whole transaction.
+            match self.apply_in_savepoint(change) {
+                // Some errors, such as a full disk, roll back the whole transaction.
                 Err(error) if self.connection.is_autocommit() => return Err(error),
                 outcome => outcomes.push(outcome),
             }
@@ -145,18 +145,19 @@ impl Writer<'_> {
         if !self.connection.is_autocommit() {
             drop(self.connection.execute_batch("ROLLBACK"));
         }
-        let violated = own::refusal(&error).filter(|refusal| matches!(refusal, StorageError::Constraint { .. }));
-        Err(violated.unwrap_or_else(|| failed(file::told(self.path, &error))))
+        let violated =
+            user_sql::statement_error(&error).filter(|error| matches!(error, StorageError::Constraint { .. }));
+        Err(violated.unwrap_or_else(|| failed(file::describe_error(self.path, &error))))
     }
 
-    /// Makes a change, or none of it.
-    fn whole(&self, waiting: &Waiting) -> Outcome {
+    /// Applies one write atomically, inside a savepoint.
+    fn apply_in_savepoint(&self, waiting: &PendingWrite) -> WriteResult {
         let run = |text| {
             let done = self.connection.prepare_cached(text).and_then(|mut statement| statement.execute([]));
             done.map_err(|error| self.unavailable(&error))
         };
         run("SAVEPOINT change")?;
-        let outcome = self.make(waiting);
+        let outcome = self.apply(waiting);
         if !self.connection.is_autocommit() {
             if outcome.is_err() {
                 run("ROLLBACK TO change")?;
@@ -166,17 +167,17 @@ impl Writer<'_> {
         outcome
     }
 
-    fn make(&self, Waiting { change, sql, .. }: &Waiting) -> Outcome {
-        let taken = change(self.connection).map_err(|error| self.unavailable(&error))?;
-        let taken = taken.ok_or(StorageError::StaleWriter)?;
+    fn apply(&self, PendingWrite { change, sql, .. }: &PendingWrite) -> WriteResult {
+        let leased = change(self.connection).map_err(|error| self.unavailable(&error))?;
+        let leased = leased.ok_or(StorageError::StaleWriter)?;
         for sql in sql {
-            let refusal = |error| own::refusal(&error).unwrap_or_else(|| self.unavailable(&error));
-            own::run(self.connection, sql, STATEMENT).map_err(refusal)?;
+            let statement_error = |error| user_sql::statement_error(&error).unwrap_or_else(|| self.unavailable(&error));
+            user_sql::run(self.connection, sql, STATEMENT_TIMEOUT).map_err(statement_error)?;
         }
-        Ok(taken)
+        Ok(leased)
     }
 
     fn unavailable(&self, error: &Error) -> StorageError {
-        StorageError::Unavailable(file::told(self.path, error))
+        StorageError::Unavailable(file::describe_error(self.path, error))
     }
 }

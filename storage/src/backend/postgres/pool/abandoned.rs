@@ -1,9 +1,9 @@
-//! Transactions whose connection was closed without an answer, and that may still be running on the server.
+//! Tracks transactions whose connection was closed without a response, and that may still be running on the server.
 //!
-//! Closing a connection does not end a wait for a lock, and nothing may end the wait of a commit for a synchronous
-//! standby: cancelled, it would become visible without being replicated. So an abandoned transaction keeps its share of
-//! the connection limit until `pg_stat_activity` no longer shows it. It is found there by the comment before its
-//! statements, which also works behind a pooler.
+//! Closing a connection does not interrupt a lock wait. A commit that is waiting for a synchronous standby must not be
+//! interrupted at all, because it would become visible without being replicated. An abandoned transaction therefore
+//! counts against the connection limit until it disappears from `pg_stat_activity`. It is identified there by a comment
+//! in front of its statements, which also works behind a pooler.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,84 +13,85 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::connections::Permits;
-use super::failure::{Failure, in_time};
-use super::statement::Statement;
+use super::permits::Permits;
+use crate::backend::postgres::failure::{Failure, with_timeout};
+use crate::backend::postgres::statement::Statement;
 use crate::sync::lock;
 
-/// The time between two checks of the server.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval between checks of `pg_stat_activity`.
+pub(in crate::backend::postgres) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A session that waits for this process, whose packets were lost, ignores a cancellation.
+/// Stops a session if that is safe. One that is waiting for lost packets from this process ignores a cancellation, so
+/// it is terminated.
 const STOP: &str = "CASE
     WHEN wait_event_type = 'Client' THEN pg_terminate_backend(pid)
     WHEN wait_event_type = 'Lock' OR NOT writes THEN pg_cancel_backend(pid)
 END";
 
-pub(super) struct Abandoned {
-    /// The beginning of all comments of this process.
+pub(in crate::backend::postgres) struct AbandonedTransactions {
+    /// The prefix shared by all tags of this process.
     prefix: String,
     next_number: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<AbandonedState>,
 }
 
 /// Identifies one transaction on the server.
-pub(super) struct Tag {
+pub(in crate::backend::postgres) struct Tag {
     number: u64,
-    /// Goes before each statement.
-    pub(super) comment: String,
+    /// The SQL comment to put in front of each statement.
+    pub(in crate::backend::postgres) comment: String,
 }
 
 #[derive(Default)]
-struct State {
-    entries: Vec<Entry>,
-    /// None if there is nothing to check.
+struct AbandonedState {
+    entries: Vec<AbandonedEntry>,
+    /// `None` if there is nothing to check.
     next_check: Option<Instant>,
-    /// Whether a task makes sure that checks happen.
+    /// Set while a monitor task is running.
     is_monitored: bool,
 }
 
-struct Entry {
+struct AbandonedEntry {
     number: u64,
     permits: Permits,
-    /// Whether a check has found it running.
+    /// Set once a check has found the transaction running.
     is_confirmed: bool,
 }
 
-impl Abandoned {
-    pub(super) fn new() -> Self {
+impl AbandonedTransactions {
+    pub(in crate::backend::postgres) fn new() -> Self {
         let prefix = format!("/* gristmill {:08x} ", rand::random::<u32>());
         Self { prefix, next_number: AtomicU64::new(0), state: Mutex::default() }
     }
 
-    pub(super) fn tag(&self) -> Tag {
+    pub(in crate::backend::postgres) fn tag(&self) -> Tag {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         Tag { number, comment: format!("{}{number} */ ", self.prefix) }
     }
 
-    /// Returns whether the caller has to start a task that runs checks until [`needs_monitor`](Self::needs_monitor)
-    /// returns false.
-    pub(super) fn add(&self, tag: &Tag, permits: Permits) -> bool {
+    /// Registers an abandoned transaction. Returns `true` if the caller must start a task that runs checks until
+    /// [`needs_monitor`](Self::needs_monitor) returns `false`.
+    pub(in crate::backend::postgres) fn add(&self, tag: &Tag, permits: Permits) -> bool {
         let mut state = lock(&self.state);
-        state.entries.push(Entry { number: tag.number, permits, is_confirmed: false });
+        state.entries.push(AbandonedEntry { number: tag.number, permits, is_confirmed: false });
         state.next_check = Some(Instant::now());
         !std::mem::replace(&mut state.is_monitored, true)
     }
 
-    pub(super) fn needs_monitor(&self) -> bool {
+    pub(in crate::backend::postgres) fn needs_monitor(&self) -> bool {
         let mut state = lock(&self.state);
         state.is_monitored = !state.entries.is_empty();
         state.is_monitored
     }
 
-    /// The number of abandoned transactions that write.
-    pub(super) fn writers(&self) -> usize {
+    /// Returns the number of abandoned write transactions.
+    pub(in crate::backend::postgres) fn writers(&self) -> usize {
         lock(&self.state).entries.iter().filter(|entry| entry.permits.writes()).count()
     }
 
-    /// Frees a connection for a check when all are held, as after the network has dropped them silently. A transaction
-    /// that is known to run keeps its own, and a read gives way before a write.
-    pub(super) fn make_room(&self) {
+    /// Frees a connection slot for a check when all are held, for example after the network has silently dropped every
+    /// connection. A transaction that is known to be running keeps its slot, and reads lose theirs before writes.
+    pub(in crate::backend::postgres) fn free_slot(&self) {
         let mut state = lock(&self.state);
         let unconfirmed = state.entries.iter_mut().filter(|entry| !entry.is_confirmed && entry.permits.has_slot());
         if let Some(entry) = unconfirmed.min_by_key(|entry| entry.permits.writes()) {
@@ -101,10 +102,10 @@ impl Abandoned {
     /// If a check is due, forgets the transactions that have ended, and stops those that can be stopped safely.
     ///
     /// # Errors
-    /// The connection has failed.
-    pub(super) async fn check(&self, client: &Client, tag: &Tag) -> Result<(), Failure> {
-        let Some(asked) = self.take_due() else { return Ok(()) };
-        let values: Vec<_> = asked.iter().map(|(number, writes)| format!("({number}, {writes})")).collect();
+    /// Fails if the connection fails.
+    pub(in crate::backend::postgres) async fn check(&self, client: &Client, tag: &Tag) -> Result<(), Failure> {
+        let Some(pending) = self.take_due() else { return Ok(()) };
+        let values: Vec<_> = pending.iter().map(|(number, writes)| format!("({number}, {writes})")).collect();
         let select = async |what: &str| {
             // After SET ROLE the statements of the login role would be hidden.
             let text = format!(
@@ -114,9 +115,9 @@ impl Abandoned {
                 values.join(", "),
                 self.prefix
             );
-            match in_time(Statement::limit(0), client.simple_query(&text)).await? {
+            match with_timeout(Statement::timeout(0), client.simple_query(&text)).await? {
                 Ok(found) => Ok(found),
-                // Members warn of this. To wait for the privilege would stop all writes for good.
+                // Members warn about this. Waiting for the privilege would block all writes indefinitely.
                 Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(Vec::new()),
                 Err(error) => Err(Failure::from(error)),
             }
@@ -133,7 +134,7 @@ impl Abandoned {
         state.entries.retain_mut(|entry| {
             let runs = running.contains(&entry.number);
             entry.is_confirmed |= runs;
-            runs || asked.iter().all(|(number, _)| *number != entry.number)
+            runs || pending.iter().all(|(number, _)| *number != entry.number)
         });
         if state.entries.is_empty() {
             state.next_check = None;

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use super::x509::Certificate;
 
 /// All items of one type in a PEM file, and at least one.
-pub(super) fn pem<T: PemObject>(keyword: &str, file: &Path) -> Result<Vec<T>, String> {
+pub(super) fn read<T: PemObject>(keyword: &str, file: &Path) -> Result<Vec<T>, String> {
     match T::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Ok(items) if items.is_empty() => Err(problem(keyword, file, "it contains no such item in PEM format")),
         result => result.map_err(|error| problem(keyword, file, error)),
@@ -24,7 +24,7 @@ pub(super) fn crls(
     file: Option<&Path>,
     directory: Option<&Path>,
 ) -> Result<Option<Vec<CertificateRevocationListDer<'static>>>, String> {
-    let mut crls = file.filter(|file| file.exists()).map(|file| pem("sslcrl", file)).transpose()?;
+    let mut crls = file.filter(|file| file.exists()).map(|file| read("sslcrl", file)).transpose()?;
     if let Some(directory) = directory {
         let crls = crls.get_or_insert_default();
         let entries = directory.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
@@ -32,7 +32,7 @@ pub(super) fn crls(
             // `openssl rehash` names them `<hash>.r0`, `<hash>.r1` and so on.
             let file = entry.path();
             if file.extension().and_then(|end| end.to_str()?.strip_prefix('r')?.parse::<u32>().ok()).is_some() {
-                crls.extend(pem("sslcrldir", &file)?);
+                crls.extend(read("sslcrldir", &file)?);
             }
         }
     }
@@ -48,7 +48,7 @@ pub(super) fn identity(
     if !certificate.exists() {
         return Ok(None);
     }
-    let chain: Vec<CertificateDer<'static>> = pem("sslcert", certificate)?;
+    let chain: Vec<CertificateDer<'static>> = read("sslcert", certificate)?;
     let file = key.ok_or("sslcert needs a private key: name its file with sslkey")?;
     let key = private_key(file).map_err(|error| problem("sslkey", file, error))?;
     let key = provider.key_provider.load_private_key(key).map_err(|error| problem("sslkey", file, error))?;

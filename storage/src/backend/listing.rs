@@ -1,4 +1,4 @@
-//! Statements that list and count, the same in PostgreSQL and in SQLite.
+//! The listing and counting queries that PostgreSQL and SQLite share.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use crate::error::StorageError;
 use crate::grain_storage::GrainStorage;
 use crate::sql::Sql;
 
-/// For [`GrainStorage::names`]. Its values are the kind, the name before (or an empty one), and the limit.
+/// Returns the query for [`GrainStorage::names`]. It takes the kind, the previous name (or `""`) and the limit.
 pub(super) const fn names(after: Option<&str>, order: Order) -> &'static str {
     match (order, after) {
         (Order::Ascending, _) => {
@@ -31,7 +31,7 @@ pub(super) async fn count_names(storage: &dyn GrainStorage, kind: &str) -> Resul
     count(storage, Sql::new("SELECT count(*) AS count FROM gristmill_state WHERE kind = $1").bind(kind)).await
 }
 
-/// As a query of the user, since it may take as long.
+/// Runs a count like an application query, because it can be just as slow.
 async fn count(storage: &dyn GrainStorage, sql: Sql) -> Result<u64, StorageError> {
     match storage.select(&sql).await {
         Err(StorageError::Statement(too_slow)) => Err(StorageError::Unavailable(too_slow)),

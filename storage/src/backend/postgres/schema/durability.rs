@@ -1,9 +1,9 @@
-//! Finds settings of the server under which it can lose a commit that it has confirmed.
+//! Detects server settings under which an acknowledged commit can be lost.
 
 use std::sync::Arc;
 
-use super::schema::read_one;
-use super::statement::Database;
+use super::read_one;
+use crate::backend::postgres::database::Database;
 use crate::error::StorageError;
 
 const SETTINGS: &str = "SELECT
@@ -21,15 +21,15 @@ const SETTINGS: &str = "SELECT
         )
     ) AS unlogged";
 
-/// A physical replication connection has no database, and a slot also stands for a standby that is disconnected.
-/// Backups and WAL archivers are never promoted. By default any user may read this.
+/// A physical replication connection has no database, and an inactive slot indicates a disconnected standby. Backups
+/// and WAL archivers are never promoted. By default, any user may run this query.
 const HAS_STANDBYS: &str = "SELECT EXISTS (
         SELECT FROM pg_stat_replication AS sender JOIN pg_stat_activity USING (pid)
         WHERE datid IS NULL AND sender.application_name NOT IN ('pg_basebackup', 'pg_receivewal')
     ) OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active)";
 
-/// A sentence for each such setting, with the remedy.
-pub(super) async fn warnings(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
+/// Returns one warning, with a remedy, for each such setting.
+pub(in crate::backend::postgres) async fn warnings(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
     let server = read_one(database, SETTINGS).await?;
     let is = |name| server.get::<_, bool>(name);
     let mut warnings = Vec::new();

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::Environment;
+use super::environment::Environment;
 
 /// The keywords of PostgreSQL 18, each with its environment variable if it has one.
 const KEYWORDS: &[(&str, Option<&str>)] = &[
     ("application_name", Some("PGAPPNAME")),
     ("channel_binding", Some("PGCHANNELBINDING")),
-    // PGCLIENTENCODING describes a terminal or a file. Rust's strings are UTF-8 whatever it says.
+    // PGCLIENTENCODING describes a terminal or a file. It is ignored because Rust strings are always UTF-8.
     ("client_encoding", None),
     ("connect_timeout", Some("PGCONNECT_TIMEOUT")),
     ("dbname", Some("PGDATABASE")),
@@ -62,44 +62,40 @@ const KEYWORDS: &[(&str, Option<&str>)] = &[
 
 /// Values by keyword. It has no `Debug`, because it holds the password.
 #[derive(Default)]
-pub(in crate::backend::postgres) struct Parameters {
-    values: BTreeMap<&'static str, Value>,
-    /// The previous keyword of the address has a secret value, whose unquoted rest may look like a keyword.
+pub(super) struct Parameters {
+    values: BTreeMap<&'static str, ParameterValue>,
+    /// Set if the previous keyword had a secret value, whose unquoted remainder may look like a keyword.
     follows_secret: bool,
 }
 
-struct Value {
+struct ParameterValue {
     /// UTF-8, except in a password.
     bytes: Vec<u8>,
-    /// The variable or file that it is from, unless it is from the address.
+    /// The variable or file that the value came from, or `None` if it came from the address.
     origin: Option<String>,
 }
 
 impl Parameters {
     /// The value, which may be empty.
-    pub(in crate::backend::postgres) fn get(&self, keyword: &str) -> Option<&str> {
+    pub(super) fn get(&self, keyword: &str) -> Option<&str> {
         str::from_utf8(&self.values.get(keyword)?.bytes).ok()
     }
 
-    /// The value of a parameter for which an empty one selects the default.
-    pub(in crate::backend::postgres) fn text(&self, keyword: &str) -> Option<&str> {
+    /// Returns the value of a parameter for which an empty value selects the default.
+    pub(super) fn text(&self, keyword: &str) -> Option<&str> {
         self.get(keyword).filter(|value| !value.is_empty())
     }
 
-    /// The keyword and its origin, for an error.
-    pub(in crate::backend::postgres) fn name(&self, keyword: &str) -> String {
+    /// Returns the keyword and its origin, for an error message.
+    pub(super) fn name(&self, keyword: &str) -> String {
         match self.values.get(keyword).and_then(|value| value.origin.as_ref()) {
             Some(origin) => format!("{keyword} (from {origin})"),
             None => keyword.into(),
         }
     }
 
-    /// The meaning of a value that must be one of `choices`.
-    pub(in crate::backend::postgres) fn choice<T: Copy>(
-        &self,
-        keyword: &str,
-        choices: &[(&str, T)],
-    ) -> Result<Option<T>, String> {
+    /// Maps the value through `choices`. Fails if it is not one of them.
+    pub(super) fn choice<T: Copy>(&self, keyword: &str, choices: &[(&str, T)]) -> Result<Option<T>, String> {
         self.restrict(keyword, &choices.iter().map(|(value, _)| *value).collect::<Vec<_>>())?;
         Ok(choices.iter().find(|(value, _)| self.get(keyword) == Some(value)).map(|(_, meaning)| *meaning))
     }
@@ -122,7 +118,7 @@ impl Parameters {
         parsed.map_err(|_| format!("{} must be an integer", self.name(keyword)))
     }
 
-    /// An integer for which zero and less select the default.
+    /// Returns an integer parameter for which zero or less selects the default.
     pub(super) fn positive(&self, keyword: &str) -> Result<Option<u32>, String> {
         Ok(self.integer(keyword)?.filter(|number| *number > 0).map(i32::cast_unsigned))
     }
@@ -147,7 +143,7 @@ impl Parameters {
         self.insert(keyword, value, None)
     }
 
-    /// Adds what the address leaves out.
+    /// Fills in the parameters that the address omits.
     pub(super) fn complete(&mut self, environment: &Environment) -> Result<(), String> {
         self.set_from_variable("service", "PGSERVICE", environment)?;
         if let Some(service) = self.get("service").map(str::to_owned) {
@@ -212,7 +208,7 @@ impl Parameters {
     }
 
     fn insert(&mut self, keyword: &'static str, bytes: Vec<u8>, origin: Option<String>) -> Result<(), String> {
-        // Errors, those of the server included, repeat other values. `user= password=…` puts a password into one.
+        // Error messages, including the server's, quote non-secret values. `user= password=…` would leak a password.
         let problem = match str::from_utf8(&bytes) {
             _ if bytes.contains(&0) => Some("contains a zero byte"),
             _ if is_secret(keyword) => None,
@@ -227,7 +223,7 @@ impl Parameters {
             }
             Ok(_) => None,
         };
-        self.values.insert(keyword, Value { bytes, origin });
+        self.values.insert(keyword, ParameterValue { bytes, origin });
         problem.map_or(Ok(()), |problem| Err(format!("{} {problem}", self.name(keyword))))
     }
 }

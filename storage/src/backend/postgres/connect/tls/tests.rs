@@ -9,7 +9,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::x509::Certificate;
 use super::*;
 
-/// Of version 1, for the Ed25519 key whose seed is 32 bytes of 1.
+/// A version 1 certificate for the Ed25519 key whose seed is 32 bytes of 1.
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----
 MIHNMIGAAgEBMAUGAytlcDASMRAwDgYDVQQDDAdkYi50ZXN0MCAXDTI2MTIyNjA0
 NDcwNFoYDzIxMjYxMjAyMDQ0NzA0WjASMRAwDgYDVQQDDAdkYi50ZXN0MCowBQYD

@@ -1,11 +1,11 @@
-//! What libpq takes from the process and the machine.
+//! The defaults that libpq takes from environment variables and the operating system.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// A snapshot of the environment. It has no `Debug`, because it holds `PGPASSWORD`.
-pub(in crate::backend::postgres) struct Environment {
+pub(super) struct Environment {
     pub(super) variables: HashMap<OsString, OsString>,
     /// `%APPDATA%` on Windows.
     pub(super) home: Option<PathBuf>,
@@ -13,12 +13,12 @@ pub(in crate::backend::postgres) struct Environment {
     pub(super) user: Option<String>,
     /// The host for an address without one.
     pub(super) default_host: String,
-    /// The directory of the system's service file without `PGSYSCONFDIR`.
+    /// The directory of the system-wide service file if `PGSYSCONFDIR` is not set.
     pub(super) system_directory: PathBuf,
 }
 
 impl Environment {
-    pub(in crate::backend::postgres) fn of_process() -> Self {
+    pub(super) fn from_process() -> Self {
         // Both directories are compiled into libpq. Linux distributions choose this one, PostgreSQL itself /tmp.
         const SOCKETS: &str = "/var/run/postgresql";
         let sockets = if Path::new(SOCKETS).is_dir() { SOCKETS } else { "/tmp" };
@@ -31,15 +31,15 @@ impl Environment {
         }
     }
 
-    /// No variables and no files.
+    /// Returns an environment without variables or files.
     #[cfg(test)]
-    pub(in crate::backend::postgres) fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         let (user, default_host, system_directory) = (Some("me".into()), "/sockets".into(), "/nonexistent".into());
         Self { variables: HashMap::new(), home: None, user, default_host, system_directory }
     }
 
     /// A file in `~/.postgresql`, which may not exist.
-    pub(in crate::backend::postgres) fn tls_file(&self, name: &str) -> Option<PathBuf> {
+    pub(super) fn tls_file(&self, name: &str) -> Option<PathBuf> {
         Some(self.in_home(".postgresql", "postgresql")?.join(name))
     }
 

@@ -1,4 +1,4 @@
-//! The TLS handshake and stream, in the form that tokio-postgres takes.
+//! Adapts the TLS handshake and stream to the traits of tokio-postgres.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -15,35 +15,35 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{CertificateError, Error};
 
-use super::verify::Rejection;
+use super::rejection::Rejection;
 use super::x509::Certificate;
 use super::{ALPN, Tls};
 
 /// Encrypts a connection to one host. Clones share the outcome.
 #[derive(Clone)]
-pub(in crate::backend::postgres) struct Handshake {
+pub(in crate::backend::postgres::connect) struct Handshake {
     pub(super) tls: Tls,
     pub(super) host: String,
     pub(super) negotiation: SslNegotiation,
-    pub(super) outcome: Arc<OnceLock<Outcome>>,
+    pub(super) outcome: Arc<OnceLock<HandshakeOutcome>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::backend::postgres) enum Outcome {
+pub(in crate::backend::postgres::connect) enum HandshakeOutcome {
     Encrypted,
     Failed,
 }
 
-pub(in crate::backend::postgres) struct Encrypted(TlsStream<Socket>);
+pub(in crate::backend::postgres::connect) struct Encrypted(TlsStream<Socket>);
 
-/// Whether TLS itself has failed, rather than the network. A retry does not help then.
-pub(in crate::backend::postgres) fn is_rejection(error: &io::Error) -> bool {
+/// Returns whether TLS itself failed rather than the network, in which case a retry would not help.
+pub(in crate::backend::postgres::connect) fn is_rejection(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<Error>() || cause.is::<Rejection>())
 }
 
 impl Handshake {
-    /// None if no handshake has begun: the server does not offer TLS, for example.
-    pub(in crate::backend::postgres) fn outcome(&self) -> Option<Outcome> {
+    /// Returns `None` if no handshake has started, for example because the server does not offer TLS.
+    pub(in crate::backend::postgres::connect) fn outcome(&self) -> Option<HandshakeOutcome> {
         self.outcome.get().copied()
     }
 
@@ -60,7 +60,7 @@ impl Handshake {
     }
 }
 
-/// Unwraps the verifier's reason, and says what is supported if the two sides have nothing in common.
+/// Unwraps the verifier's reason, or lists the supported algorithms if negotiation failed.
 fn explain(error: io::Error) -> io::Error {
     const SUPPORTED: &str = "Supported are TLS 1.2 and 1.3, within ssl_min_protocol_version and \
         ssl_max_protocol_version, with ECDHE, an AEAD cipher, and a key of type RSA (2048 bits or more), ECDSA (P-256, \
@@ -91,7 +91,7 @@ impl TlsConnect<Socket> for Handshake {
     fn connect(self, stream: Socket) -> Self::Future {
         Box::pin(async move {
             let result = self.run(stream).await;
-            let outcome = if result.is_ok() { Outcome::Encrypted } else { Outcome::Failed };
+            let outcome = if result.is_ok() { HandshakeOutcome::Encrypted } else { HandshakeOutcome::Failed };
             self.outcome.get_or_init(|| outcome);
             result
         })

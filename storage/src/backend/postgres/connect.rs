@@ -1,4 +1,10 @@
-//! Opens a connection to the host of a database that can be written to.
+//! Opens connections to the primary: the host in the connection string that accepts writes.
+
+mod address;
+mod environment;
+mod parameters;
+mod syntax;
+mod tls;
 
 use std::error::Error as _;
 use std::future::poll_fn;
@@ -15,73 +21,74 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
 
-use super::address::{Address, Endpoint, Route};
-use super::causes;
-use super::tls::{self, Handshake, Mode, Outcome};
+use self::address::{Address, Endpoint, Route};
+use self::environment::Environment;
+use self::tls::{Handshake, HandshakeOutcome, TlsMode};
+use super::failure::error_chain;
 
-/// The hosts of an address. One of them has the database that can be written to; after a failover it is another one.
-pub(super) struct Hosts {
+/// Finds the primary among the hosts of an address. The primary changes with a failover.
+pub(super) struct Connector {
     address: Address,
-    /// The last one that was reached: the next connection is tried there first.
+    /// The index of the host that was last reached, which the next connection tries first.
     last: AtomicUsize,
     /// Logs the first fallback to an unencrypted connection.
     fallback: Once,
 }
 
-/// A connection. It ends when this is dropped and all statements are answered.
-pub(super) struct Open {
+/// An open connection. It closes once it has been dropped and all its statements have completed.
+pub(super) struct OpenConnection {
     pub(super) client: Client,
     task: AbortHandle,
-    /// Set when the server has confirmed a commit without waiting for its synchronous standbys.
+    /// Set when the server has acknowledged a commit without waiting for its synchronous standbys.
     pub(super) is_unreplicated: Arc<AtomicBool>,
 }
 
-impl Open {
-    /// Ends it at once.
+impl OpenConnection {
+    /// Closes the connection immediately.
     pub(super) fn close(self) {
         self.task.abort();
     }
 }
 
-/// Why there is no connection.
+/// A failure to connect.
 #[derive(Debug, Clone)]
-pub(super) struct Refused {
-    pub(super) why: Why,
+pub(super) struct ConnectError {
+    pub(super) kind: ConnectErrorKind,
     pub(super) text: String,
 }
 
-/// What helps sooner comes first.
+/// The cause of a failure to connect, ordered from the most to the least transient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Why {
-    /// The server has as many as it allows.
-    Full,
-    /// It may answer later.
-    Down,
-    /// It will refuse the next one, too: the password is wrong, for example.
-    Wrong,
+pub(super) enum ConnectErrorKind {
+    /// The server has reached its connection limit.
+    TooManyConnections,
+    /// The server may become reachable later.
+    Unreachable,
+    /// A retry would fail too, for example because the password is wrong.
+    Rejected,
 }
 
-impl Why {
+impl ConnectErrorKind {
     pub(super) fn of(error: &Error) -> Self {
         match error.code().map(|code| code.code().get(..2).unwrap_or_default()) {
-            Some("53") => Self::Full,
-            // The user or the password, the database, and the rights to it.
-            Some("28" | "3D" | "42") => Self::Wrong,
-            _ => Self::Down,
+            Some("53") => Self::TooManyConnections,
+            // Authentication failed, the database does not exist, or a privilege is missing.
+            Some("28" | "3D" | "42") => Self::Rejected,
+            _ => Self::Unreachable,
         }
     }
 }
 
-impl Refused {
+impl ConnectError {
     fn of(error: &Error) -> Self {
-        let why = match error.source().filter(|_| error.code().is_none()).map(|cause| cause.downcast_ref::<io::Error>())
-        {
-            Some(Some(cause)) if !tls::is_rejection(cause) => Why::Down,
-            // The driver or TLS has refused: there is no password, or the certificate is not trusted, for example.
-            Some(_) => Why::Wrong,
-            None => Why::of(error),
-        };
-        let mut text = causes(error);
+        let kind =
+            match error.source().filter(|_| error.code().is_none()).map(|cause| cause.downcast_ref::<io::Error>()) {
+                Some(Some(cause)) if !tls::is_rejection(cause) => ConnectErrorKind::Unreachable,
+                // The driver or TLS failed, for example on a missing password or an untrusted certificate.
+                Some(_) => ConnectErrorKind::Rejected,
+                None => ConnectErrorKind::of(error),
+            };
+        let mut text = error_chain(error);
         if text.contains("unsupported authentication method") {
             text += ": GSSAPI and SSPI are not supported";
         } else if text.contains("unsupported SASL mechanism") {
@@ -89,21 +96,23 @@ impl Refused {
         } else if text.contains("password missing") {
             text += ": put it into the address, PGPASSWORD, or a password file with permissions 0600";
         }
-        Self { why, text }
+        Self { kind, text }
     }
 
     fn and(self, next: Self) -> Self {
-        Self { why: self.why.min(next.why), text: format!("{}; {}", self.text, next.text) }
+        Self { kind: self.kind.min(next.kind), text: format!("{}; {}", self.text, next.text) }
     }
 }
 
-impl Hosts {
-    pub(super) const fn new(address: Address) -> Self {
-        Self { address, last: AtomicUsize::new(0), fallback: Once::new() }
+impl Connector {
+    /// Parses a connection string and completes it from the environment of the process.
+    pub(super) fn new(address: &str) -> Result<Self, String> {
+        let address = Address::read(address, &Environment::from_process())?;
+        Ok(Self { address, last: AtomicUsize::new(0), fallback: Once::new() })
     }
 
-    /// Tries one server after the other. As in libpq, one that rejects the client ends the search.
-    pub(super) async fn open(&self) -> Result<Open, Refused> {
+    /// Tries each server in turn. As in libpq, the search stops at a server that rejects the client.
+    pub(super) async fn open(&self) -> Result<OpenConnection, ConnectError> {
         let mut endpoints: Vec<_> = self.address.endpoints.iter().enumerate().collect();
         endpoints.rotate_left(self.last.load(Ordering::Relaxed));
         if self.address.shuffle {
@@ -112,38 +121,47 @@ impl Hosts {
         let mut failures = Vec::new();
         'search: for (index, endpoint) in endpoints {
             let servers = self.servers(endpoint).await.unwrap_or_else(|error| {
-                failures.push(Refused { why: Why::Down, text: format!("{}: {error}", name(endpoint)) });
+                failures.push(ConnectError {
+                    kind: ConnectErrorKind::Unreachable,
+                    text: format!("{}: {error}", name(endpoint)),
+                });
                 Vec::new()
             });
             for (config, mode) in servers {
                 let limit = self.address.timeout;
-                let late = |_| Err(Refused { why: Why::Down, text: format!("no answer within {limit:?}") });
-                match timeout(limit, self.negotiate(endpoint, &config, mode)).await.unwrap_or_else(late) {
+                let timed_out = |_| {
+                    Err(ConnectError {
+                        kind: ConnectErrorKind::Unreachable,
+                        text: format!("no answer within {limit:?}"),
+                    })
+                };
+                match timeout(limit, self.negotiate(endpoint, &config, mode)).await.unwrap_or_else(timed_out) {
                     Ok(open) => {
                         self.last.store(index, Ordering::Relaxed);
                         return Ok(open);
                     }
-                    Err(Refused { why, text }) => {
-                        failures.push(Refused { why, text: format!("{}: {text}", name(endpoint)) });
-                        if why == Why::Wrong {
+                    Err(ConnectError { kind, text }) => {
+                        failures.push(ConnectError { kind, text: format!("{}: {text}", name(endpoint)) });
+                        if kind == ConnectErrorKind::Rejected {
                             break 'search;
                         }
                     }
                 }
             }
         }
-        let nowhere = || Refused { why: Why::Down, text: "no host has an IP address".into() };
-        Err(failures.into_iter().reduce(Refused::and).unwrap_or_else(nowhere))
+        let no_address =
+            || ConnectError { kind: ConnectErrorKind::Unreachable, text: "no host has an IP address".into() };
+        Err(failures.into_iter().reduce(ConnectError::and).unwrap_or_else(no_address))
     }
 
-    /// The settings for each IP address of an endpoint, or for its socket.
-    async fn servers(&self, endpoint: &Endpoint) -> io::Result<Vec<(Config, Mode)>> {
+    /// Returns the settings for each IP address of an endpoint, or for its socket.
+    async fn servers(&self, endpoint: &Endpoint) -> io::Result<Vec<(Config, TlsMode)>> {
         let mut config = self.address.config(endpoint);
         let mut ips: Vec<IpAddr> = match &endpoint.route {
             Route::Socket(directory) => {
                 // A Unix-domain socket is never encrypted, whatever `sslmode` says.
                 config.host(directory);
-                return Ok(vec![(config, Mode::Disable)]);
+                return Ok(vec![(config, TlsMode::Disable)]);
             }
             Route::Ip(ip) => vec![*ip],
             Route::Name(name) => {
@@ -163,49 +181,54 @@ impl Hosts {
     }
 
     /// Connects to one server, with and without TLS in the order of `mode`.
-    async fn negotiate(&self, endpoint: &Endpoint, config: &Config, mode: Mode) -> Result<Open, Refused> {
+    async fn negotiate(
+        &self,
+        endpoint: &Endpoint,
+        config: &Config,
+        mode: TlsMode,
+    ) -> Result<OpenConnection, ConnectError> {
         let handshake = self.address.tls.handshake(&endpoint.host, config.get_ssl_negotiation());
         let first = match mode {
-            Mode::Disable | Mode::Allow => SslMode::Disable,
-            Mode::Prefer => SslMode::Prefer,
-            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
+            TlsMode::Disable | TlsMode::Allow => SslMode::Disable,
+            TlsMode::Prefer => SslMode::Prefer,
+            TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
         };
         let error = match self.log_in(config, first, &handshake).await {
             Ok(open) => return Ok(open),
             Err(error) => error,
         };
-        let mut refused = Refused::of(&error);
-        // An invalid setting, a missing database or right, and a busy or starting server have nothing to do with TLS.
+        let mut failure = ConnectError::of(&error);
+        // An invalid setting, a missing database or privilege, and a busy or starting server are unrelated to TLS.
         let class = error.code().and_then(|code| code.code().get(..2));
         let is_rejected = class.is_some_and(|class| !matches!(class, "22" | "3D" | "42" | "53" | "57"));
         let (second, label) = match (mode, handshake.outcome()) {
-            (Mode::Allow, _) if is_rejected => (SslMode::Require, "with TLS"),
-            (Mode::Prefer, Some(Outcome::Encrypted)) if is_rejected => (SslMode::Disable, "without TLS"),
+            (TlsMode::Allow, _) if is_rejected => (SslMode::Require, "with TLS"),
+            (TlsMode::Prefer, Some(HandshakeOutcome::Encrypted)) if is_rejected => (SslMode::Disable, "without TLS"),
             // libpq, which supports more algorithms, might encrypt this connection.
-            (Mode::Prefer, Some(Outcome::Failed)) => {
-                refused.text +=
+            (TlsMode::Prefer, Some(HandshakeOutcome::Failed)) => {
+                failure.text +=
                     ". Falling back to plain text after this is not supported: fix it, or set sslmode=disable";
-                return Err(refused);
+                return Err(failure);
             }
-            _ => return Err(refused),
+            _ => return Err(failure),
         };
         match self.log_in(config, second, &handshake).await {
             Ok(open) if second == SslMode::Disable => {
-                let (host, error) = (name(endpoint), refused.text);
+                let (host, error) = (name(endpoint), failure.text);
                 self.fallback
                     .call_once(|| tracing::warn!(host, error, "TLS failed: connected to PostgreSQL without it"));
                 Ok(open)
             }
             Ok(open) => Ok(open),
             Err(error) => {
-                let Refused { why, text } = Refused::of(&error);
-                Err(refused.and(Refused { why, text: format!("{label}: {text}") }))
+                let ConnectError { kind, text } = ConnectError::of(&error);
+                Err(failure.and(ConnectError { kind, text: format!("{label}: {text}") }))
             }
         }
     }
 
     /// Starts a session with the settings of the environment.
-    async fn log_in(&self, config: &Config, mode: SslMode, handshake: &Handshake) -> Result<Open, Error> {
+    async fn log_in(&self, config: &Config, mode: SslMode, handshake: &Handshake) -> Result<OpenConnection, Error> {
         let (mut config, settings) = (config.clone(), &self.address.settings);
         if config.ssl_mode(mode).get_ssl_mode() == SslMode::Disable {
             config.ssl_negotiation(SslNegotiation::Postgres);
@@ -213,13 +236,13 @@ impl Hosts {
         if settings.is_empty() {
             return connect(&config, handshake).await;
         }
-        // libpq sends each as a startup parameter of its own, which the driver cannot do.
+        // libpq sends each setting as a separate startup parameter, which the driver cannot do.
         let mut options = config.get_options().unwrap_or_default().to_owned();
         for (setting, value) in settings {
             options += &format!(" -c {setting}={}", value.replace('\\', "\\\\").replace(' ', "\\ "));
         }
         match connect(config.clone().options(options), handshake).await {
-            // pgbouncer refuses options, but restores the date style and time zone that each client has set.
+            // pgbouncer rejects options, but restores the date style and time zone that each client has set.
             Err(error) if error.code() == Some(&SqlState::PROTOCOL_VIOLATION) => {
                 let open = connect(&config, handshake).await?;
                 for (setting, value) in settings {
@@ -233,20 +256,20 @@ impl Hosts {
     }
 }
 
-async fn connect(config: &Config, handshake: &Handshake) -> Result<Open, Error> {
+async fn connect(config: &Config, handshake: &Handshake) -> Result<OpenConnection, Error> {
     let (client, mut connection) = config.connect(handshake.clone()).await?;
     let is_unreplicated = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_unreplicated);
-    // An error of the connection also fails the statements in flight, which report it.
+    // A connection error also fails the statements in flight, which report it.
     let task = tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
             let AsyncMessage::Notice(notice) = message else { continue };
-            // This warning precedes the answer if the wait was cancelled. Its text depends on the server's language.
+            // This warning precedes the response if the wait was cancelled. Its text depends on the server's language.
             flag.fetch_or(notice.routine() == Some("SyncRepWaitForLSN"), Ordering::SeqCst);
             tracing::debug!(%notice, "a notice from PostgreSQL");
         }
     });
-    Ok(Open { client, task: task.abort_handle(), is_unreplicated })
+    Ok(OpenConnection { client, task: task.abort_handle(), is_unreplicated })
 }
 
 fn name(endpoint: &Endpoint) -> String {

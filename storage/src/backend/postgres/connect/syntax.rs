@@ -1,10 +1,10 @@
 //! The two forms of a connection string. libpq's URIs differ from those of RFC 3986, so a URL parser does not fit.
 //!
-//! Some characters that libpq refuses unencoded are accepted in passwords and options, as in earlier versions.
+//! Some characters that libpq rejects unencoded are accepted in passwords and options, as in earlier versions.
 
 use percent_encoding::percent_decode_str;
 
-use super::Parameters;
+use super::parameters::Parameters;
 
 pub(super) fn parse(address: &str) -> Result<Parameters, String> {
     let mut parameters = Parameters::default();
@@ -57,7 +57,7 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
-    // libpq takes the user for a host here, and sends the rest of the password to it as the name of a database.
+    // libpq would treat the user as a host here, and send it the rest of the password as the database name.
     if credentials.is_none() && database.contains('@') {
         return Err("write / in a password as %2F, and @ in the name of a database as %40".into());
     }
@@ -84,7 +84,7 @@ fn uri(uri: &str, parameters: &mut Parameters) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a text with a slash is `user:password`, since it cannot be hosts with ports and a database.
+/// Returns whether text that contains a slash must be `user:password`, because it cannot be `host:port/database`.
 fn is_login(text: &str) -> bool {
     let authority = text.split(['/', '?']).next().unwrap_or_default();
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit() || byte == b'%');

@@ -1,3 +1,5 @@
+//! Batched range scans.
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -5,23 +7,23 @@ use bytes::Bytes;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::joint::Request;
-use super::statement::{Access, Statement};
+use super::Batchable;
+use crate::backend::postgres::statement::{Access, Statement};
 
-/// The first rows from one key up to another.
-pub(super) struct Scan {
+/// A request for the first rows in a half-open key range.
+pub(in crate::backend::postgres) struct Scan {
     keys: Range<Vec<u8>>,
     limit: i64,
 }
 
 impl Scan {
-    pub(super) fn new(keys: Range<&[u8]>, limit: usize) -> Self {
+    pub(in crate::backend::postgres) fn new(keys: Range<&[u8]>, limit: usize) -> Self {
         Self { keys: keys.start.into()..keys.end.into(), limit: i64::try_from(limit).unwrap_or(i64::MAX) }
     }
 }
 
-impl Request for Scan {
-    type Answer = Vec<(Bytes, Bytes)>;
+impl Batchable for Scan {
+    type Response = Vec<(Bytes, Bytes)>;
 
     const ACCESS: Access = Access::Read;
 
@@ -34,25 +36,25 @@ impl Request for Scan {
             FROM unnest($1, $2, $3) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
                 SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
             ) AS found ORDER BY number, key";
-        let (first, behind): (Vec<_>, Vec<_>) =
+        let (starts, ends): (Vec<_>, Vec<_>) =
             all.iter().map(|scan| (scan.keys.start.clone(), scan.keys.end.clone())).unzip();
         let limits: Vec<_> = all.iter().map(|scan| scan.limit).collect();
         let values = vec![
-            (Box::new(first) as _, Type::BYTEA_ARRAY),
-            (Box::new(behind) as _, Type::BYTEA_ARRAY),
+            (Box::new(starts) as _, Type::BYTEA_ARRAY),
+            (Box::new(ends) as _, Type::BYTEA_ARRAY),
             (Box::new(limits) as _, Type::INT8_ARRAY),
         ];
         Statement::read(SCAN, values)
     }
 
-    fn answers(count: usize, rows: &[Row]) -> Vec<Self::Answer> {
-        let mut answers = vec![Vec::new(); count];
+    fn responses(count: usize, rows: &[Row]) -> Vec<Self::Response> {
+        let mut responses = vec![Vec::new(); count];
         for row in rows {
-            let place = usize::try_from(row.get::<_, i64>(0)).ok();
-            if let Some(answer) = place.and_then(|place| answers.get_mut(place)) {
-                answer.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
+            let index = usize::try_from(row.get::<_, i64>(0)).ok();
+            if let Some(response) = index.and_then(|index| responses.get_mut(index)) {
+                response.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
             }
         }
-        answers
+        responses
     }
 }

@@ -1,10 +1,10 @@
-//! Finds and checks the chain from a server's certificate to a trusted root, by the rules of OpenSSL.
+//! Builds and validates the chain from a server's certificate to a trusted root, following the rules of OpenSSL.
 //!
-//! These differ from webpki's. The chain must end at a self-signed certificate, whose own validity and constraints
-//! count. Intermediates may come from the root file. The server's certificate may have version 1, or be a CA.
+//! These differ from webpki's. The chain must end at a self-signed certificate, whose own validity and constraints are
+//! checked. Intermediates may come from the root file. The server's certificate may be version 1, or be a CA.
 
 use super::der::Time;
-use super::verify::Rejection;
+use super::rejection::{Rejection, unsupported, untrusted};
 use super::x509::{Algorithms, Certificate, Crl};
 
 /// Bounds the work that a server can cause.
@@ -19,7 +19,7 @@ pub(super) struct Search<'a> {
     pub(super) trusted: &'a [Certificate<'a>],
     /// The intermediates that the server has sent.
     pub(super) sent: &'a [Certificate<'a>],
-    /// With lists, each certificate of the chain needs one from its issuer.
+    /// The revocation lists. If set, each certificate in the chain needs a list from its issuer.
     pub(super) crls: Option<&'a [Crl<'a>]>,
     pub(super) algorithms: &'a Algorithms,
     pub(super) now: Time,
@@ -120,16 +120,4 @@ impl<'a> Search<'a> {
         }
         if is_covered { Ok(()) } else { Err(untrusted(certificate, "has no current CRL from its issuer in sslcrl")) }
     }
-}
-
-pub(super) fn untrusted(certificate: &Certificate<'_>, problem: &str) -> Rejection {
-    Rejection(format!("the certificate {} {problem}", label(certificate)))
-}
-
-pub(super) fn unsupported(certificate: &Certificate<'_>, feature: &str) -> Rejection {
-    Rejection(format!("the certificate {}: {feature} is not supported", label(certificate)))
-}
-
-fn label(certificate: &Certificate<'_>) -> String {
-    format!("{:?}", String::from_utf8_lossy(certificate.common_name().unwrap_or_default()))
 }

@@ -12,14 +12,10 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
 };
 
-use super::chain::{Search, unsupported, untrusted};
+use super::chain::Search;
 use super::der::Time;
+use super::rejection::{Rejection, unsupported, untrusted};
 use super::x509::{Certificate, Crl};
-
-/// The reason for which the client ends a handshake.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Rejection(pub(super) String);
 
 #[derive(Debug)]
 pub(super) struct Trust {
@@ -30,7 +26,7 @@ pub(super) struct Trust {
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    /// Without it any certificate is accepted.
+    /// If `None`, any certificate is accepted.
     pub(super) trust: Option<Trust>,
     /// The name that the certificate must have, if any.
     pub(super) host: Option<String>,
@@ -54,7 +50,7 @@ impl Verifier {
         if is_constrained && !server.has_dns_name() {
             return Err(unsupported(&server, "a name constraint on a certificate without a DNS name"));
         }
-        // webpki has to agree on each chain that it can handle. Only it evaluates name constraints.
+        // webpki must also accept every chain that it can handle. Only webpki evaluates name constraints.
         if let [_, intermediates @ .., root] = chain.as_slice()
             && (is_constrained || !server.is_version_1 && server.is_ca != Some(true))
         {
@@ -88,7 +84,7 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    // The functions of rustls that take a certificate refuse version 1.
+    // The rustls functions that take a certificate reject version 1.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -127,7 +123,7 @@ fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
     Certificate::parse(der).ok_or_else(|| Rejection("the server's certificate is malformed".into()))
 }
 
-/// Skips malformed ones, which then cannot be part of a chain.
+/// Parses certificates. Malformed ones are skipped, so they cannot be part of a chain.
 fn parse_all<'a>(certificates: &'a [CertificateDer<'a>]) -> Vec<Certificate<'a>> {
     certificates.iter().filter_map(|der| Certificate::parse(der)).collect()
 }

@@ -1,16 +1,16 @@
-//! Keeps what the user's SQL does to its session away from other work: settings, roles, temporary tables and locks.
+//! Isolates other work from the session state that application SQL creates: settings, roles, temporary tables and
+//! locks.
 //!
-//! The connection is closed afterwards. That is not enough behind a pooler, whose connection to the server lives on. So
-//! the session is also reset, in the same message as the end of the transaction.
+//! The connection is closed afterwards. That is not enough behind a pooler, which keeps its server connection open, so
+//! the session is also reset, in the same message that ends the transaction.
 
 use std::borrow::Cow;
 
 use futures_util::future::join;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::causes;
-use super::failure::{Failure, Fault, in_time};
-use super::statement::{Access, Job, Statement, TRANSFER};
+use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
+use crate::backend::postgres::statement::{Access, Job, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::Sql;
 
@@ -22,27 +22,27 @@ const RESET: &str = "SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; UN
         END LOOP;
     END $reset$";
 
-/// Writes the statements that restore what a pooler or the hook of a pool has set.
+/// Generates the statements that restore the settings made by a pooler or by a pool's hook.
 const SETTINGS: &str = "SELECT format('SELECT pg_catalog.set_config(%L, %L, false)', name, current_setting(name))
     FROM (
         SELECT 1, name FROM pg_settings WHERE source = 'session' AND NOT starts_with(name, 'transaction_')
         UNION ALL SELECT 2, 'role'
     ) AS settings (step, name) ORDER BY step";
 
-/// Members that start at the same time wait for each other: PostgreSQL can fail if two sessions create one table.
+/// Serializes the scripts of members that start concurrently: PostgreSQL can fail if two sessions create one table.
 const SCRIPT_LOCK: &str = "SELECT pg_advisory_xact_lock(7263528712)";
 
-/// Statements without values, in one transaction.
-pub(super) struct Script(String);
+/// Statements without parameters that run in one transaction.
+pub(in crate::backend::postgres) struct Script(String);
 
 impl Script {
-    pub(super) fn new(text: &str) -> Self {
+    pub(in crate::backend::postgres) fn new(text: &str) -> Self {
         Self(without_restrict(text.trim_start_matches('\u{feff}')).into_owned())
     }
 }
 
 impl Job for Script {
-    type Answer = ();
+    type Response = ();
 
     fn access(&self) -> Access {
         Access::Write
@@ -59,18 +59,19 @@ impl Job for Script {
         // An error skips the rest of its message.
         let after_error = format!("{comment}ROLLBACK; {reset}");
         let (done, _) =
-            in_time(TRANSFER, join(client.batch_execute(&script), client.batch_execute(&after_error))).await?;
+            with_timeout(TRANSFER_TIMEOUT, join(client.batch_execute(&script), client.batch_execute(&after_error)))
+                .await?;
         done.map_err(|error| match Failure::from(&error) {
-            lost @ Failure { fault: Fault::Lost(_), .. } => lost,
-            // It is not repeated: a part of it may have been committed.
-            _ => StorageError::Failed(causes(&error)).into(),
+            lost @ Failure { fault: Fault::UnknownOutcome(_), .. } => lost,
+            // Do not retry: part of the script may have been committed.
+            _ => StorageError::Failed(error_chain(&error)).into(),
         })
     }
 }
 
-/// The statements that return the session to its present state.
+/// Returns the statements that restore the session to its current state.
 pub(super) async fn reset(client: &Client, comment: &str) -> Result<String, Failure> {
-    let found = in_time(Statement::limit(0), client.simple_query(&format!("{comment}{SETTINGS}"))).await;
+    let found = with_timeout(Statement::timeout(0), client.simple_query(&format!("{comment}{SETTINGS}"))).await;
     let found = found.and_then(|found| Ok(found?)).map_err(Failure::before_changes)?;
     let restore = found.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => row.get(0),
@@ -79,7 +80,7 @@ pub(super) async fn reset(client: &Client, comment: &str) -> Result<String, Fail
     Ok([RESET].into_iter().chain(restore).collect::<Vec<_>>().join("; "))
 }
 
-/// Whether a statement may have an effect that outlasts the transaction. A false alarm only costs time.
+/// Returns whether a statement may have an effect that outlasts the transaction. A false positive only costs time.
 pub(super) fn outlasts_transaction(sql: &Sql) -> bool {
     let text = sql.text().to_ascii_lowercase();
     text.contains("advisory_lock")
@@ -87,7 +88,7 @@ pub(super) fn outlasts_transaction(sql: &Sql) -> bool {
         || text.split("set_config").skip(1).any(|call| !is_local(call))
 }
 
-/// Whether the arguments of `set_config` at the beginning of the text end with `true`.
+/// Returns whether the `set_config` argument list at the start of the text ends with `true`.
 fn is_local(call: &str) -> bool {
     let (mut depth, mut is_quoted) = (0, false);
     let end = call.find(|character| {

@@ -1,11 +1,12 @@
-//! TLS to a database, with rustls, as in "SSL Support" in the manual of libpq.
+//! TLS for database connections, implemented with rustls and following "SSL Support" in the libpq manual.
 //!
-//! As there, certificates, keys and revocation lists are read for each connection, so they can be replaced while a
-//! member runs.
+//! As in libpq, certificates, keys and revocation lists are read for each connection, so they can be rotated while a
+//! member is running.
 
 mod chain;
 mod der;
-mod files;
+mod pem;
+mod rejection;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -21,16 +22,17 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ClientConfig, SupportedProtocolVersion};
 
-pub(super) use self::stream::{Handshake, Outcome, is_rejection};
+pub(super) use self::stream::{Handshake, HandshakeOutcome, is_rejection};
 use self::verify::{Trust, Verifier};
-use super::address::{Environment, Parameters};
-use super::causes;
+use super::environment::Environment;
+use super::parameters::Parameters;
+use crate::backend::postgres::failure::error_chain;
 
 const ALPN: &[u8] = b"postgresql";
 
 /// `sslmode`, from the weakest to the strictest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Mode {
+pub(super) enum TlsMode {
     Disable,
     Allow,
     Prefer,
@@ -39,10 +41,10 @@ pub(super) enum Mode {
     VerifyFull,
 }
 
-/// The TLS parameters of an address. A path is none if it has no default, because there is no home directory.
+/// The TLS parameters of an address. A path is `None` if it has no default because there is no home directory.
 #[derive(Clone)]
 pub(super) struct Tls {
-    pub(super) mode: Mode,
+    pub(super) mode: TlsMode,
     roots: Roots,
     crl: Option<PathBuf>,
     crl_directory: Option<PathBuf>,
@@ -63,33 +65,33 @@ enum Roots {
 
 impl Tls {
     pub(super) fn new(parameters: &Parameters, environment: &Environment) -> Result<Self, String> {
-        const MODES: [(&str, Mode); 6] = [
-            ("disable", Mode::Disable),
-            ("allow", Mode::Allow),
-            ("prefer", Mode::Prefer),
-            ("require", Mode::Require),
-            ("verify-ca", Mode::VerifyCa),
-            ("verify-full", Mode::VerifyFull),
+        const MODES: [(&str, TlsMode); 6] = [
+            ("disable", TlsMode::Disable),
+            ("allow", TlsMode::Allow),
+            ("prefer", TlsMode::Prefer),
+            ("require", TlsMode::Require),
+            ("verify-ca", TlsMode::VerifyCa),
+            ("verify-full", TlsMode::VerifyFull),
         ];
         let named_roots = parameters.text("sslrootcert");
         let is_system = named_roots == Some("system");
         let mode = parameters.choice("sslmode", &MODES)?;
-        let mode = mode.unwrap_or(if is_system { Mode::VerifyFull } else { Mode::Prefer });
-        if is_system && mode != Mode::VerifyFull {
+        let mode = mode.unwrap_or(if is_system { TlsMode::VerifyFull } else { TlsMode::Prefer });
+        if is_system && mode != TlsMode::VerifyFull {
             return Err(format!("{} is too weak for sslrootcert=system: use verify-full", parameters.name("sslmode")));
         }
         let file = |keyword, default| {
             let named = parameters.text(keyword).map(PathBuf::from);
-            if let Some(file) = named.as_ref().filter(|file| mode != Mode::Disable && !file.exists()) {
+            if let Some(file) = named.as_ref().filter(|file| mode != TlsMode::Disable && !file.exists()) {
                 tracing::warn!(file = %file.display(), "the file in {} does not exist", parameters.name(keyword));
             }
             named.or_else(|| environment.tls_file(default))
         };
-        // libpq refuses `verify-full` without any file. Released versions document that it uses the system's roots.
+        // libpq rejects `verify-full` without a root file, but released versions document using the system's roots.
         let has_no_file = named_roots.is_none() && environment.tls_file("root.crt").is_none_or(|file| !file.exists());
-        let roots = if is_system || mode == Mode::VerifyFull && has_no_file {
+        let roots = if is_system || mode == TlsMode::VerifyFull && has_no_file {
             Roots::System(rustls_native_certs::load_native_certs().certs.into())
-        } else if mode > Mode::Require || mode == Mode::Require && named_roots.is_some() {
+        } else if mode > TlsMode::Require || mode == TlsMode::Require && named_roots.is_some() {
             Roots::Required(file("sslrootcert", "root.crt"))
         } else {
             Roots::Optional(file("sslrootcert", "root.crt"))
@@ -116,17 +118,17 @@ impl Tls {
 
     fn client_config(&self, host: &str) -> Result<ClientConfig, String> {
         let provider = Arc::new(gristmill_transport::crypto_provider());
-        let host = (self.mode == Mode::VerifyFull).then(|| host.to_owned());
+        let host = (self.mode == TlsMode::VerifyFull).then(|| host.to_owned());
         if host.as_deref() == Some("") {
             return Err("sslmode=verify-full needs a host name to check: add host to hostaddr".into());
         }
         let verifier = Verifier { algorithms: provider.signature_verification_algorithms, trust: self.trust()?, host };
         let identity = match self.certificate.as_deref() {
-            Some(certificate) => files::identity(certificate, self.key.as_deref(), &provider)?,
+            Some(certificate) => pem::identity(certificate, self.key.as_deref(), &provider)?,
             None => None,
         };
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&self.versions);
-        let builder = builder.map_err(|error| causes(&error))?.dangerous();
+        let builder = builder.map_err(|error| error_chain(&error))?.dangerous();
         let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
@@ -141,7 +143,7 @@ impl Tls {
         let roots = match &self.roots {
             Roots::System(roots) => Arc::clone(roots),
             Roots::Required(Some(file)) | Roots::Optional(Some(file)) if file.exists() => {
-                files::pem("sslrootcert", file)?.into()
+                pem::read("sslrootcert", file)?.into()
             }
             Roots::Optional(_) => return Ok(None),
             Roots::Required(file) => {
@@ -149,7 +151,7 @@ impl Tls {
                 return Err(format!("{file} does not exist: name the file of root certificates with sslrootcert"));
             }
         };
-        Ok(Some(Trust { roots, crls: files::crls(self.crl.as_deref(), self.crl_directory.as_deref())? }))
+        Ok(Some(Trust { roots, crls: pem::crls(self.crl.as_deref(), self.crl_directory.as_deref())? }))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Paths and backups of the storage backends that use a file.
+//! Path handling and backups for the file-based backends.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::error::StorageError;
 
-/// The absolute path, which names the same file after the process changes its directory. Refuses the names that SQLite
-/// and its drivers do not take for a path.
+/// Returns the absolute path, which stays valid if the process changes its working directory. Rejects names that SQLite
+/// and its drivers do not treat as paths.
 pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
     let name = path.to_string_lossy();
     // Version 0.1.1 created files with such names.
@@ -21,20 +21,20 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
     std::path::absolute(path).map_err(|error| failed(path, &error))
 }
 
-/// The name under which a file is written until it is complete.
+/// Returns a temporary name under which to write a file until it is complete.
 pub(super) fn temporary_name(path: &Path) -> PathBuf {
     path.with_extension(format!("{:x}.new", rand::random::<u64>()))
 }
 
-/// Creates `backup` with the permissions of `original`. `fill` gets the path of an empty file that only this user can
-/// read, and the backup gets its name when it is complete.
+/// Creates `backup` with the permissions of `original`. `fill` receives the path of an empty file that only the current
+/// user can read. The file gets its final name once it is complete.
 pub(super) fn create_backup(
     original: &Path,
     backup: &Path,
     fill: impl FnOnce(&Path) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     if backup.exists() {
-        return Err(StorageError::Failed(format!("{} exists already", backup.display())));
+        return Err(StorageError::Failed(format!("{} already exists", backup.display())));
     }
     let original = fs::metadata(original).map_err(|error| failed(original, &error))?;
     let (temporary, mut options) = (temporary_name(backup), OpenOptions::new());
@@ -53,10 +53,10 @@ pub(super) fn create_backup(
 fn copy_permissions(original: &Metadata, file: &File) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 
-    // Only root can give a file away, and only a member of a group can choose that group.
+    // Only root can change a file's owner, and other users can choose only a group that they belong to.
     let group = Some(original.gid());
     let has_group = fchown(file, Some(original.uid()), group).or_else(|_| fchown(file, None, group)).is_ok();
-    // Another group gets no more than everyone has.
+    // If the group differs, limit its permissions to those of all other users.
     let mode = original.mode() & 0o777;
     file.set_permissions(fs::Permissions::from_mode(if has_group { mode } else { mode & (0o707 | (mode << 3)) }))
 }

@@ -31,9 +31,9 @@ pub(super) struct Certificate<'a> {
     pub(super) path_length: Option<u8>,
     /// The first eight bits.
     pub(super) key_usage: Option<u8>,
-    /// It has an extended key usage without `serverAuth`.
+    /// Set if there is an extended key usage without `serverAuth`.
     pub(super) excludes_servers: bool,
-    /// It has a Netscape certificate type without `server`. For a CA that does not count.
+    /// Set if there is a Netscape certificate type without `server`. Ignored for a CA.
     pub(super) has_other_type: bool,
     pub(super) has_name_constraints: bool,
     pub(super) has_unknown_critical_extension: bool,
@@ -49,7 +49,7 @@ pub(super) struct Crl<'a> {
     pub(super) this_update: Time,
     pub(super) next_update: Option<Time>,
     pub(super) serials: Vec<&'a [u8]>,
-    /// It is a delta, or covers only some certificates.
+    /// Set if the list is a delta CRL or covers only some certificates.
     pub(super) is_partial: bool,
 }
 
@@ -86,12 +86,12 @@ impl<'a> Certificate<'a> {
         Some(certificate)
     }
 
-    /// Whether names and key identifiers say so. The signature is not checked.
+    /// Returns whether the names and key identifiers indicate this issuer. The signature is not checked.
     pub(super) fn names_issuer(&self, issuer: &Certificate<'_>) -> bool {
         self.issuer == issuer.subject && self.issuer_key_id.zip(issuer.key_id).is_none_or(|(one, other)| one == other)
     }
 
-    /// Applies the rules of libpq, which include the common name, unlike those of the web.
+    /// Matches the host name by the rules of libpq, which unlike web browsers also considers the common name.
     pub(super) fn is_for(&self, host: &str, allows_common_name: bool) -> bool {
         let ip = host.parse().ok().map(|ip| match ip {
             IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -115,8 +115,8 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// What binds a password to the connection (RFC 5929, `tls-server-end-point`): the certificate, hashed as in its
-    /// signature, but with SHA-256 instead of MD5 and SHA-1. None if the signature names no hash.
+    /// Returns the channel binding data (RFC 5929, `tls-server-end-point`): the certificate, hashed with the algorithm
+    /// of its signature, but with SHA-256 instead of MD5 and SHA-1. Returns `None` if the signature names no hash.
     pub(super) fn fingerprint(&self) -> Option<Vec<u8>> {
         const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
         const ECDSA_SHA1: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4];
@@ -194,7 +194,7 @@ impl<'a> Signed<'a> {
         Some((Self { message, algorithm: parts.read(SEQUENCE)?, signature: parts.bytes()? }, fields))
     }
 
-    /// None if no algorithm supports this signature with this key.
+    /// Verifies the signature. Returns `None` if no algorithm supports it with this key.
     pub(super) fn is_by(&self, key: &PublicKey<'_>, algorithms: &Algorithms) -> Option<bool> {
         let fitting = algorithms.iter().filter(|algorithm| algorithm.signature_alg_id().as_ref() == self.algorithm);
         key.verifies(self.message, self.signature, &fitting.copied().collect::<Vec<_>>())
@@ -202,7 +202,7 @@ impl<'a> Signed<'a> {
 }
 
 impl PublicKey<'_> {
-    /// None if no algorithm supports this key.
+    /// Verifies a signature. Returns `None` if no algorithm supports this key.
     pub(super) fn verifies(&self, message: &[u8], signature: &[u8], algorithms: &Algorithms) -> Option<bool> {
         let fitting = algorithms.iter().filter(|algorithm| algorithm.public_key_alg_id().as_ref() == self.algorithm);
         fitting.map(|algorithm| algorithm.verify_signature(self.bytes, message, signature).is_ok()).max()

@@ -1,4 +1,4 @@
-//! What cannot be compared with `psql` without reaching the machine's own server. Nothing here connects.
+//! Cases that cannot be compared with `psql`, which would connect to the machine's default server. Nothing connects.
 
 use super::*;
 

@@ -1,7 +1,9 @@
-//! Statements of the user: in the transaction of a commit, or in one that only reads.
+//! Runs the application's SQL statements, either in the transaction of a commit or in a read-only transaction.
 //!
-//! Values travel as text in both directions, and the server finds their types. So each type of a column works, those of
-//! extensions, too, and no type is looked up, for which the driver would need a named statement.
+//! Values are sent and received as text, and the server infers their types. This supports every column type, including
+//! those of extensions, and avoids type lookups, for which the driver would need a named prepared statement.
+
+pub(super) mod session;
 
 use std::error::Error as StdError;
 use std::future::ready;
@@ -17,38 +19,37 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
-use super::failure::{Failure, Fault, in_time};
-use super::session;
-use super::statement::{Access, Job, Statement, TRANSFER};
+use super::failure::{Failure, Fault, error_chain, with_timeout};
+use super::statement::{Access, Job, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
 
-/// A statement that waits for a lock, such as that of `ALTER TABLE`, gives its connection back and is tried again. The
-/// server ends a slow one before this process would give it up, so that its outcome is known.
-const WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
+/// A statement that waits for a lock, such as one held by `ALTER TABLE`, releases its connection and is retried. The
+/// server cancels a slow statement before this process times out, so that the outcome is known.
+const BEGIN_WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
     SET LOCAL extra_float_digits = 3";
 
-/// The text of a value must not depend on the settings of the server.
-const READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL extra_float_digits = 3;
+/// The text format of values must not depend on the server's settings.
+const BEGIN_READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL extra_float_digits = 3;
     SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; SET LOCAL cursor_tuple_fraction = 1";
 
-/// A commit with statements of the user.
-pub(super) struct Transaction {
-    /// Checks the conditions, and makes the other changes.
+/// A commit that includes application statements.
+pub(super) struct SqlCommit {
+    /// The statement that checks the preconditions and applies the state and row changes.
     pub(super) first: Statement,
     pub(super) sql: Vec<Sql>,
 }
 
-/// A query of the user.
+/// An application query.
 pub(super) struct Select {
     pub(super) sql: Sql,
-    /// When its caller gives up.
-    pub(super) until: Instant,
-    pub(super) _place: OwnedSemaphorePermit,
+    /// The caller's deadline.
+    pub(super) deadline: Instant,
+    pub(super) _query_permit: OwnedSemaphorePermit,
 }
 
-impl Job for Transaction {
-    type Answer = ();
+impl Job for SqlCommit {
+    type Response = ();
 
     fn access(&self) -> Access {
         Access::Write
@@ -59,25 +60,25 @@ impl Job for Transaction {
     }
 
     async fn run(&self, client: &Client, comment: &str) -> Result<(), Failure> {
-        let limit = Statement::limit(self.first.size + self.sql.iter().map(Sql::size).sum::<usize>());
-        let reset = begin(self, client, comment, WRITE).await?;
+        let limit = Statement::timeout(self.first.size + self.sql.iter().map(Sql::size).sum::<usize>());
+        let reset = begin(self, client, comment, BEGIN_WRITE).await?;
         let first = async {
             let values: Vec<_> = self.first.values().collect();
             client.execute_typed(&format!("{comment}{}", self.first.text), &values).await.map(drop)
         };
-        let own = self.sql.iter().map(|sql| execute(client, comment, sql).boxed());
-        let steps = [first.boxed()].into_iter().chain(own).collect();
-        let failed = in_time(limit, commit_all(client, comment, steps, &reset)).await??;
+        let statements = self.sql.iter().map(|sql| execute(client, comment, sql).boxed());
+        let steps = [first.boxed()].into_iter().chain(statements).collect();
+        let failed = with_timeout(limit, commit_all(client, comment, steps, &reset)).await??;
         match failed {
             None => Ok(()),
             Some((0, error)) => Err(error.into()),
-            Some((_, error)) => Err(of_user(error)),
+            Some((_, error)) => Err(user_failure(error)),
         }
     }
 }
 
 impl Job for Select {
-    type Answer = Vec<SqlRow>;
+    type Response = Vec<SqlRow>;
 
     fn access(&self) -> Access {
         Access::Read
@@ -92,15 +93,17 @@ impl Job for Select {
     }
 
     async fn run(&self, client: &Client, comment: &str) -> Result<Vec<SqlRow>, Failure> {
-        // Only a simple query returns text, and only an extended one takes values: a cursor joins both.
+        // Only the simple query protocol returns text, and only the extended one takes values. A cursor combines both.
         let (declare, mut found) = (format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
-        let left = self.until.saturating_duration_since(Instant::now()).min(TRANSFER / 2).as_millis().max(1);
-        let reset = begin(self, client, comment, &format!("{READ}; SET LOCAL statement_timeout = {left}")).await?;
+        let remaining =
+            self.deadline.saturating_duration_since(Instant::now()).min(TRANSFER_TIMEOUT / 2).as_millis().max(1);
+        let reset =
+            begin(self, client, comment, &format!("{BEGIN_READ}; SET LOCAL statement_timeout = {remaining}")).await?;
         let fetch = format!("{comment}FETCH ALL FROM gristmill");
         let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
         let steps = vec![execute(client, &declare, &self.sql).boxed(), fetch.boxed()];
-        if let Some((_, error)) = in_time(TRANSFER, commit_all(client, comment, steps, &reset)).await?? {
-            return Err(of_user(error));
+        if let Some((_, error)) = with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset)).await?? {
+            return Err(user_failure(error));
         }
         let mut columns: Option<Arc<[String]>> = None;
         let rows = found.iter().filter_map(|message| {
@@ -112,17 +115,17 @@ impl Job for Select {
     }
 }
 
-/// Awaits the beginning of a transaction: if it failed, each later statement would be a transaction of its own. Returns
-/// the statements that have to follow its end.
+/// Begins a transaction and awaits the result, because after a failed `BEGIN` each later statement would autocommit.
+/// Returns the statements that reset the session after the transaction.
 async fn begin(job: &impl Job, client: &Client, comment: &str, text: &str) -> Result<String, Failure> {
     let reset = if job.changes_session() { session::reset(client, comment).await? } else { String::new() };
-    let begun = in_time(Statement::limit(0), client.batch_execute(&format!("{comment}{text}"))).await;
+    let begun = with_timeout(Statement::timeout(0), client.batch_execute(&format!("{comment}{text}"))).await;
     begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
     Ok(reset)
 }
 
-/// Sends the steps and the end of their transaction at once, so that no lock is held for a round trip, or while this
-/// process stalls. Returns the first step that has failed, with its place: then the server has undone all of them.
+/// Pipelines the steps and the `COMMIT`, so that no lock is held across a round trip or while this process stalls.
+/// Returns the index and error of the first failed step, in which case the server has rolled back all steps.
 async fn commit_all(
     client: &Client,
     comment: &str,
@@ -131,7 +134,8 @@ async fn commit_all(
 ) -> Result<Option<(usize, Error)>, Failure> {
     let (mut sent, mut end) = (Vec::new(), "COMMIT");
     for mut step in steps {
-        // The first poll sends it. The server does not know of a step that fails before.
+        // The first poll sends the step. If it fails before that, the server does not know and must be told to roll
+        // back.
         if let Some(outcome) = (&mut step).now_or_never() {
             end = if outcome.is_ok() { end } else { "ROLLBACK" };
             step = ready(outcome).boxed();
@@ -139,67 +143,69 @@ async fn commit_all(
         sent.push(step);
     }
     let first_failure = async {
-        for (place, step) in sent.into_iter().enumerate() {
+        for (index, step) in sent.into_iter().enumerate() {
             if let Err(error) = step.await {
-                return Some((place, error));
+                return Some((index, error));
             }
         }
         None
     };
     let end = format!("{comment}{end}; {reset}");
     let ended = async {
-        let mut answers = pin!(client.simple_query_raw(&end).await?);
-        answers.try_next().await?;
-        // The first answer decides. An error of the reset must not make a committed transaction run again.
-        while let Ok(Some(_)) = answers.try_next().await {}
+        let mut responses = pin!(client.simple_query_raw(&end).await?);
+        responses.try_next().await?;
+        // The first response decides. An error in the reset must not cause a committed transaction to be retried.
+        while let Ok(Some(_)) = responses.try_next().await {}
         Ok::<_, Error>(())
     };
     match tokio::join!(ended, first_failure) {
         (Ok(()), failed) => Ok(failed),
         (Err(error), _) => Err(match Failure::from(&error).fault {
-            // By a deferred constraint.
-            Fault::Refused(_) => of_user(error),
+            // A deferred constraint failed.
+            Fault::Rejected(_) => user_failure(error),
             _ => error.into(),
         }),
     }
 }
 
 async fn execute(client: &Client, before: &str, sql: &Sql) -> Result<(), Error> {
-    let values: Vec<_> = sql.values().iter().map(Value).collect();
+    let values: Vec<_> = sql.values().iter().map(TextParameter).collect();
     let values: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), value.sent_as())).collect();
     client.execute_typed(&format!("{before}{}", sql.text()), &values).await.map(drop)
 }
 
-/// What an error of the user's statement means, whose transaction is undone.
-fn of_user(error: Error) -> Failure {
+/// Classifies the error of an application statement whose transaction was rolled back.
+fn user_failure(error: Error) -> Failure {
     let failure = Failure::from(&error);
-    let Some(told) = error.as_db_error() else { return StorageError::Statement(super::causes(&error)).into() };
-    let (class, problem) = (told.code().code().get(..2).unwrap_or_default(), told.message().to_owned());
-    if *told.code() == SqlState::QUERY_CANCELED {
+    let Some(db_error) = error.as_db_error() else { return StorageError::Statement(error_chain(&error)).into() };
+    let (class, problem) = (db_error.code().code().get(..2).unwrap_or_default(), db_error.message().to_owned());
+    if *db_error.code() == SqlState::QUERY_CANCELED {
         return StorageError::Statement(problem).into();
     }
-    // The server lacks resources, is stopped, or is damaged.
-    if matches!(failure.fault, Fault::Again(_)) && !failure.closes || ["53", "57", "58", "XX"].contains(&class) {
+    // These classes mean that the server is out of resources, is shutting down, or has an internal error.
+    if matches!(failure.fault, Fault::Retryable(_)) && !failure.closes_connection
+        || ["53", "57", "58", "XX"].contains(&class)
+    {
         return failure;
     }
-    if class != "23" && told.routine() != Some("exec_stmt_raise") {
+    if class != "23" && db_error.routine() != Some("exec_stmt_raise") {
         return StorageError::Statement(problem).into();
     }
-    let column = told.table().zip(told.column()).map(|(table, column)| format!("{table}.{column}"));
-    let name = told.constraint().map(String::from).or(column).unwrap_or_else(|| problem.clone());
+    let column = db_error.table().zip(db_error.column()).map(|(table, column)| format!("{table}.{column}"));
+    let name = db_error.constraint().map(String::from).or(column).unwrap_or_else(|| problem.clone());
     StorageError::Constraint { name, problem }.into()
 }
 
 #[derive(Debug)]
-struct Value<'a>(&'a SqlValue);
+struct TextParameter<'a>(&'a SqlValue);
 
-impl Value<'_> {
+impl TextParameter<'_> {
     const fn sent_as(&self) -> Type {
         if matches!(self.0, SqlValue::Bytes(_)) { Type::BYTEA } else { Type::UNKNOWN }
     }
 }
 
-impl ToSql for Value<'_> {
+impl ToSql for TextParameter<'_> {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
         match self.0 {
             SqlValue::Null => return Ok(IsNull::Yes),
@@ -208,7 +214,7 @@ impl ToSql for Value<'_> {
             SqlValue::Real(value) => out.extend_from_slice(value.to_string().as_bytes()),
             SqlValue::Text(text) => out.extend_from_slice(text.as_bytes()),
             SqlValue::Bytes(bytes) => out.extend_from_slice(bytes),
-            SqlValue::Time(value) => out.extend_from_slice(format!("{}+00", time::written(*value)?).as_bytes()),
+            SqlValue::Time(value) => out.extend_from_slice(format!("{}+00", time::format(*value)?).as_bytes()),
         }
         Ok(IsNull::No)
     }

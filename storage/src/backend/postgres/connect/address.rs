@@ -1,12 +1,9 @@
 //! The address of a database: a connection string, completed from the environment as libpq does for `psql`.
 //!
-//! This follows "Database Connection Control Functions" in the manual of PostgreSQL 18. A parameter either has the
-//! effect that it has there, or is refused by name. No error repeats a value that could be part of a password.
+//! This follows "Database Connection Control Functions" in the PostgreSQL 18 manual. A parameter either has the effect
+//! documented there, or causes an error that names it. No error includes a value that could be part of a password.
 
-mod environment;
-mod parameters;
 mod passwords;
-mod syntax;
 #[cfg(test)]
 mod tests;
 
@@ -17,27 +14,28 @@ use std::time::Duration;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
 
-pub(super) use self::environment::Environment;
-pub(super) use self::parameters::Parameters;
-use super::tls::{Mode, Tls};
+use super::environment::Environment;
+use super::parameters::Parameters;
+use super::syntax;
+use super::tls::{Tls, TlsMode};
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// The time limit for one server without `connect_timeout`. Unlike libpq there always is one: failover depends on it.
+/// The default timeout for connecting to one server. Unlike libpq, there is always one, because failover depends on it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Everything that is needed to open connections.
 pub(super) struct Address {
     pub(super) endpoints: Vec<Endpoint>,
-    /// Try the endpoints in random order.
+    /// Set if the endpoints are tried in random order.
     pub(super) shuffle: bool,
     pub(super) timeout: Duration,
     pub(super) tls: Tls,
     /// Session settings from environment variables such as `PGTZ`.
     pub(super) settings: Vec<(&'static str, String)>,
-    /// The part that all endpoints share.
+    /// The settings that all endpoints share.
     config: Config,
-    /// None if the password is given.
+    /// `None` if a password is given explicitly.
     password_file: Option<PathBuf>,
 }
 
@@ -61,16 +59,18 @@ pub(super) enum Route {
 }
 
 impl Address {
+    /// Parses a connection string and completes it from the environment.
+    ///
     /// # Errors
-    /// The address is invalid, or asks for something that is not supported.
+    /// Fails if the address is invalid or requests an unsupported feature.
     pub(super) fn read(address: &str, environment: &Environment) -> Result<Self, String> {
         let mut parameters = syntax::parse(address)?;
         parameters.complete(environment)?;
-        // It usually comes from a variable that was not set, and must not create tables on a server by chance.
+        // An empty address usually comes from an unset variable, and must not create tables on an unintended server.
         if address.trim().is_empty() && parameters.text("host").or(parameters.text("hostaddr")).is_none() {
             return Err("an empty address is not supported without PGHOST: write postgres:// for the defaults".into());
         }
-        refuse_unsupported(&parameters)?;
+        reject_unsupported(&parameters)?;
         let tls = Tls::new(&parameters, environment)?;
         let password_file = parameters.text("passfile").map(PathBuf::from).or_else(|| environment.password_file());
         let shuffle = parameters.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
@@ -85,7 +85,7 @@ impl Address {
         })
     }
 
-    /// The settings for a new connection, without its route. The password file is read each time: passwords rotate.
+    /// Returns the settings for a new connection, without its route. The password file is reread to support rotation.
     pub(super) fn config(&self, endpoint: &Endpoint) -> Config {
         let mut config = self.config.clone();
         let port = endpoint.port.to_string();
@@ -99,7 +99,7 @@ impl Address {
     }
 }
 
-fn refuse_unsupported(parameters: &Parameters) -> Result<(), String> {
+fn reject_unsupported(parameters: &Parameters) -> Result<(), String> {
     const OAUTH: [&str; 4] = ["oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope"];
     for keyword in OAUTH.into_iter().chain(["scram_client_key", "scram_server_key", "sslkeylogfile"]) {
         if parameters.text(keyword).is_some() {
@@ -130,7 +130,7 @@ fn refuse_unsupported(parameters: &Parameters) -> Result<(), String> {
     Ok(())
 }
 
-fn config(parameters: &Parameters, environment: &Environment, mode: Mode) -> Result<Config, String> {
+fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> Result<Config, String> {
     let mut config = Config::new();
     let user = parameters.text("user").or(environment.user.as_deref());
     let user = user.ok_or("the user of this process has no name: add a user to the address")?;
@@ -154,7 +154,7 @@ fn config(parameters: &Parameters, environment: &Environment, mode: Mode) -> Res
         config.channel_binding(binding);
     }
     if parameters.choice("sslnegotiation", &[("postgres", false), ("direct", true)])? == Some(true) {
-        if mode < Mode::Require {
+        if mode < TlsMode::Require {
             return Err("sslnegotiation=direct needs sslmode=require, verify-ca or verify-full".into());
         }
         config.ssl_negotiation(SslNegotiation::Direct);

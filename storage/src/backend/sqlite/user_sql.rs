@@ -1,4 +1,4 @@
-//! Statements of the user.
+//! Runs the application's SQL statements.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -8,24 +8,27 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
 use rusqlite::{CachedStatement, Connection, Error, ErrorCode, Result};
 
-use super::parameters::bound;
-use super::{file, wrong};
+use super::parameters::prepare_and_bind;
+use super::{file, invalid_sql};
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue};
 
 /// `SQLITE_CONSTRAINT_DATATYPE`: a value does not have the type of its column in a `STRICT` table.
 const WRONG_TYPE: i32 = 3091;
 
-/// Keeps the settings of a connection as they are. A `PRAGMA` acts when it is parsed, even behind another statement.
-pub(super) fn guard(connection: &mut Connection) -> Result<()> {
-    let authorizer = connection.authorizer(Some(|asked: AuthContext<'_>| match asked.action {
+/// Installs the hooks that enforce timeouts and keep statements from changing the connection's settings. A `PRAGMA`
+/// takes effect when it is parsed, even if it follows another statement.
+pub(super) fn install_hooks(connection: &mut Connection) -> Result<()> {
+    let authorizer = connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
         AuthAction::Pragma { pragma_name, pragma_value: Some(_) } if pragma_name != "wal_checkpoint" => {
             Authorization::Deny
         }
         _ => Authorization::Allow,
     }));
     authorizer.into_result()?;
-    connection.progress_handler(10_000, Some(|| ENDS.get().is_some_and(|ends| ends <= Instant::now()))).into_result()
+    connection
+        .progress_handler(10_000, Some(|| DEADLINE.get().is_some_and(|deadline| deadline <= Instant::now())))
+        .into_result()
 }
 
 /// The result of installing a hook, which is `()` in older versions of rusqlite.
@@ -46,26 +49,26 @@ impl HookResult for Result<()> {
 }
 
 thread_local! {
-    /// When the statement of the user is interrupted that runs on this thread.
-    static ENDS: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The time at which the application statement running on this thread is interrupted.
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Runs a statement to its end, and returns its rows. Others wait meanwhile, so its time has a limit.
+/// Runs a statement to completion and returns its rows. It has a timeout because it blocks other statements.
 pub(super) fn run(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
-    run_bound(&mut bound(connection, sql)?, limit)
+    run_bound(&mut prepare_and_bind(connection, sql)?, limit)
 }
 
 fn run_bound(statement: &mut CachedStatement<'_>, limit: Duration) -> Result<Vec<SqlRow>> {
-    ENDS.set(Some(Instant::now() + limit));
+    DEADLINE.set(Some(Instant::now() + limit));
     let rows = rows(statement);
-    ENDS.set(None);
+    DEADLINE.set(None);
     rows
 }
 
 fn rows(statement: &mut CachedStatement<'_>) -> Result<Vec<SqlRow>> {
     let (mut rows, mut columns, mut found) = (statement.raw_query(), None::<Arc<[String]>>, Vec::new());
     while let Some(row) = rows.next()? {
-        // Not before the first row: the table may have changed since the statement was prepared.
+        // Read the names after the first step: the table may have changed since the statement was prepared.
         #[allow(clippy::useless_conversion, reason = "older versions of rusqlite return a Vec")]
         let columns =
             columns.get_or_insert_with(|| row.as_ref().column_names().into_iter().map(String::from).collect());
@@ -75,17 +78,17 @@ fn rows(statement: &mut CachedStatement<'_>) -> Result<Vec<SqlRow>> {
     Ok(found)
 }
 
-/// As [`run`], if the statement changes nothing.
+/// Like [`run`], but rejects a statement that writes.
 pub(super) fn select(connection: &Connection, sql: &Sql, limit: Duration) -> Result<Vec<SqlRow>> {
-    let mut statement = bound(connection, sql)?;
+    let mut statement = prepare_and_bind(connection, sql)?;
     if !statement.readonly() {
-        return Err(wrong("a query only reads: hand changes to Turn::execute"));
+        return Err(invalid_sql("a query must be read-only: pass writes to Turn::execute"));
     }
     run_bound(&mut statement, limit)
 }
 
-/// What the error of a statement means. None if it is one of the file.
-pub(super) fn refusal(error: &Error) -> Option<StorageError> {
+/// Classifies an error caused by the statement. Returns `None` for an error caused by the database file.
+pub(super) fn statement_error(error: &Error) -> Option<StorageError> {
     let problem = error.to_string();
     match error.sqlite_error_code() {
         _ if file::extended_code(error) == Some(WRONG_TYPE) => Some(StorageError::Statement(problem)),
@@ -96,7 +99,7 @@ pub(super) fn refusal(error: &Error) -> Option<StorageError> {
                     Some(quoted) => quoted.trim_matches('\''),
                     None => name.trim_start_matches(": "),
                 },
-                // The words of a trigger.
+                // A message raised by a trigger.
                 None => &problem,
             };
             Some(StorageError::Constraint { name: name.into(), problem })
@@ -108,7 +111,7 @@ pub(super) fn refusal(error: &Error) -> Option<StorageError> {
             | ErrorCode::TooBig
             | ErrorCode::AuthorizationForStatementDenied,
         ) => Some(StorageError::Statement(problem)),
-        Some(ErrorCode::OperationInterrupted) => Some(StorageError::Statement("it has taken too long".into())),
+        Some(ErrorCode::OperationInterrupted) => Some(StorageError::Statement("it timed out".into())),
         Some(_) => None,
     }
 }

@@ -1,0 +1,138 @@
+//! Runs jobs on pooled connections, retries them where that is safe, and monitors abandoned transactions.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::failure::{Failure, Fault};
+use super::pool::abandoned::CHECK_INTERVAL;
+use super::pool::{ConnectionPool, Lease};
+use super::statement::{Access, Job};
+use crate::caller::Caller;
+use crate::caller::budget::Budget;
+use crate::caller::priority::Priority;
+use crate::error::StorageError;
+
+/// How long a check of abandoned transactions waits for a connection before it frees a slot.
+const FREE_SLOT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The interval between searches for the primary while abandoned transactions block all writes.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Database {
+    pub(super) connections: ConnectionPool,
+    /// Limits background work, so that a quarter of the connections remain for callers.
+    background: Arc<Semaphore>,
+}
+
+impl Database {
+    pub(super) fn new(connections: ConnectionPool) -> Self {
+        let background = (connections.max_size() * 3 / 4).min(connections.max_writers() - 1).max(1);
+        Self { connections, background: Arc::new(Semaphore::new(background)) }
+    }
+
+    /// Waits for the permit that background work must hold while it uses a connection. Other work needs no permit.
+    pub(super) async fn admit(
+        &self,
+        background: Option<&Priority>,
+        deadline: Instant,
+    ) -> Result<Option<OwnedSemaphorePermit>, String> {
+        let Some(priority) = background else { return Ok(None) };
+        tokio::select! {
+            biased;
+            () = priority.raised() => Ok(None),
+            permit = Arc::clone(&self.background).acquire_owned() => Ok(permit.ok()),
+            () = sleep_until(deadline) => Err("other durable calls are using all background connections".into()),
+        }
+    }
+
+    /// Runs the job, waiting for a connection and retrying within the caller's budget.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if nothing was changed, and `Failed` if the outcome is unknown.
+    pub(super) async fn run<J: Job>(self: &Arc<Self>, job: J) -> Result<J::Response, StorageError> {
+        let background = Caller::current().background.filter(|_| !job.is_admitted());
+        let (budget, job) = (Budget::current(), Arc::new(job));
+        let mut backoff = Duration::from_millis(5);
+        loop {
+            let permit = self.admit(background.as_deref(), budget.deadline).await.map_err(StorageError::Unavailable)?;
+            let lease = self.connections.get(job.access(), budget).await.map_err(StorageError::Unavailable)?;
+            let (this, sent) = (Arc::clone(self), Arc::clone(&job));
+            // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
+            let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
+            drop(permit);
+            let error = match response {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(Fault::Rejected(error))) => return Err(error),
+                Ok(Err(Fault::UnknownOutcome(error))) if job.access() == Access::Write => {
+                    return Err(StorageError::Failed(error));
+                }
+                Ok(Err(Fault::Retryable(error) | Fault::UnknownOutcome(error))) => error,
+                Err(error) => return Err(StorageError::Failed(error.to_string())),
+            };
+            if Instant::now() + backoff >= budget.outage_deadline {
+                return Err(StorageError::Unavailable(error));
+            }
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(Duration::from_millis(250));
+        }
+    }
+
+    pub(super) async fn send<J: Job>(self: &Arc<Self>, lease: Lease, job: &J) -> Result<J::Response, Fault> {
+        let abandoned = &self.connections.abandoned;
+        let tag = abandoned.tag();
+        let response = async {
+            abandoned.check(lease.client(), &tag).await.map_err(Failure::before_changes)?;
+            job.run(lease.client(), &tag.comment).await
+        };
+        let mut response = response.await;
+        if lease.is_unreplicated() {
+            let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
+            tracing::error!("{text}");
+            response = Err(Failure { fault: Fault::UnknownOutcome(text.into()), closes_connection: true });
+        }
+        match &response {
+            Err(failure) if failure.closes_connection => {
+                if abandoned.add(&tag, lease.fail()) {
+                    tokio::spawn(monitor(Arc::downgrade(self)));
+                }
+            }
+            _ if job.changes_session() => lease.close(),
+            _ => lease.release(),
+        }
+        response.map_err(|failure| failure.fault)
+    }
+}
+
+/// Checks abandoned transactions when no other statement does. Exits when none is left or the backend is dropped.
+async fn monitor(database: Weak<Database>) {
+    let mut reconnected = Instant::now();
+    while let Some(database) = database.upgrade().filter(|it| it.connections.abandoned.needs_monitor()) {
+        let connections = &database.connections;
+        let mut lease = std::pin::pin!(connections.get(Access::Read, Budget::current()));
+        let lease = loop {
+            match timeout(FREE_SLOT_TIMEOUT, &mut lease).await {
+                Ok(lease) => break lease,
+                Err(_) if connections.are_all_held() => connections.abandoned.free_slot(),
+                Err(_) => {}
+            }
+        };
+        if let Ok(lease) = lease {
+            let tag = connections.abandoned.tag();
+            match connections.abandoned.check(lease.client(), &tag).await {
+                // With writes blocked, only a new connection can discover a new primary.
+                Ok(()) if connections.are_writes_blocked() && reconnected.elapsed() >= RECONNECT_INTERVAL => {
+                    // The server needs a moment to end the session.
+                    let _permits = lease.fail();
+                    sleep(CHECK_INTERVAL).await;
+                    reconnected = Instant::now();
+                }
+                Ok(()) => lease.release(),
+                Err(_) => _ = connections.abandoned.add(&tag, lease.fail()),
+            }
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
