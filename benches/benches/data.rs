@@ -1,4 +1,4 @@
-//! Rows, indexes and statements, on SQLite and on PostgreSQL. Both wait for the disk.
+//! Collections, indexes and SQL statements, on SQLite and on PostgreSQL, both with `fsync`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 #[path = "../../testkit/tests/storage/folder.rs"]
@@ -20,7 +20,7 @@ use crate::postgres::Server;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Lot {
-    /// None: it is in no index.
+    /// A lot without a seller is in no index.
     #[prost(string, optional, tag = "1")]
     seller: Option<String>,
     #[prost(uint64, tag = "2")]
@@ -35,7 +35,7 @@ const SELLER: Index<AuctionClient, Lot, (String, u64)> =
 
 #[gristmill::grain]
 trait Auction {
-    /// Saves the state, and does what its name begins with.
+    /// Saves the state, and makes the change that the prefix of the grain's name selects.
     async fn change(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn add_rows(&mut self, rows: u64, turn: &Turn) -> Result<(), GrainError>;
 }
@@ -56,8 +56,8 @@ impl Auction for House {
         let (case, number) = turn.name().split_once('/').unwrap();
         let mut lot = Lot { turns: self.lot.turns + 1, ..Lot::default() };
         match case {
-            "two values that stay" => lot.seller = Some(number.into()),
-            "two values that change" => (lot.seller, lot.price) = (Some(number.into()), lot.turns),
+            "two unchanged index keys" => lot.seller = Some(number.into()),
+            "two changed index keys" => (lot.seller, lot.price) = (Some(number.into()), lot.turns),
             "a statement" => turn.execute(Sql::new("INSERT INTO bids VALUES ($1, $2)").bind(number).bind(lot.turns)),
             "one of the first rows" | "a row after 100000" => return self.add_rows(1, turn).await,
             _ => {}
@@ -71,7 +71,8 @@ impl Auction for House {
     }
 }
 
-/// The table, and states as a program without indexes has saved them. `data` encodes a seller of 7 digits.
+/// Returns SQL that creates the table, and states as saved by a program without indexes. `data` encodes a 7-digit
+/// seller.
 fn before(data: &str) -> String {
     format!(
         "CREATE TABLE bids (lot TEXT, cents BIGINT);
@@ -88,7 +89,7 @@ async fn measure(name: &str, storage: impl GrainStorage) {
     let (member, context) =
         ClusterActor::start_member(config().storage(storage).kind(kind).build().unwrap()).await.unwrap();
     assert_eq!(context.find(SELLER).count().await, Ok(setting("GRAINS", 1_000_000)));
-    report(name, "two indexes are built", "s", vec![begin.elapsed().as_secs_f64()]);
+    report(name, "build two indexes", "s", vec![begin.elapsed().as_secs_f64()]);
 
     let (_client, far) =
         ClusterActor::start_client(config().seeds([context.address().clone()]).build().unwrap()).await.unwrap();
@@ -98,9 +99,9 @@ async fn measure(name: &str, storage: impl GrainStorage) {
     first_pages(name, "first page of all", |_| far.find_all()).await;
     let begin = Instant::now();
     far.find_all::<AuctionClient>().count().await.unwrap();
-    report(name, "all are counted", "ms", vec![begin.elapsed().as_secs_f64() * 1e3]);
+    report(name, "count all", "ms", vec![begin.elapsed().as_secs_f64() * 1e3]);
 
-    for case in ["two values that stay", "two values that change", "a statement"] {
+    for case in ["two unchanged index keys", "two changed index keys", "a statement"] {
         for grains in [1, 100] {
             compare(name, &context, grains, [case, "only the state"]).await;
         }
@@ -122,7 +123,7 @@ async fn first_pages<K>(name: &str, case: &str, find: impl Fn(u64) -> Find<Aucti
     report(name, case, "ms", times);
 }
 
-/// Measures commits of two cases in turn, with so many grains that each have one caller.
+/// Measures the commits of two cases alternately, with `grains` grains that each have one caller.
 async fn compare(name: &str, context: &ClusterContext, grains: usize, [case, base]: [&'static str; 2]) {
     let (mut rates, mut costs) = (Vec::new(), Vec::new());
     for _ in 0..repetitions() {
@@ -131,7 +132,7 @@ async fn compare(name: &str, context: &ClusterContext, grains: usize, [case, bas
         rates.push(own);
     }
     report(name, format!("{case} x{grains}"), "op/s", rates);
-    report(name, format!("  cost, to {base}"), "times", costs);
+    report(name, format!("  cost relative to {base}"), "times", costs);
 }
 
 async fn rate(context: &ClusterContext, grains: usize, case: &str) -> f64 {

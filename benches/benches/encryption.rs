@@ -1,5 +1,5 @@
-//! What encryption costs: calls to an encrypted and to a plain member in turn, a crowd of handshakes, and strangers.
-//! The processor time is that of Linux. The crowd needs more than 1,024 open files.
+//! The cost of encryption: alternating calls to an encrypted and a plaintext member, a burst of handshakes, and peers
+//! with a wrong secret. CPU time is measured on Linux only. The burst needs more than 1,024 file descriptors.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const PEERS: u32 = 1_000;
 #[gristmill::grain]
 trait Remote {
     async fn echo(&self, echo: Echo) -> Result<Echo, GrainError>;
-    async fn processor_time(&self) -> Result<f64, GrainError>;
+    async fn cpu_time(&self) -> Result<f64, GrainError>;
 }
 
 struct Echoes;
@@ -28,13 +28,13 @@ impl Remote for Echoes {
         Ok(echo)
     }
 
-    async fn processor_time(&self) -> Result<f64, GrainError> {
-        Ok(processor_time())
+    async fn cpu_time(&self) -> Result<f64, GrainError> {
+        Ok(cpu_time())
     }
 }
 
-/// Seconds that this process has run, in the kernel, too.
-fn processor_time() -> f64 {
+/// Returns the CPU time of this process in seconds, user and system.
+fn cpu_time() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     stat.rsplit_once(") ")
         .unwrap()
@@ -62,10 +62,10 @@ impl Side {
     }
 
     async fn time_of_member(&self) -> f64 {
-        self.grains[0].processor_time().await.unwrap()
+        self.grains[0].cpu_time().await.unwrap()
     }
 
-    /// Calls in a second, and the processor time of both processes for one.
+    /// Returns the calls per second, and the CPU time of both processes per call.
     async fn measure(&self, bytes: usize, in_flight: usize) -> (f64, f64) {
         static CALLS: AtomicU64 = AtomicU64::new(0);
         let (grains, payload) = (self.grains, &*vec![7; bytes].leak());
@@ -75,26 +75,26 @@ impl Side {
                 grains[task].echo(Echo { payload: payload.into() }).await.unwrap();
             }
         };
-        let before = self.time_of_member().await + processor_time();
+        let before = self.time_of_member().await + cpu_time();
         let rate = closed_loop(in_flight, caller).await.per_second;
-        (rate, (self.time_of_member().await + processor_time() - before) / CALLS.swap(0, Ordering::Relaxed) as f64)
+        (rate, (self.time_of_member().await + cpu_time() - before) / CALLS.swap(0, Ordering::Relaxed) as f64)
     }
 
-    /// Lets all peers connect at once.
-    async fn crowd(&self, secret: &str) -> Vec<Result<Connection, ConnectError>> {
+    /// Connects all peers concurrently.
+    async fn burst(&self, secret: &str) -> Vec<Result<Connection, ConnectError>> {
         let peers = (0..PEERS).map(|id| {
             let (member, secret) = (MemberId::new(id.into()), Secret::new(secret.as_bytes()));
             let peer = LocalPeer { cluster: "bench".into(), member, address: None, secret };
             let (local, address) = (Local::new(peer, TransportConfig::lan()).unwrap(), self.member.said.clone());
-            async move { dial(&TcpNetwork::new(), &address, Lane::Data, None, &local, Arc::new(Deaf)).await }
+            async move { dial(&TcpNetwork::new(), &address, Lane::Data, None, &local, Arc::new(NoopHandler)).await }
         });
         peers.collect::<JoinSet<_>>().join_all().await
     }
 }
 
-struct Deaf;
+struct NoopHandler;
 
-impl Handler for Deaf {
+impl Handler for NoopHandler {
     fn request(&self, _: &Peer, _: IncomingRequest) {}
 }
 
@@ -110,27 +110,27 @@ async fn compare() {
                 rates.push(with.0 / without.0);
                 times.push(with.1 / without.1);
             }
-            report(&case, "rate, to plain", "times", rates);
-            report(&case, "processor time, to plain", "times", times);
+            report(&case, "throughput relative to plaintext", "times", rates);
+            report(&case, "CPU time relative to plaintext", "times", times);
         }
     }
     if wanted("handshakes") {
-        let (mut crowds, mut strangers) = (Vec::new(), Vec::new());
+        let (mut bursts, mut refusals) = (Vec::new(), Vec::new());
         for _ in 0..repetitions() {
             let before = encrypted.time_of_member().await;
-            let refused = encrypted.crowd("a guess").await;
+            let refused = encrypted.burst("a guess").await;
             assert!(refused.iter().all(|dialed| matches!(dialed, Err(ConnectError::RefusedByPeer { .. }))));
-            strangers.push((encrypted.time_of_member().await - before) * 1e3 / f64::from(PEERS));
+            refusals.push((encrypted.time_of_member().await - before) * 1e3 / f64::from(PEERS));
             let begin = Instant::now();
-            let all = encrypted.crowd(SECRET).await;
-            crowds.push(begin.elapsed().as_secs_f64());
+            let all = encrypted.burst(SECRET).await;
+            bursts.push(begin.elapsed().as_secs_f64());
             for connection in all.into_iter().map(Result::unwrap) {
                 connection.close("it is measured");
                 connection.closed().await;
             }
         }
-        report("handshakes", "1000 peers at once", "s", crowds);
-        report("handshakes", "processor time for a stranger", "ms", strangers);
+        report("handshakes", "1000 peers at once", "s", bursts);
+        report("handshakes", "CPU time per refused peer", "ms", refusals);
     }
 }
 

@@ -1,7 +1,7 @@
-//! 1,000 grains behind gRPC, beside a bare handler of tonic: on their member, and behind a client as a gateway.
+//! 1,000 grains behind gRPC, served by their member and by a gateway client, compared with a plain tonic handler.
 //!
-//! The bare one is tonic's generated server of the health service, with a method that answers at once. All get the same
-//! message of 64 bytes and the same metadata, over four connections from this process.
+//! The baseline is tonic's generated server for the health service, with a method that replies immediately. All cases
+//! get the same 64-byte message and the same metadata, over four connections from this process.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use gristmill::{ClusterActor, ClusterConfig, GrainError, ProtoService};
@@ -46,7 +46,7 @@ impl Health for Yes {
     }
 }
 
-/// Says where it serves gRPC, and the address of its node.
+/// Prints its gRPC address and the address of its node.
 async fn serve(role: String) {
     let context = match &*role {
         "bare" => None,

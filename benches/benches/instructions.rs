@@ -1,5 +1,5 @@
 //! `CALLS` (100,000) remote calls of 64 bytes, 1,000 in flight, for `valgrind --tool=callgrind`. Both nodes run on one
-//! thread, so that the count is nearly the same each time. The difference of two runs leaves out the start.
+//! thread, so that the count is reproducible. Subtract two runs of different lengths to exclude the startup.
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How long after the kill of a process all other members have given its grains new owners.
+//! Failover time: from killing a process until all other members have assigned new owners to its grains.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ async fn victim(seed: String) {
     std::future::pending::<()>().await;
 }
 
-/// Waits until these members hold this one for an owner, or no longer do.
+/// Waits until all `members` consider `owner` an owner of grains, or until none does.
 async fn until(members: &[ClusterContext], owner: MemberId, owns: bool) {
     let knows = |context: &ClusterContext| context.topology().member(owner).is_some();
     while members.iter().any(|context| knows(context) != owns) {
@@ -36,7 +36,7 @@ async fn kill(size: usize) {
         let process = tokio::task::spawn_blocking(move || OtherProcess::start(&seed)).await.unwrap();
         let victim = process.said.parse().unwrap();
         until(&members, victim, true).await;
-        // Dropped, it is killed.
+        // Dropping the process kills it.
         let killed = Instant::now();
         tokio::task::spawn_blocking(|| drop(process)).await.unwrap();
         until(&members, victim, false).await;

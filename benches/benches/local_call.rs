@@ -1,5 +1,5 @@
-//! A grain of this node, called, told, activated, left idle and drained, beside a bare ractor actor; and a typed grain
-//! beside an untyped one. `GRAINS` (200000) is how many are activated.
+//! Local calls, one-way messages, activation, idle memory and draining of grains, compared with a plain ractor actor;
+//! and a typed grain compared with an untyped one. `GRAINS` (200000) is the number of grains to activate.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::time::{Duration, Instant};
@@ -79,7 +79,7 @@ async fn spawn() -> ActorRef<NumberMessage> {
     Actor::spawn(None, NumberActor, ()).await.unwrap().0
 }
 
-/// Each task calls many of the targets, in an order of its own.
+/// Picks the next target. Each task calls many targets, in its own order.
 fn target<T>(targets: &'static [T], turn: &mut usize) -> &'static T {
     *turn += 101;
     &targets[*turn % targets.len()]
@@ -92,7 +92,7 @@ async fn call(counts: &[usize], (case, other): (&str, &str), count: usize) {
     for _ in 0..count {
         actors.push(spawn().await);
     }
-    // Shared without a count of their references, which all callers would fight for.
+    // Leaked, because all callers would contend on a reference count.
     let (grains, actors): (&'static [_], &'static [_]) = (grains.leak(), actors.leak());
     let call_grain = |task| {
         let mut turn = task * 7_919;
@@ -161,11 +161,11 @@ async fn tell() {
     let ratios = rates.iter().zip(&others).map(|(rate, other)| rate / other).collect();
     report("grain", "tell", "msg/s", rates);
     report("ractor", "tell", "msg/s", others);
-    report("grain", "tell to ractor", "times", ratios);
+    report("grain", "tell relative to ractor", "times", ratios);
 }
 
-/// Activates many grains by their first call, in a process of its own; prints the rate, what each takes after that and
-/// when it is idle, and the rate at which a shutdown drains them.
+/// Activates many grains by calling them, in a separate process. Prints the throughput, the memory per grain after the
+/// call and when idle, and the throughput of draining them in a shutdown.
 async fn activate() {
     let (cluster, context) = start().await;
     let before = resident();
@@ -194,7 +194,7 @@ async fn activate() {
     say(format_args!("{rate} {} {} {drained}", (warm - before) / count, (idle - before) / count));
 }
 
-/// The same with actors: as many tasks, each spawns and calls its part of them.
+/// The same for actors: the same number of tasks each spawn and call their share.
 async fn spawn_actors() {
     let before = resident();
     let began = Instant::now();

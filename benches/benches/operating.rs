@@ -1,5 +1,5 @@
-//! A scrape of a member with `GRAINS` (1,000,000) grains of 40 kinds, and calls while one of five members is drained
-//! and hosts again. Half of these calls are made by that member itself, half by a client.
+//! A metrics scrape of a member with `GRAINS` (1,000,000) grains of 40 kinds, and calls while one of five members is
+//! drained and resumes hosting. That member makes half of these calls, and a client the other half.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::io::{Read as _, Write as _};
@@ -64,11 +64,11 @@ async fn drain() {
     DONE.store(true, Ordering::Relaxed);
     let (calls, slowest): (Vec<_>, _) = callers.join_all().await.into_iter().unzip();
     report("drain", "until the member is back", "s", times);
-    report("drain", "calls, of which none has failed", "calls", vec![calls.iter().sum()]);
+    report("drain", "calls, all successful", "calls", vec![calls.iter().sum()]);
     report("drain", "slowest call of each caller", "ms", slowest);
 }
 
-/// Calls 10,000 grains in turn. Returns the number of calls, and the milliseconds of the slowest.
+/// Calls 10,000 grains round-robin. Returns the number of calls, and the maximum latency in milliseconds.
 async fn call(context: ClusterContext, first: usize) -> (f64, f64) {
     let (mut calls, mut slowest) = (0, Duration::ZERO);
     while !DONE.load(Ordering::Relaxed) {

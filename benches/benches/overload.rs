@@ -1,8 +1,8 @@
-//! The goodput of an overloaded grain: calls per second that are answered before their deadline, as a share of what the
-//! grain answers when it is called by a few callers only.
+//! The goodput of an overloaded grain: calls per second that are answered before their deadline, relative to the
+//! grain's throughput with only a few callers.
 //!
-//! A turn sleeps, as if it waited for a database. Calls come at 2, 4 and 10 times the rate that the grain can answer,
-//! whether or not earlier ones are answered, from the grain's own node and from a client over loopback.
+//! A turn sleeps, as if it waited for a database. Calls arrive in an open loop at 2, 4 and 10 times the grain's
+//! capacity, from the grain's own node and from a client over loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 use gristmill::{Call, ClusterActor, ClusterConfig, Grain, GrainContext, GrainError, GrainRef, Kind, Reply};
 use gristmill_benches::{report, run, wanted};
 
-/// Of every call.
+/// The timeout of every call.
 const DEADLINE: Duration = Duration::from_secs(1);
-/// Until the queue has its final length.
+/// The time until the queue length is stable.
 const WARM_UP: Duration = Duration::from_secs(1);
 const MEASURED: Duration = Duration::from_secs(1);
 
-/// Takes as many milliseconds for each message as the name of the grain says.
+/// Spends on each message the number of milliseconds in the grain's name.
 struct Slow;
 
 impl Grain for Slow {
@@ -29,7 +29,7 @@ impl Grain for Slow {
     }
 }
 
-/// Answers per second to four callers, each with one call at a time.
+/// Returns the replies per second with four callers, each with one call in flight.
 async fn capacity(grain: &GrainRef) -> f64 {
     let answered = Arc::new(AtomicU64::new(0));
     let callers: Vec<_> = (0..4)
@@ -54,7 +54,7 @@ async fn rate(answered: &AtomicU64) -> f64 {
     (answered.load(Ordering::Relaxed) - before) as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Answers per second to calls that come at this rate.
+/// Returns the replies per second at an offered load of `offered` calls per second.
 async fn goodput(grain: &GrainRef, offered: f64) -> f64 {
     let answered = Arc::new(AtomicU64::new(0));
     let caller = tokio::spawn({
@@ -78,7 +78,7 @@ async fn goodput(grain: &GrainRef, offered: f64) -> f64 {
     tokio::time::sleep(WARM_UP).await;
     let rate = rate(&answered).await;
     caller.abort();
-    // The last calls end.
+    // Let the last calls complete.
     tokio::time::sleep(DEADLINE).await;
     rate
 }

@@ -1,4 +1,4 @@
-//! Reminders that are due in the same minute, kept in a file of this machine. `REMINDERS` (100000) is how many.
+//! `REMINDERS` (100000) reminders that are due in the same minute, stored in a local SQLite file.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::sync::Mutex;
@@ -10,7 +10,7 @@ use gristmill::{
 };
 use gristmill_benches::{report, resident, run, setting};
 
-/// How late each call came, in milliseconds.
+/// The delay of each call after its due time, in milliseconds.
 static LATE: Mutex<Vec<u64>> = Mutex::new(Vec::new());
 
 #[gristmill::grain]
@@ -33,7 +33,7 @@ impl Alarm for Clock {
     }
 }
 
-/// Stores a million reminders that are not due, and says how much memory that took.
+/// Stores a million reminders that are not due, and reports their memory use.
 async fn wait_for_next_year(storage: &SqliteStorage) {
     const WAITING: u64 = 1_000_000;
     let before = resident();
@@ -65,7 +65,7 @@ fn main() {
             ClusterConfig::builder("bench").storage(storage.clone()).kind(Clock::kind(|| Clock)).build().unwrap();
         let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
         wait_for_next_year(&storage).await;
-        // Time to ask for all of them.
+        // Allow time to set all of them.
         let (began, first) = (Instant::now(), Duration::from_secs(10 + reminders / 4_000));
         let callers: Vec<_> = (0..1_000)
             .map(|caller| {
@@ -83,17 +83,17 @@ fn main() {
             caller.await.unwrap();
         }
         let asked = began.elapsed();
-        assert!(asked < first, "{asked:?} to ask for them");
-        report("sqlite", "ask for a reminder", "reminders/s", vec![reminders as f64 / asked.as_secs_f64()]);
+        assert!(asked < first, "{asked:?} to set them");
+        report("sqlite", "set a reminder", "reminders/s", vec![reminders as f64 / asked.as_secs_f64()]);
         while LATE.lock().unwrap().len() < reminders as usize {
-            assert!(began.elapsed() < first + Duration::from_secs(120), "{} came", LATE.lock().unwrap().len());
+            assert!(began.elapsed() < first + Duration::from_secs(120), "only {} fired", LATE.lock().unwrap().len());
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         cluster.shutdown(Shutdown::immediate()).await.unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
         let mut late = std::mem::take(&mut *LATE.lock().unwrap());
         late.sort_unstable();
-        for (name, share) in [("late, p50", 0.5), ("late, p99", 0.99), ("late, the last", 1.0)] {
+        for (name, share) in [("delay p50", 0.5), ("delay p99", 0.99), ("delay max", 1.0)] {
             let at = ((late.len() - 1) as f64 * share) as usize;
             report("sqlite", name, "ms", vec![late[at] as f64]);
         }

@@ -1,4 +1,4 @@
-//! Grains of another process, called and told over loopback, beside bare cells: how close to the socket is a grain?
+//! Calls and one-way messages to grains of another process over loopback, compared with bare cells behind a socket.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 use std::sync::Arc;
@@ -26,7 +26,7 @@ trait Remote {
     #[call(one_way)]
     async fn tell(&mut self, echo: Echo);
 
-    /// How many messages were told in this process.
+    /// Returns the number of one-way messages that this process has received.
     async fn told(&mut self) -> Result<u64, GrainError>;
 }
 
@@ -59,7 +59,7 @@ fn name(index: usize) -> String {
     format!("g{}", index % GRAINS)
 }
 
-/// The messages per second of four producers. `told` says how many have arrived.
+/// Returns the messages per second of four producers. `told` returns the number received so far.
 async fn flood<F, G>(tell: impl Fn(usize) -> F + Copy + Send + 'static, told: impl Fn() -> G) -> f64
 where
     F: Future<Output = ()> + Send,
@@ -159,9 +159,9 @@ async fn compare() {
         }
         let ratios = beside.iter().zip(&alone).map(|(beside, alone)| beside / alone).collect();
         report("remote grain", "call x100 p99", "us", alone);
-        report("remote grain", "call x100 p99 beside large messages", "us", beside);
-        report("remote grain", "call x100 p99 beside large messages", "times", ratios);
-        report("remote grain", "large messages, there and back", "1/s", transfers);
+        report("remote grain", "call x100 p99 with concurrent large messages", "us", beside);
+        report("remote grain", "call x100 p99 with concurrent large messages", "times", ratios);
+        report("remote grain", "large message round trips", "1/s", transfers);
     }
 
     if wanted("one-way") {
@@ -179,7 +179,7 @@ async fn compare() {
         let ratios = rates.iter().zip(&others).map(|(rate, other)| rate / other).collect();
         report("remote grain", "one-way", "msg/s", rates);
         report("bare cell", "one-way", "msg/s", others);
-        report("remote grain", "one-way to bare cell", "times", ratios);
+        report("remote grain", "one-way relative to bare cell", "times", ratios);
     }
 }
 

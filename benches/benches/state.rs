@@ -1,4 +1,4 @@
-//! Grains that start, load their state and save it, in a file of SQLite and one of redb. `GRAINS` (50000) is how many.
+//! `GRAINS` (50000) grains that activate, load their state and save it, with SQLite and with redb.
 #![allow(clippy::unwrap_used, missing_docs)] // a benchmark reports by failing
 
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ impl Counter for Stored {
     }
 }
 
-/// Calls each grain once, and returns how many that were in a second.
+/// Calls each grain once, and returns the calls per second.
 async fn once(storage: &(impl GrainStorage + Clone), callers: u64, grains: u64, expected: u64) -> f64 {
     let config = ClusterConfig::builder("bench").storage(storage.clone()).kind(Stored::kind(Stored::default));
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
@@ -54,7 +54,7 @@ async fn once(storage: &(impl GrainStorage + Clone), callers: u64, grains: u64, 
     rate
 }
 
-/// With few callers the disk limits the rate, as each save waits for it.
+/// With few callers the disk limits the throughput, because each save waits for it.
 async fn measure<S: GrainStorage + Clone>(name: &str, open: impl Fn(PathBuf) -> Result<S, StorageError>) {
     let folder = std::env::temp_dir().join(format!("gristmill-bench-{name}-{}", std::process::id()));
     std::fs::create_dir(&folder).unwrap();

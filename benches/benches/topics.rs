@@ -1,4 +1,4 @@
-//! Messages from a publisher to 1, 10 and 100 subscribers in another process, over loopback: a topic, beside NATS core.
+//! Pub/sub to 1, 10 and 100 subscribers in another process, over loopback: a topic compared with NATS core.
 //!
 //! NATS needs the feature `nats` and the program `nats-server`. Both sides publish from one task. The topic's
 //! publisher has up to [`IN_FLIGHT`] receipts outstanding; NATS has none. A message is lost if it has not arrived a
@@ -15,7 +15,7 @@ use gristmill::{
 };
 use gristmill_benches::{Echo, Number, OtherProcess, PAYLOAD, argument, repetitions, report, run, say, wanted};
 
-/// Subscribers, and messages to them.
+/// The number of subscribers and of messages in each case.
 const CASES: [(u32, u64); 3] = [(1, 300_000), (10, 100_000), (100, 20_000)];
 const IN_FLIGHT: usize = 1_000;
 
@@ -28,7 +28,7 @@ struct Subscribe {
     topic: String,
     #[prost(uint32, tag = "2")]
     subscribers: u32,
-    /// The address of a NATS server; empty: a topic of the cluster.
+    /// The address of a NATS server, or empty for a topic of the cluster.
     #[prost(string, tag = "3")]
     nats: String,
 }
@@ -38,7 +38,7 @@ impl prost::Name for Subscribe {
     const NAME: &'static str = "Subscribe";
 }
 
-/// Subscribes in its process, and tells how many messages came; a number clears the count.
+/// Subscribes in its process. A `Number` request returns the count of received messages, and can reset it.
 #[derive(Default)]
 struct Subscriber;
 
@@ -92,7 +92,7 @@ async fn subscribe(context: &ClusterContext, topic: &str, subscribers: u32, nats
     let _: () = context.request(("subscriber", "bench"), subscribe).await.unwrap();
 }
 
-/// Waits for the messages of `publish`. Returns how many came in a second, and how many were lost.
+/// Waits for the messages of `publish`. Returns the messages received per second, and the number lost.
 async fn measure(context: &ClusterContext, expected: u64, publish: impl Future<Output = ()>) -> (f64, f64) {
     let began = Instant::now();
     publish.await;
@@ -178,7 +178,7 @@ fn main() {
         let (server, client) = nats::NatsServer::start().await;
         for (subscribers, messages) in CASES {
             let expected = messages * u64::from(subscribers);
-            // The topic lives with the publisher, with the subscribers, or is a subject of NATS.
+            // The topic runs on the publisher's node or on the subscribers' node, or is a NATS subject.
             let mut results = [("topic here", vec![]), ("topic there", vec![]), ("NATS", vec![])];
             for repetition in 0..repetitions() {
                 for (case, results) in &mut results {
@@ -210,7 +210,7 @@ fn main() {
             for (case, results) in results {
                 if !results.is_empty() {
                     let (rates, lost) = results.into_iter().unzip();
-                    report(case, format_args!("x{subscribers} rate"), "msg/s", rates);
+                    report(case, format_args!("x{subscribers} throughput"), "msg/s", rates);
                     report(case, format_args!("x{subscribers} lost"), "msg", lost);
                 }
             }

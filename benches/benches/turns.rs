@@ -1,5 +1,5 @@
-//! Turns that are stored in PostgreSQL, beside plain `tokio-postgres` code: in turn, through the same pgbouncer, and
-//! with as many connections. Needs both programs, as Debian installs them.
+//! Transactional turns on PostgreSQL, compared with plain `tokio-postgres` code: alternately, through the same
+//! PgBouncer, and with the same number of connections. Needs both programs, as Debian installs them.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 #[path = "../../testkit/tests/storage/folder.rs"]
@@ -29,10 +29,10 @@ use tokio::time::sleep;
 use crate::folder::Folder;
 use crate::postgres::{Pooler, Server};
 
-/// Of each side.
+/// The pool size of each side.
 const CONNECTIONS: usize = 10;
 
-/// Their names are numbers.
+/// The number of accounts, which are named by number.
 const ACCOUNTS: u64 = 5_000;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -46,7 +46,7 @@ trait Account {
     async fn deposit(&mut self, cents: i64, turn: &Turn) -> Result<i64, GrainError>;
     /// Pays a cent to another account.
     async fn pay(&mut self, to: String, turn: &Turn) -> Result<i64, GrainError>;
-    /// The same 1,000 times.
+    /// Makes 1,000 such payments.
     async fn pour(&mut self, to: String, turn: &Turn) -> Result<(), GrainError>;
 }
 
@@ -108,12 +108,12 @@ impl Sides {
     }
 }
 
-/// Makes calls, so many at a time, and returns the seconds until all that they have changed and sent is stored.
+/// Makes `calls` calls with `callers` in flight, and returns the seconds until all their effects are committed.
 async fn seconds<F>(sides: &Arc<Sides>, calls: u64, callers: u64, call: fn(Arc<Sides>, u64) -> F) -> f64
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    /// No two calls have the same.
+    /// Gives each call a unique number.
     static NUMBERS: AtomicU64 = AtomicU64::new(0);
     let (began, first) = (Instant::now(), NUMBERS.fetch_add(calls, Ordering::Relaxed));
     let callers: Vec<_> = (0..callers)
@@ -135,7 +135,7 @@ where
     began.elapsed().as_secs_f64()
 }
 
-/// The account that pays, and the one that is paid.
+/// Returns the paying and the receiving account.
 const fn accounts(number: u64) -> (u64, u64) {
     let from = number % ACCOUNTS;
     (from, (from + 1 + number / ACCOUNTS % 7) % ACCOUNTS)
@@ -177,7 +177,7 @@ async fn transfer(sides: &Sides, key: u64, from: u64, to: u64) {
     let key = key.to_string();
     let pay = "INSERT INTO payments VALUES ($1, 1) ON CONFLICT DO NOTHING";
     assert_eq!(transaction.execute_typed(pay, &[(&key, Type::TEXT)]).await.unwrap(), 1);
-    // In this order, or two transfers could wait for each other.
+    // Lock in a fixed order, or two transfers could deadlock.
     let mut changes = [(from, -1_i64), (to, 1)];
     changes.sort_unstable();
     for (name, cents) in changes {
@@ -194,10 +194,10 @@ async fn plainly_save(sides: Arc<Sides>, number: u64) {
     assert_eq!(client.execute_typed(change, &[(&name, Type::TEXT)]).await.unwrap(), 1);
 }
 
-/// How many calls, how many at a time, and one of them.
+/// The number of calls, their concurrency, and the function that makes one.
 type Calls<F> = (u64, u64, fn(Arc<Sides>, u64) -> F);
 
-/// Makes the calls of both sides in turn.
+/// Measures both sides alternately.
 async fn compare<F, G>(
     sides: &Arc<Sides>,
     case: &str,
@@ -218,12 +218,12 @@ async fn compare<F, G>(
     let ratios = turns.iter().zip(&plain).map(|(turns, plain)| turns / plain).collect();
     report(case, "turns", "op/s", turns);
     report(case, "plain", "op/s", plain);
-    report(case, "turns to plain", "times", ratios);
+    report(case, "turns relative to plain", "times", ratios);
 }
 
-/// 100,000 calls that one account gets.
+/// Sends 100,000 durable calls to one account.
 async fn queue(sides: &Arc<Sides>) {
-    let case = "100000 stored calls to one grain";
+    let case = "100000 durable calls to one grain";
     if !wanted(case) {
         return;
     }
@@ -243,8 +243,8 @@ async fn queue(sides: &Arc<Sides>) {
     report(case, "memory", "MB", memory);
 }
 
-/// Passes connections on to this port. Answers take 2 ms longer.
-fn from_far(port: u16) -> u16 {
+/// Starts a proxy to `port` that delays responses by 2 ms, and returns its port.
+fn delaying_proxy(port: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = listener.local_addr().unwrap().port();
     thread::spawn(move || {
@@ -284,7 +284,7 @@ fn main() {
         compare(&near, "transfers to one account", (5_000, 100, pay_one), (1_000, 100, plainly_pay_one)).await;
         compare(&near, "saves of 5000 grains", (5_000, 5_000, save), (5_000, 5_000, plainly_save)).await;
         queue(&near).await;
-        let far = pooler.url("far").replace(&pooler.port.to_string(), &from_far(pooler.port).to_string());
+        let far = pooler.url("far").replace(&pooler.port.to_string(), &delaying_proxy(pooler.port).to_string());
         let far = Sides::start(&far).await;
         compare(&far, "saves of one grain, 2 ms away", (50_000, 1_000, save_one), (300, 1, plainly_save)).await;
     });

@@ -1,5 +1,5 @@
-//! The limit of a remote call: light cells behind a socket, and nothing around them. There are no deadlines, bounds,
-//! errors or cancelled calls, and both sides trust each other.
+//! The baseline for remote calls: lightweight cells behind a socket. There are no deadlines, limits, errors or
+//! cancellation, and both sides trust each other.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -16,10 +16,10 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, oneshot};
 
-/// A request or its answer, with its length before it.
+/// A request or a reply, sent with a length prefix.
 #[derive(Clone, PartialEq, Message)]
 struct Frame {
-    /// 0: no answer is wanted.
+    /// 0 for a one-way request.
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(string, tag = "2")]
@@ -28,7 +28,7 @@ struct Frame {
     payload: Bytes,
 }
 
-/// One end of a connection. Senders put their frames one behind the other, and one write carries them.
+/// The write half of a connection. Senders append their frames to a buffer, which is sent in one write.
 #[derive(Debug, Default)]
 struct Writer {
     frames: Mutex<BytesMut>,
@@ -45,7 +45,7 @@ impl Writer {
                 swap(&mut frames, &mut *writer.frames.lock().unwrap());
                 if frames.is_empty() {
                     writer.ready.notified().await;
-                    // Other senders are ready to run.
+                    // Let other runnable senders add to the batch.
                     tokio::task::yield_now().await;
                 } else if socket.write_all(&frames).await.is_err() {
                     return;
@@ -84,10 +84,10 @@ async fn read(mut socket: OwnedReadHalf, mut handle: impl FnMut(Frame)) {
     }
 }
 
-/// Requests that wanted no answer.
+/// The number of one-way requests received.
 static TOLD: AtomicU64 = AtomicU64::new(0);
 
-/// A mailbox, and a task that answers each request with its payload, or with the number of those that wanted no answer.
+/// A mailbox, and a task that replies to each request with its payload, or with the count of one-way requests.
 #[derive(Default)]
 struct Cell(Mutex<(Vec<Request>, Option<Waker>)>);
 
@@ -179,7 +179,7 @@ impl Client {
         answered.await.unwrap()
     }
 
-    /// Sends a payload to a cell, which counts it. Waits while much is queued.
+    /// Sends a one-way payload to a cell, which counts it. Waits while the queue is full.
     pub async fn tell(&self, target: String, payload: Bytes) {
         while self.writer.frames.lock().unwrap().len() > 1024 * 1024 {
             tokio::task::yield_now().await;

@@ -1,10 +1,9 @@
-//! What the benchmarks have in common: a closed loop of callers, repetitions, a second process, and one line per
-//! figure.
+//! Shared benchmark code: a closed loop of callers, repetitions, a second process, and one output line per measurement.
 //!
-//! Each line on standard output is `RESULT`, case, metric, unit, median, least, greatest and repetitions, separated by
-//! tabs. `REPS` (5) is how often each figure is taken, `LOOP_MS` (1000) how long one loop runs, `ONLY` which figures to
-//! take: parts of `case call x1 `, separated by commas. The machine matters more than the code: compare figures of one
-//! run, by their ratio.
+//! Each line on standard output has the tab-separated fields `RESULT`, case, metric, unit, median, minimum, maximum and
+//! repetitions. `REPS` (5) is the number of repetitions, and `LOOP_MS` (1000) the duration of one loop. `ONLY` selects
+//! measurements by comma-separated substrings of `case call x1 `. Results depend strongly on the machine, so compare
+//! ratios within one run.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a benchmark reports by failing
 
 pub mod bare;
@@ -22,15 +21,15 @@ use gristmill::{
     Call, Cluster, ClusterActor, ClusterConfig, ClusterContext, Grain, GrainContext, GrainError, Kind, Reply,
 };
 
-/// Bytes of every payload.
+/// The size of every payload in bytes.
 pub const PAYLOAD: usize = 64;
 /// Calls in flight.
 pub const IN_FLIGHT: [usize; 3] = [1, 100, 1_000];
 
-/// A number that is sent and comes back.
+/// A number that is echoed.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Number {
-    /// Any.
+    /// An arbitrary value.
     #[prost(uint64, tag = "1")]
     pub value: u64,
 }
@@ -40,10 +39,10 @@ impl prost::Name for Number {
     const NAME: &'static str = "Number";
 }
 
-/// A number that is told, one-way.
+/// A number that is sent one-way.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Told {
-    /// Any.
+    /// An arbitrary value.
     #[prost(uint64, tag = "1")]
     pub value: u64,
 }
@@ -53,10 +52,10 @@ impl prost::Name for Told {
     const NAME: &'static str = "Told";
 }
 
-/// Bytes that are sent and come back.
+/// A payload that is echoed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Echo {
-    /// Any.
+    /// Arbitrary bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub payload: bytes::Bytes,
 }
@@ -67,14 +66,14 @@ impl prost::Name for Echo {
 }
 
 impl Echo {
-    /// One of [`PAYLOAD`] bytes.
+    /// Creates a message of [`PAYLOAD`] bytes.
     #[must_use]
     pub fn new() -> Self {
         Self { payload: bytes::Bytes::from_static(&[7; PAYLOAD]) }
     }
 }
 
-/// Answers a number with that number, and has nothing to say to one that it is told.
+/// Echoes a [`Number`], and accepts a [`Told`] without a reply.
 #[derive(Debug, Default)]
 pub struct NumberGrain(u64);
 
@@ -90,25 +89,25 @@ impl Grain for NumberGrain {
     }
 }
 
-/// A number from the environment.
+/// Reads a number from an environment variable.
 #[must_use]
 pub fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
-/// How often each figure is taken.
+/// Returns the number of repetitions of each measurement.
 #[must_use]
 pub fn repetitions() -> u64 {
     setting("REPS", 5)
 }
 
-/// Whether this case was asked for.
+/// Returns whether `ONLY` selects this case.
 #[must_use]
 pub fn wanted(case: &str) -> bool {
     std::env::var("ONLY").map_or(true, |only| only.split(',').any(|part| case.contains(part)))
 }
 
-/// Runs `main` on a worker of a runtime with two of them.
+/// Runs `main` as a task on a runtime with two worker threads.
 pub fn run<T: Send + 'static>(main: impl Future<Output = T> + Send + 'static) -> T {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let result = runtime.block_on(async { tokio::spawn(main).await.unwrap() });
@@ -116,20 +115,20 @@ pub fn run<T: Send + 'static>(main: impl Future<Output = T> + Send + 'static) ->
     result
 }
 
-/// Prints one figure.
+/// Prints one measurement.
 pub fn report(case: impl Display, metric: impl Display, unit: &str, mut values: Vec<f64>) {
     values.sort_by(f64::total_cmp);
     let (median, least, greatest) = (values[values.len() / 2], values[0], values[values.len() - 1]);
     println!("RESULT\t{case}\t{metric}\t{unit}\t{median:.3}\t{least:.3}\t{greatest:.3}\t{}", values.len());
 }
 
-/// What one closed loop measured.
+/// The result of one closed loop.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
-    /// Calls.
+    /// The throughput in calls per second.
     pub per_second: f64,
     p50: f64,
-    /// Microseconds.
+    /// The median latency in microseconds.
     pub p99: f64,
 }
 
@@ -144,7 +143,7 @@ where
     F: Future<Output = ()> + Send,
 {
     let phase = Arc::new(AtomicU8::new(WARMING));
-    // Alone, every call is timed; under load one in eight, so that the clock does not count.
+    // With one caller every call is timed; under load only one in eight, to keep the clock overhead low.
     let sampled = if in_flight == 1 { 1 } else { 8 };
     let tasks: Vec<_> = (0..in_flight)
         .map(|index| {
@@ -167,7 +166,7 @@ where
             })
         })
         .collect();
-    // The clock of the loop is a thread of its own, which busy workers cannot delay.
+    // The loop is timed by its own thread, which busy workers cannot delay.
     let clock = Arc::clone(&phase);
     let seconds = tokio::task::spawn_blocking(move || {
         std::thread::sleep(Duration::from_millis(200));
@@ -189,7 +188,7 @@ where
     Load { per_second: calls as f64 / seconds, p50: quantile(0.5), p99: quantile(0.99) }
 }
 
-/// Measures calls with so many in flight.
+/// Measures calls at each concurrency in `counts`.
 pub async fn calls<C, F>(case: &str, counts: &[usize], caller: impl Fn(usize) -> C)
 where
     C: FnMut() -> F + Send + 'static,
@@ -207,7 +206,7 @@ where
     }
 }
 
-/// Measures two cases in turn, and how many times as many calls the first one makes.
+/// Measures two cases alternately, and reports the throughput of the first relative to the second.
 pub async fn compare_calls<C, F, D, G>(
     counts: &[usize],
     (case, caller): (&str, impl Fn(usize) -> C),
@@ -230,13 +229,13 @@ pub async fn compare_calls<C, F, D, G>(
         report_loads(case, in_flight, &loads);
         report_loads(other, in_flight, &others);
         let ratios = loads.iter().zip(&others).map(|(load, other)| load.per_second / other.per_second);
-        report(case, format_args!("call x{in_flight} rate to {other}"), "times", ratios.collect());
+        report(case, format_args!("call x{in_flight} throughput relative to {other}"), "times", ratios.collect());
     }
 }
 
 fn report_loads(case: &str, in_flight: usize, loads: &[Load]) {
     let column = |of: fn(&Load) -> f64| loads.iter().map(of).collect();
-    report(case, format_args!("call x{in_flight} rate"), "op/s", column(|load| load.per_second));
+    report(case, format_args!("call x{in_flight} throughput"), "op/s", column(|load| load.per_second));
     report(case, format_args!("call x{in_flight} p50"), "us", column(|load| load.p50));
     report(case, format_args!("call x{in_flight} p99"), "us", column(|load| load.p99));
 }
@@ -247,28 +246,29 @@ pub async fn start_member(kind: Kind, listen: &str, seeds: &[&str]) -> (Cluster,
     ClusterActor::start_member(config.build().unwrap()).await.unwrap()
 }
 
-/// This program, run a second time with `argument`. Dropped, it is killed.
+/// A second process of this program, started with an argument. Dropping it kills the process.
 #[derive(Debug)]
 pub struct OtherProcess {
     child: Child,
-    /// Its first line.
+    /// The first line of its output.
     pub said: String,
 }
 
 impl OtherProcess {
-    /// Starts it and waits for its first line.
+    /// Starts the process and waits for its first line of output.
     #[must_use]
     pub fn start(argument: &str) -> Self {
         Self::start_build(std::env::current_exe().unwrap(), argument)
     }
 
-    /// The same with another build of this program.
+    /// Like [`start`](Self::start), with another build of this program.
     #[must_use]
     pub fn start_build(program: impl AsRef<OsStr>, argument: &str) -> Self {
         Self::spawn(Command::new(program).arg(argument))
     }
 
-    /// The same, but it gets only the processor time that the others leave, almost as if it had a machine of its own.
+    /// Like [`start`](Self::start), at the lowest CPU priority, so that it affects the others almost as little as if it
+    /// ran on another machine.
     #[must_use]
     pub fn start_behind(argument: &str) -> Self {
         Self::spawn(Command::new("nice").args(["-n", "19"]).arg(std::env::current_exe().unwrap()).arg(argument))
@@ -281,7 +281,7 @@ impl OtherProcess {
         Self { child, said: said.trim().to_owned() }
     }
 
-    /// Ends its standard input, and waits until it has ended.
+    /// Closes its standard input, and waits until it exits.
     pub fn end(mut self) {
         drop(self.child.stdin.take());
         assert!(self.child.wait().unwrap().success(), "{} has failed", self.said);
@@ -295,14 +295,14 @@ impl Drop for OtherProcess {
     }
 }
 
-/// The argument of [`OtherProcess::start`], in that process.
+/// Returns the argument of [`OtherProcess::start`], in the child process.
 #[must_use]
 pub fn argument() -> Option<String> {
     // cargo adds `--bench`.
     std::env::args().skip(1).find(|argument| !argument.starts_with("--"))
 }
 
-/// Says the first line of the other process.
+/// Prints the first line of the child process.
 pub fn say(line: impl Display) {
     println!("{line}");
     std::io::stdout().flush().unwrap();

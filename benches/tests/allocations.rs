@@ -1,4 +1,4 @@
-//! Pins how much memory a call allocates: each allocation is a few percent of its time.
+//! Pins the number of allocations per call: each one adds a few percent to its cost.
 #![allow(clippy::unwrap_used)]
 
 use std::alloc::System;
@@ -22,7 +22,7 @@ async fn call(grain: &GrainRef) {
     let _: Number = grain.request(Number { value: 1 }).await.unwrap();
 }
 
-/// Allocations of each of many calls. What the members do besides is rounded away.
+/// Returns the allocations per call, averaged over many calls. Rounding removes the members' background work.
 async fn allocations(mut call: impl AsyncFnMut()) -> usize {
     for _ in 0..1_000 {
         call().await;
@@ -35,7 +35,7 @@ async fn allocations(mut call: impl AsyncFnMut()) -> usize {
 }
 
 #[tokio::test]
-async fn a_call_allocates_little() {
+async fn a_call_allocates_at_most_once() {
     let context = member(&[]).await;
     member(&[&context.address().to_string()]).await;
     let grains = (0..100).map(|index| context.grain(("number", index.to_string())));
@@ -47,13 +47,13 @@ async fn a_call_allocates_little() {
         place.get_or_insert(grain);
     }
     let (here, there) = (here.unwrap(), there.unwrap());
-    // The way back to the caller.
+    // The reply channel.
     assert_eq!(allocations(async || call(&here).await).await, 1);
     let tell = async || {
         here.notify(Told { value: 1 }).await.unwrap();
         tokio::task::yield_now().await;
     };
     assert_eq!(allocations(tell).await, 0);
-    // On both sides together.
+    // The total of both nodes.
     assert_eq!(allocations(async || call(&there).await).await, 1);
 }

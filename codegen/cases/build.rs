@@ -1,4 +1,4 @@
-//! Compiles twice into one folder. Cases that warn are in the tests of `gristmill-build`, to keep builds quiet.
+//! Compiles twice into one folder. Cases that warn are in the tests of `gristmill-build`, to keep this build quiet.
 
 use gristmill_build::{Builder, Error};
 

@@ -38,7 +38,7 @@ impl Default for Builder {
 }
 
 impl Builder {
-    /// A builder without options.
+    /// Creates a builder with default options.
     pub fn new() -> Self {
         let mut config = Config::new();
         // Topics need the names of their messages.
@@ -46,21 +46,21 @@ impl Builder {
         Self { includes: Vec::new(), choices: Choices::default(), out_dir: None, config }
     }
 
-    /// Adds a root of imports, as `protoc -I` does. The first root that has a file wins. Imports that are in no root
-    /// are looked up as [`compile`](crate::compile) does.
+    /// Adds an import root, like `protoc -I`. The first root that contains a file wins. Imports that are in no root are
+    /// resolved as in [`compile`](crate::compile).
     pub fn include(mut self, root: impl AsRef<Path>) -> Self {
         self.includes.push(root.as_ref().into());
         self
     }
 
-    /// Names the kind of a service such as `shop.v2.Account`; by default it is `account`. State is stored by kind.
+    /// Sets the grain kind of a service such as `shop.v2.Account`, whose default is `account`. State is stored by kind.
     pub fn kind(mut self, service: &str, kind: impl Into<String>) -> Self {
         self.choices.kinds.insert(service.trim_start_matches('.').into(), kind.into());
         self
     }
 
-    /// Gives a `&Turn` instead of the `&GrainContext` to a method (`shop.Account.Deposit`), or to all methods of a
-    /// service (`shop.Account`).
+    /// Makes a method (`shop.Account.Deposit`) or all methods of a service (`shop.Account`) transactional: they take a
+    /// `&Turn` instead of the `&GrainContext`.
     pub fn turn(mut self, name: &str) -> Self {
         self.choices.turns.insert(name.trim_start_matches('.').into());
         self
@@ -79,9 +79,10 @@ impl Builder {
         self
     }
 
-    /// Compiles these files and what they import. A path starts at the package's folder, or at a root.
+    /// Compiles these files and their imports. Paths are relative to the package's folder or to an import root.
     ///
-    /// Cargo is told to watch the files that were read, and then no longer watches the rest of the package.
+    /// The files that were read are registered with `rerun-if-changed`, so Cargo no longer watches the rest of the
+    /// package.
     ///
     /// # Errors
     /// See [`Error`]. Nothing was written, unless it is [`Error::NotWritten`].

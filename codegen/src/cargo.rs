@@ -1,4 +1,4 @@
-//! What the build script tells cargo.
+//! The build script's instructions to Cargo.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,8 +13,8 @@ pub(crate) fn report(watched: &[PathBuf], warnings: &[String]) {
     }
 }
 
-/// Stands in for cargo's default, to watch the whole package, which the first `rerun-if-changed` switches off. The
-/// rest of a build script may rely on it. The package's folder itself will not do: each build changes its `target`.
+/// Restores Cargo's default of watching the entire package, which the first `rerun-if-changed` disables and the rest of
+/// a build script may rely on. Watching the package's folder itself does not work: each build changes its `target`.
 pub(crate) fn package_entries() -> Vec<PathBuf> {
     let output = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
     let entries = env::var_os("CARGO_MANIFEST_DIR").and_then(|package| fs::read_dir(package).ok());
@@ -28,7 +28,7 @@ pub(crate) fn package_entries() -> Vec<PathBuf> {
         .collect()
 }
 
-/// Cargo leaves out what git ignores, such as a database that each run of the program changes.
+/// Cargo skips files that git ignores, such as a database that each run of the program changes.
 fn is_ignored(path: &Path) -> bool {
     Command::new("git").args(["check-ignore", "--quiet"]).arg(path).output().is_ok_and(|git| git.status.success())
 }

@@ -1,7 +1,7 @@
-//! Turns comments into documentation that has no doctest and gives rustdoc nothing to warn of.
+//! Converts comments into documentation that contains no doctests and causes no rustdoc warnings.
 //!
-//! Comments in `.proto` files are not Markdown. Prose is escaped, and a paragraph with a layout (code, a list, a table)
-//! becomes a block of text. prost-build sees only a marker for each comment, since it would escape inside blocks, too.
+//! Comments in `.proto` files are not Markdown. Prose is escaped, and a preformatted paragraph (code, a list, a table)
+//! becomes a text block. prost-build sees only a marker for each comment, because it would also escape inside blocks.
 
 use prost_types::FileDescriptorProto;
 
@@ -41,10 +41,10 @@ impl Comments {
 
 /// Splits at blank lines and around fenced code, and removes the common indentation.
 fn paragraphs(text: &str) -> Vec<Vec<String>> {
-    // rustc refuses a carriage return and a change of the text's direction in a comment.
+    // rustc rejects carriage returns and bidirectional control characters in comments.
     let is_refused = |c| matches!(c, '\r' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let text = text.replace('\t', "    ").replace(is_refused, "");
-    // What is left of `/**` and `///`.
+    // Strip the remainder of `/**` and `///`.
     let text = text.strip_prefix("*\n").unwrap_or(&text);
     let slash = usize::from(text.lines().all(|line| line.starts_with('/')));
     let lines = text.lines().map(|line| line.get(slash..).unwrap_or(line).trim_end());
@@ -79,7 +79,7 @@ fn has_layout(line: &str) -> bool {
     is_numbered || line.starts_with([' ', '-', '+', '*', '#', '>', '|', '=', '~', '{'])
 }
 
-/// Keeps code spans that end in their line.
+/// Escapes Markdown, except in code spans that close on the same line.
 fn escape(line: &str) -> String {
     let prose = |text: &str| text.split(' ').map(escape_word).collect::<Vec<_>>().join(" ");
     if line.contains("``") || line.matches('`').count() % 2 == 1 {

@@ -1,7 +1,7 @@
 //! Reads a file with `edition = "…";` as proto3, since neither protox nor prost knows editions.
 //!
 //! A field with explicit presence, the default of editions, becomes `optional`. Features that do not change what a
-//! peer can decode are dropped. What proto3 cannot express is refused.
+//! peer can decode are dropped. Features that proto3 cannot express are rejected.
 
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{
@@ -19,7 +19,7 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, Error
     };
     let refuse = |problem| Error::Unsupported {
         problem,
-        remedy: "editions 2023 and 2024 are read as far as proto3 can express them; write this file as proto2",
+        remedy: "editions 2023 and 2024 are supported only where proto3 can express them; write this file as proto2",
     };
     if !edition.contains("2023") && !edition.contains("2024") {
         return Err(refuse(format!("{name} has edition{edition}")));

@@ -1,6 +1,6 @@
 use std::fmt;
 
-/// Why the files were not compiled. Another attempt helps only after the change that the text asks for.
+/// An error in compiling the files. Its message says what to change.
 ///
 /// `Debug` prints the same text as `Display`, since that is how the `main` of a build script reports its error.
 #[derive(thiserror::Error)]
@@ -9,28 +9,29 @@ pub enum Error {
     /// A file is missing or malformed.
     #[error("{}", explain(.0))]
     Malformed(#[from] protox::Error),
-    /// Every method in the files given to [`compile`](crate::compile) streams, so that there is nothing to call.
-    #[error("{service}.{method} streams, which grains cannot do: use a topic, or several calls")]
+    /// Every method in the files given to [`compile`](crate::compile) is a streaming method, so there is nothing to
+    /// call.
+    #[error("{service}.{method} is a streaming method, which grains do not support: use a topic or several calls")]
     Streams {
         /// The service.
         service: String,
         /// Its method.
         method: String,
     },
-    /// A file may be valid, but cannot be turned into Rust.
+    /// A file may be valid, but cannot be converted to Rust.
     #[error("{problem}: {remedy}")]
     Unsupported {
-        /// What is in the way.
+        /// A description of the problem.
         problem: String,
-        /// What to change.
+        /// The suggested fix.
         remedy: &'static str,
     },
     /// An option of the [`Builder`](crate::Builder) names something that is in none of the files.
-    #[error("build.rs names `{name}`, which the files do not have: use one of [{}]", known.join(", "))]
+    #[error("build.rs names `{name}`, which the files do not define: use one of [{}]", known.join(", "))]
     Unknown {
-        /// What the option names.
+        /// The name in the option.
         name: String,
-        /// What it could name.
+        /// The valid names.
         known: Vec<String>,
     },
     /// The generated code was not written.
@@ -47,7 +48,7 @@ impl fmt::Debug for Error {
 fn explain(error: &protox::Error) -> String {
     match error.file() {
         Some(file) if error.is_file_not_found() => format!(
-            "{file}: {error}: correct the path, or add the folder where it starts with \
+            "{file}: {error}: correct the path, or add its import root with \
              `gristmill_build::Builder::new().include(\"folder\")`, relative to Cargo.toml"
         ),
         // Only `Debug` has the line and the column.

@@ -1,7 +1,7 @@
 //! Decides the names of each service's trait, client, kind and methods.
 //!
-//! Stored state and calls on the wire depend on them. So a name departs from the plain rule only where that would not
-//! compile, and kinds and methods never depend on the order in a file.
+//! Stored state and calls on the wire depend on these names. A name therefore deviates from the default rule only if
+//! that would not compile, and kinds and methods never depend on the order in a file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,11 @@ use protox::prost_reflect::{DescriptorPool, MethodDescriptor, ServiceDescriptor}
 use crate::error::Error;
 use crate::sources::Sources;
 
-/// The names that `#[grain]` refuses, since the trait or its client has them.
-const TAKEN: [&str; 8] = ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
+/// The names that `#[grain]` reserves for the trait and its client.
+const RESERVED: [&str; 8] =
+    ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
 
-/// The options of the builder, by full names.
+/// The options of the builder, keyed by full name.
 #[derive(Debug, Default)]
 pub(crate) struct Choices {
     pub(crate) kinds: BTreeMap<String, String>,
@@ -29,13 +30,13 @@ pub(crate) struct Grain {
     pub(crate) name: String,
     pub(crate) client: String,
     pub(crate) kind: String,
-    /// By the method's name in the file.
+    /// Keyed by the method's name in the file.
     pub(crate) calls: BTreeMap<String, Call>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Call {
-    /// In Rust and on the wire.
+    /// The method name in Rust and on the wire.
     pub(crate) name: String,
     pub(crate) takes_turn: bool,
 }
@@ -49,7 +50,7 @@ pub(crate) fn plan(pool: &DescriptorPool, choices: &Choices, warnings: &mut Vec<
         }
         stem + suffix
     };
-    // Traits first: a service `AccountClient` keeps its name beside `Account`.
+    // Name the traits first, so that a service `AccountClient` keeps its name when there is also an `Account`.
     let names: Vec<_> = pool.services().map(|of| claim(&of, type_name(of.name()), "Service", "")).collect();
     let grains = pool.services().zip(names).map(|(service, name)| {
         let chosen = choices.kinds.get(service.full_name()).cloned();
@@ -64,7 +65,7 @@ pub(crate) fn plan(pool: &DescriptorPool, choices: &Choices, warnings: &mut Vec<
     grains.collect()
 }
 
-pub(crate) fn refuse_only_streams(sources: &Sources) -> Result<(), Error> {
+pub(crate) fn reject_streaming_only(sources: &Sources) -> Result<(), Error> {
     let is_given = |method: &_| sources.given.iter().any(|name| name == MethodDescriptor::parent_file(method).name());
     let methods: Vec<_> = methods(&sources.pool).filter(is_given).collect();
     match methods.first() {
@@ -84,15 +85,17 @@ fn calls(
     for method in of.methods() {
         let full = method.full_name();
         if streams(&method) {
-            warnings.push(format!("{full} is left out, since grains cannot stream: use a topic, or several calls"));
+            warnings.push(format!(
+                "{full} is skipped, because grains do not support streaming: use a topic or several calls"
+            ));
             continue;
         }
         if is_reenterable(&method) == Some(true) {
             warnings.push(format!("{full} is `reenterable`, which is ignored: a grain handles one call at a time"));
         }
-        // The only public way to prost-build's snake case, which escapes keywords.
+        // This is the only public access to prost-build's snake case conversion, which escapes keywords.
         let mut name = Module::from_protobuf_package_name(method.name()).to_string();
-        if TAKEN.contains(&name.as_str()) {
+        if RESERVED.contains(&name.as_str()) {
             name.push('_');
         }
         if let Some((other, _)) = calls.iter().find(|(_, call)| call.name == name) {
@@ -105,7 +108,7 @@ fn calls(
     Ok(calls)
 }
 
-/// A misspelt service would silently keep its default kind.
+/// Rejects unknown names: a misspelt service would silently keep its default kind.
 fn check_choices(pool: &DescriptorPool, choices: &Choices) -> Result<(), Error> {
     let mut known: Vec<String> = pool.services().map(|service| service.full_name().into()).collect();
     let unknown = choices.kinds.keys().find(|name| !known.contains(name)).or_else(|| {
@@ -124,7 +127,7 @@ fn type_names(pool: &DescriptorPool) -> BTreeSet<(String, String)> {
     names.collect()
 }
 
-/// As prost-build names a type.
+/// Converts a type name in the same way as prost-build.
 fn type_name(name: &str) -> String {
     match name.to_upper_camel_case() {
         name if name == "Self" => name + "_",
@@ -141,7 +144,7 @@ fn streams(method: &MethodDescriptor) -> bool {
     method.is_client_streaming() || method.is_server_streaming()
 }
 
-/// The option of protoactor-go, if it is imported.
+/// Returns protoactor-go's `reenterable` option, if its definition is imported.
 fn is_reenterable(method: &MethodDescriptor) -> Option<bool> {
     let options = method.options();
     let (_, value) = options.extensions().find(|(option, _)| option.full_name() == "options.method_options")?;

@@ -29,7 +29,7 @@
 //! ```
 //!
 //! `all-packages.rs` has a module for each package, for packages that refer to each other. [`Builder`] takes import
-//! roots, names of kinds and other options.
+//! roots, kind names and other options.
 
 mod builder;
 mod cargo;
@@ -47,16 +47,16 @@ pub use builder::Builder;
 pub use error::Error;
 pub use prost_build;
 
-/// Compiles these files and what they import, into `OUT_DIR`. An import is looked up beside each of the files, then in
-/// the folders above the file that imports it.
+/// Compiles these files and their imports into `OUT_DIR`. An import is resolved in the folders of the given files, and
+/// then in the ancestors of the importing file.
 ///
-/// Cargo runs the build script again when a file changes that was read, or another file of the package.
+/// Cargo reruns the build script when one of these files, or any other file of the package, changes.
 ///
 /// # Errors
 /// See [`Error`]. Nothing was written, unless it is [`Error::NotWritten`].
 pub fn compile(files: &[impl AsRef<Path>]) -> Result<(), Error> {
     let sources = sources::Sources::read(files, &[])?;
-    grains::refuse_only_streams(&sources)?;
+    grains::reject_streaming_only(&sources)?;
     let warnings = Builder::new().generate(&sources)?;
     cargo::report(&[sources.paths, cargo::package_entries()].concat(), &warnings);
     Ok(())

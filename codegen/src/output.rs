@@ -1,6 +1,6 @@
 //! Writes the files: one for each package, the tree of their modules, and the descriptors.
 //!
-//! A build script may compile several times, so the tree and the warnings cover all that it has written to a folder.
+//! A build script may compile several times, so the tree and the warnings cover everything it has written to a folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -13,7 +13,7 @@ use prost_build::Module;
 use crate::grains::Grain;
 use crate::sources::Sources;
 
-/// No package has a hyphen in its name.
+/// The hyphen prevents a clash with a package name.
 const TREE: &str = "all-packages.rs";
 
 static WRITTEN: Mutex<BTreeMap<PathBuf, Written>> = Mutex::new(BTreeMap::new());
@@ -63,7 +63,7 @@ impl<'a> Output<'a> {
         format!("descriptors-{:016x}.bin", BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.sources.encoded))
     }
 
-    /// An unchanged file keeps its time, so that nothing is rebuilt for it.
+    /// Skips an unchanged file, so that it keeps its modification time and causes no rebuild.
     fn write_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
         let path = self.folder.join(name);
         if fs::read(&path).is_ok_and(|old| old == content) {
@@ -84,19 +84,19 @@ struct Written {
 }
 
 impl Written {
-    /// Returns a warning if another service has the kind.
+    /// Returns a warning if another service has the same kind.
     fn add_kind(&mut self, Grain { service, kind, .. }: &Grain) -> Option<String> {
         self.kinds.insert(service.clone(), kind.clone());
         let (other, _) = self.kinds.iter().find(|(other, its_kind)| *other != service && *its_kind == kind)?;
         Some(format!(
-            "{other} and {service} both have the kind `{kind}`, so a call of one can reach a grain of the other: \
+            "{other} and {service} both have the kind `{kind}`, so a call to one can reach a grain of the other: \
              give another kind to the one without stored state, as in \
              `gristmill_build::Builder::new().kind({service:?}, {:?})`",
             service.to_lowercase().replace('.', "_")
         ))
     }
 
-    /// Returns a warning if the package's file has lost something.
+    /// Returns a warning if rewriting the package's file drops earlier definitions.
     fn add_package(&mut self, module: Module, sources: &Sources) -> Option<String> {
         let mut items = BTreeSet::new();
         for file in sources.pool.files() {
@@ -108,7 +108,7 @@ impl Written {
         }
         let file = module.to_file_name_or("_");
         let lost = self.packages.insert(module, items.clone())?.into_iter().find(|item| !items.contains(item))?;
-        Some(format!("{file} is written again, now without {lost}: compile all files of a package in one call"))
+        Some(format!("{file} is overwritten, which drops {lost}: compile all files of a package in one call"))
     }
 
     fn tree(&self) -> String {

@@ -1,7 +1,7 @@
 //! Finds, reads and links the files.
 //!
-//! A file is identified by its canonical path, not by its name as in `protoc`. So a file that is reached under two
-//! names is read once, and two files may have one name.
+//! A file is identified by its canonical path, not by its name as in `protoc`. A file that is imported under two names
+//! is therefore read once, and two files may have the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,11 +19,11 @@ use crate::error::Error;
 const GRAIN_OPTIONS: &str = "protoc-gen-go-grain/options/options.proto";
 
 /// The names and numbers that those services rely on.
-const GRAIN_OPTIONS_STAND_IN: &str = "syntax = 'proto3'; package options; import 'google/protobuf/descriptor.proto';
+const GRAIN_OPTIONS_STUB: &str = "syntax = 'proto3'; package options; import 'google/protobuf/descriptor.proto';
     extend google.protobuf.MethodOptions { .options.MethodOptions method_options = 50000; }
     message MethodOptions { bool reenterable = 1; bool future = 2; }";
 
-/// The given files with all that they import.
+/// The given files and their transitive imports.
 pub(crate) struct Sources {
     pub(crate) pool: DescriptorPool,
     /// The names of the given files in the pool.
@@ -39,8 +39,10 @@ impl Sources {
     pub(crate) fn read(files: &[impl AsRef<Path>], includes: &[PathBuf]) -> Result<Self, Error> {
         let files: Vec<&Path> = files.iter().map(AsRef::as_ref).collect();
         let folders: BTreeSet<_> = files.iter().filter_map(|file| file.parent()).collect();
-        let missing =
-            includes.iter().filter(|root| !root.is_dir()).map(|root| format!("the import root {root:?} is no folder"));
+        let missing = includes
+            .iter()
+            .filter(|root| !root.is_dir())
+            .map(|root| format!("the import root {root:?} is not a directory"));
         let link = |nearest_first| {
             Reader {
                 includes,
@@ -52,16 +54,16 @@ impl Sources {
             }
             .link(&files)
         };
-        // Two folders that each have a `common.proto` may hold copies, of which only one must be read, or not.
+        // Files named `common.proto` in two folders may be copies, of which only one must be read, or different files.
         link(false).or_else(|_| link(true))
     }
 }
 
 struct Reader<'a> {
     includes: &'a [PathBuf],
-    /// Those of the given files.
+    /// The folders of the given files.
     folders: &'a BTreeSet<&'a Path>,
-    /// The folder of the importing file comes before `folders`.
+    /// Whether the folder of the importing file is searched before `folders`.
     nearest_first: bool,
     /// The name of each canonical path, and the path by which it was found.
     names: BTreeMap<PathBuf, (String, PathBuf)>,
@@ -93,7 +95,8 @@ impl Reader<'_> {
         self.read(&path, parts.map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("/"))
     }
 
-    /// Reads a file and its imports, and returns its name: `name`, unless it has one or that is taken.
+    /// Reads a file and its imports, and returns its name. That is `name`, unless the file already has one or `name` is
+    /// taken.
     fn read(&mut self, path: &Path, mut name: String) -> Result<String, Error> {
         let unreadable = |error: io::Error| {
             let text = format!("{}: {error}: make the file readable", path.display());
@@ -112,7 +115,7 @@ impl Reader<'_> {
         let text = decode(&fs::read(path).map_err(unreadable)?);
         let mut file = editions::parse(&name, text.trim_start_matches('\u{feff}'))?;
         for import in &mut file.dependency {
-            // The compiler has the others built in, or reports them.
+            // The compiler resolves the remaining imports from its built-in files, or reports them as missing.
             if let Some(found) = self.find_import(import, path) {
                 let beside = path.with_file_name(&*import);
                 if self.includes.is_empty() && fs::read(&beside).is_ok_and(|it| fs::read(&found).ok() != Some(it)) {
@@ -147,7 +150,7 @@ impl FileResolver for Parsed {
 
 fn built_in(name: &str) -> Result<File, protox::Error> {
     match name.ends_with(GRAIN_OPTIONS) {
-        true => File::from_source(name, GRAIN_OPTIONS_STAND_IN),
+        true => File::from_source(name, GRAIN_OPTIONS_STUB),
         false => GoogleFileResolver::new().open_file(name),
     }
 }

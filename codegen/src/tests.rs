@@ -93,18 +93,18 @@ pub trait Account {
 }
 
 #[test]
-fn streaming_methods_are_left_out() {
+fn streaming_methods_are_skipped() {
     let prices = "message A {} service Prices { rpc Watch(A) returns (stream A); }";
     let shop = "import 'prices.proto'; service Shop { rpc Buy(A) returns (A); rpc Fill(stream A) returns (A); }";
     let folder = Folder::with("streams", &[("prices.proto", prices), ("shop.proto", shop)]);
     let warnings = folder.compile(Builder::new(), &["shop.proto"]).unwrap();
-    assert_has(&warnings, "Prices.Watch is left out");
-    assert_has(&warnings, "Shop.Fill is left out");
+    assert_has(&warnings, "Prices.Watch is skipped");
+    assert_has(&warnings, "Shop.Fill is skipped");
     assert_has(&folder.code("_.rs"), r#"("Buy", "buy", false)"#);
     assert!(!folder.code("_.rs").contains("fill"));
 
-    grains::refuse_only_streams(&folder.read(&["prices.proto", "shop.proto"], &[]).unwrap()).unwrap();
-    let text = "Prices.Watch streams, which grains cannot do: use a topic, or several calls";
+    grains::reject_streaming_only(&folder.read(&["prices.proto", "shop.proto"], &[]).unwrap()).unwrap();
+    let text = "Prices.Watch is a streaming method, which grains do not support: use a topic or several calls";
     assert_eq!(compile(&[folder.0.join("prices.proto")]).unwrap_err().to_string(), text);
 }
 
@@ -123,7 +123,7 @@ fn a_replaced_package_warns() {
     let folder =
         Folder::with("twice", &[("a.proto", "package p; message A {}"), ("b.proto", "package p; message B {}")]);
     assert_eq!(folder.compile(Builder::new(), &["a.proto"]).unwrap(), "");
-    assert_has(&folder.compile(Builder::new(), &["b.proto"]).unwrap(), "p.rs is written again, now without p.A");
+    assert_has(&folder.compile(Builder::new(), &["b.proto"]).unwrap(), "p.rs is overwritten, which drops p.A");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn the_package_is_watched_without_nested_ones() {
 }
 
 #[test]
-fn imports_of_one_name_may_differ() {
+fn imports_with_the_same_name_may_differ() {
     for (common, other, read) in [("message C {}", "C", 3), ("message D {}", "D", 4)] {
         let b = format!("import 'c.proto'; message B {{ optional {other} c = 1; }}");
         let files = [
@@ -198,7 +198,7 @@ fn errors_say_what_to_do() {
         format!("{:?}", Folder::with("errors", &[("a.proto", text)]).compile(builder, &["a.proto"]).unwrap_err())
     };
     for (text, expected) in [
-        ("import 'x/y.proto';", "a.proto: import 'x/y.proto' not found: correct the path, or add the folder"),
+        ("import 'x/y.proto';", "a.proto: import 'x/y.proto' not found: correct the path, or add its import root"),
         ("import 'a.proto';", "a.proto -> a.proto"),
         ("\nmessage {", "a.proto:2:9: "),
         ("\nmessage A { optional B b = 1; }", "a.proto:2:22: "),
@@ -214,10 +214,10 @@ fn errors_say_what_to_do() {
 }
 
 #[test]
-fn doubtful_imports_and_roots_give_a_warning() {
+fn ambiguous_imports_and_missing_roots_warn() {
     let files =
         [("a/a.proto", ""), ("a/c.proto", "message C {}"), ("b/b.proto", "import 'c.proto';"), ("b/c.proto", "")];
     let folder = Folder::with("doubtful", &files);
     assert!(folder.read(&["a/a.proto", "b/b.proto"], &[]).unwrap().warnings[0].contains("and not"));
-    assert!(folder.read(&["a/a.proto"], &["none"]).unwrap().warnings[0].contains("is no folder"));
+    assert!(folder.read(&["a/a.proto"], &["none"]).unwrap().warnings[0].contains("is not a directory"));
 }

@@ -20,7 +20,7 @@ impl ServiceGenerator for Traits {
         let (Grain { name, client, .. }, descriptors) = (grain, &self.descriptors);
 
         service.comments.append_with_indent(0, code);
-        // The file chooses the names, such as `FromJson`, and a program may be a client only.
+        // Method names such as `FromJson` come from the file, and a program may use only the client.
         code.push_str("#[allow(dead_code, clippy::wrong_self_convention)]\n");
         code.push_str(&format!("#[::gristmill::grain{}]\npub trait {name} {{\n", arguments(grain)));
         let mut methods = String::new();

@@ -1,6 +1,6 @@
-//! A stream means the same however it is cut, and each of its frames can be sent on.
+//! Checks that a stream decodes to the same frames however it is split, and that each frame can be re-encoded.
 //!
-//! Input: the limit in 2 bytes, 4 lengths of chunks that are used in turn, the stream.
+//! Input: the frame limit in 2 bytes, 4 chunk lengths that are used round-robin, and the stream.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub fn run(input: &[u8]) {
     let whole = read(stream, limit, &[usize::MAX]);
     assert_eq!(whole, read(stream, limit, &lengths.map(|length| usize::from(length) + 1)));
     for mut frame in whole.frames {
-        // A context of unknown fields alone is sent on as none.
+        // A context that has only unknown fields is re-encoded as no context.
         if let Frame::Request { request, .. } = &mut frame {
             request.context.take_if(|context| context.encoded_len() == 0);
         }
@@ -54,7 +54,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     streams.iter().map(|stream| [&[0x20, 0, 0, 2, 30, 255], &stream[..]].concat()).collect()
 }
 
-/// All that a connection learns from its decoder.
+/// Everything that a connection gets from its decoder.
 #[derive(Debug, PartialEq)]
 struct Read {
     frames: Vec<Frame>,
@@ -72,10 +72,10 @@ fn read(mut stream: &[u8], limit: usize, lengths: &[usize]) -> Read {
         while decoder.next_into(&mut decoded)? {
             frames.extend(decoded.frame.take());
         }
-        assert!(decoder.buffer().len() < limit.saturating_add(PREFIX), "less than one frame waits");
+        assert!(decoder.buffer().len() < limit.saturating_add(PREFIX), "less than one frame is buffered");
         Ok(())
     });
-    let last = decoder.last_read().map(|last| (last.short, last.long));
+    let last = decoder.last_read().map(|last| (last.small, last.large));
     Read { frames, end, parts: decoder.parts_read(), names: decoded.grains, last }
 }
 

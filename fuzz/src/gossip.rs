@@ -1,5 +1,5 @@
-//! No messages break the invariants of the gossip, change the node's own values, or make it send what its peers would
-//! read differently. The input is steps.
+//! Checks that no message sequence breaks the gossip invariants, changes the node's own values, or makes it send a
+//! message that peers would decode differently. The input is a sequence of steps.
 
 use std::num::NonZeroUsize;
 
@@ -21,11 +21,11 @@ const ANSWER: u8 = 1;
 const WAIT: u8 = 2;
 const SET: u8 = 3;
 const REMOVE: u8 = 4;
-/// The number has a bit for each member.
+/// The step's number is a bit set of members.
 const MEMBERS: u8 = 5;
 
 pub fn run(input: &[u8]) {
-    // So few that short inputs lead to truncated deltas.
+    // A low limit, so that short inputs produce truncated deltas.
     let config = Config { max_entries_per_message: NonZeroUsize::new(3).expect("not zero"), ..Config::test() };
     let mut node = Node { gossip: Gossip::new(config, ME, 1), now: Timestamp::ZERO, timer: None };
     node.handle(Input::Start);
@@ -90,7 +90,7 @@ impl Node {
     fn handle(&mut self, input: Input) {
         let is_own = matches!(input, Input::Set { .. } | Input::Remove { .. });
         let (mut unanswered, mut out) = (i32::from(matches!(input, Input::Requested { .. })), Outbox::new());
-        // It checks its invariants itself: both profiles have debug assertions.
+        // The state machine checks its own invariants: both build profiles enable debug assertions.
         self.gossip.handle(self.now, input, &mut out);
         for effect in out.drain_effects() {
             match effect {

@@ -1,7 +1,7 @@
-//! Both sides of a handshake, with the fuzzer between them: it passes frames on, alters, repeats, reflects and invents
-//! them. A side that has a credential believes nobody who lacks it, and is not lowered to protocol 4.
+//! Runs both sides of a handshake with the fuzzer in the middle, which forwards, alters, replays, reflects and forges
+//! frames. Checks that a side with a credential accepts no peer that lacks it, and is not downgraded to protocol 4.
 //!
-//! Input: a byte of flags for the initiator, one for the acceptor, steps whose number is the side that receives.
+//! Input: a flag byte for the initiator, one for the acceptor, and steps whose number selects the receiving side.
 
 use std::collections::VecDeque;
 
@@ -19,14 +19,14 @@ use crate::script::{step, steps};
 const CERTIFICATE: u8 = 0x10;
 const STRICT: u8 = 0x20;
 const OLD: u8 = 0x40;
-/// The TLS session of this side ends at a stranger.
+/// The TLS session of this side terminates at an attacker.
 const INTERCEPTED: u8 = 0x80;
 
-/// The next frame of the other side, with the fields of the step's message in place of its own.
-const PASS: u8 = 0;
-const REPEAT: u8 = 1;
+/// Forwards the next frame of the other side, overriding its fields with those of the step's message.
+const FORWARD: u8 = 0;
+const REPLAY: u8 = 1;
 const REFLECT: u8 = 2;
-const INVENT: u8 = 3;
+const FORGE: u8 = 3;
 const ADMIT: u8 = 4;
 const BLOCK: u8 = 5;
 
@@ -46,10 +46,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     let frame = |message| Frame { message_type: Some(message) };
     let invented: Vec<_> = frames().into_iter().map(frame).collect();
-    let invented = [1, 1, 0, 0, 0].into_iter().zip(&invented).flat_map(|(to, frame)| step(INVENT, to, frame));
+    let invented = [1, 1, 0, 0, 0].into_iter().zip(&invented).flat_map(|(to, frame)| step(FORGE, to, frame));
     seeds.push([1, 1].into_iter().chain(invented).collect());
     let lowered = frame(MessageType::ConnectRequest(ConnectRequest { max_version: 4, ..Default::default() }));
-    seeds.push([vec![1, 1], step(PASS, 1, &lowered), step(PASS, 0, &()), step(PASS, 1, &())].concat());
+    seeds.push([vec![1, 1], step(FORWARD, 1, &lowered), step(FORWARD, 0, &()), step(FORWARD, 1, &())].concat());
     seeds
 }
 
@@ -59,13 +59,13 @@ pub fn frames() -> Vec<MessageType> {
 }
 
 fn undisturbed(flags: [u8; 2]) -> Vec<u8> {
-    let steps = [(PASS, 1), (PASS, 0), (PASS, 1), (ADMIT, 1), (PASS, 0), (PASS, 0)];
+    let steps = [(FORWARD, 1), (FORWARD, 0), (FORWARD, 1), (ADMIT, 1), (FORWARD, 0), (FORWARD, 0)];
     flags.into_iter().chain(steps.into_iter().flat_map(|(action, to)| step(action, to, &()))).collect()
 }
 
 fn play(input: &[u8]) -> Vec<Side> {
     let Some((flags, script)) = input.split_first_chunk::<2>() else { return Vec::new() };
-    // Nonces repeat here, so secrets must not: a proof that was copied into an input fits no more.
+    // Nonces repeat here, so secrets must not. Otherwise a proof copied into an input would stay valid.
     let salt = StableHasher::new().field(input).finish();
     let flags = flags.map(|flags| if flags & OLD == 0 { flags } else { flags & (OLD | 3) });
     let mut sides = vec![Side::new(0, flags, salt), Side::new(1, flags, salt)];
@@ -79,10 +79,10 @@ fn play(input: &[u8]) -> Vec<Side> {
             }
         };
         let input = match action % 7 {
-            PASS => received(sides[1 - to].under_way.pop_front()),
-            REPEAT => received(sides[1 - to].sent.get(usize::from(number / 2 % 4)).cloned()),
+            FORWARD => received(sides[1 - to].under_way.pop_front()),
+            REPLAY => received(sides[1 - to].sent.get(usize::from(number / 2 % 4)).cloned()),
             REFLECT => received(sides[to].sent.last().cloned()),
-            INVENT => received(None),
+            FORGE => received(None),
             ADMIT => Input::Admission(Ok(())),
             BLOCK => Input::Admission(Err(Refusal::new(RefusalKind::Blocked, "dead"))),
             _ => Input::Start,
@@ -141,10 +141,10 @@ impl Side {
         assert!(self.end.is_none() || out.is_empty(), "nothing follows the end");
         for effect in out.drain_effects() {
             match effect {
-                Effect::Admit(peer) => self.believes(Some(&peer)),
+                Effect::Admit(peer) => self.check_authenticated(Some(&peer)),
                 Effect::Send(frame) => {
                     if self.index == 1 && matches!(frame, MessageType::ConnectProof(_)) {
-                        self.believes(None);
+                        self.check_authenticated(None);
                     }
                     self.sent.push(frame.clone());
                     self.under_way.push_back(frame);
@@ -153,8 +153,8 @@ impl Side {
         }
         for event in out.drain_events() {
             match &event {
-                Event::Established(peer) | Event::MetAnother(peer) => self.believes(Some(peer)),
-                Event::RefusedByPeer(refusal) if refusal.kind == RefusalKind::Blocked => self.believes(None),
+                Event::Established(peer) | Event::MetAnother(peer) => self.check_authenticated(Some(peer)),
+                Event::RefusedByPeer(refusal) if refusal.kind == RefusalKind::Blocked => self.check_authenticated(None),
                 _ => {}
             }
             assert_eq!(self.end.replace(event), None);
@@ -171,8 +171,9 @@ impl Side {
         Channel { binding, certificate: (self.own & CERTIFICATE != 0).then_some(checked) }
     }
 
-    /// Checks that the side may take its peer for a member. With a certificate, the peer's word is enough.
-    fn believes(&self, peer: Option<&Peer>) {
+    /// Checks that the side was right to authenticate its peer. With a certificate, the peer's claimed identity
+    /// suffices.
+    fn check_authenticated(&self, peer: Option<&Peer>) {
         if self.own & !(OLD | INTERCEPTED) == 0 || self.channel().certificate == Some(Ok(())) {
             return;
         }
@@ -181,7 +182,7 @@ impl Side {
             0 => (5, self.is_direct() && own.iter().any(|secret| *secret != 0 && other.contains(secret))),
             _ => (4, either & STRICT == 0 && own[0] != 0 && own[0] == other[0]),
         };
-        assert!(is_proven, "{:#x} believes {:#x}", self.own, self.other);
+        assert!(is_proven, "{:#x} wrongly authenticated {:#x}", self.own, self.other);
         let (member, address) = (MemberId::new((1 - self.index).into()), Some("host:1".into()));
         assert!(peer.is_none_or(|peer| *peer == Peer { member, address, lane: Lane::Data, version }), "{peer:?}");
     }

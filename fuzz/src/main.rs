@@ -1,7 +1,7 @@
 //! Coverage-guided fuzzing of what a peer can send. `.ci/fuzz` builds and runs it.
 //!
-//! All targets are in one program, which is built sooner than four. `FUZZ_TARGET` names one, and its seeds are written
-//! to the folder `FUZZ_SEEDS` first. The arguments are those of libFuzzer.
+//! All targets are in one binary, which builds faster than four. `FUZZ_TARGET` selects one, and its seeds are first
+//! written to the folder `FUZZ_SEEDS`. The arguments are passed to libFuzzer.
 #![no_main]
 
 mod frames;
@@ -11,7 +11,8 @@ mod membership;
 mod request;
 mod script;
 
-/// The decoder's own source: the whole crate would bring tokio and rustls into the build, and hides part of its state.
+/// Includes the decoder's source directly: the crate would add tokio and rustls to the build, and hides some of its
+/// state.
 #[path = "../../transport/src"]
 #[allow(dead_code, reason = "not all of the encoder is used")]
 #[rustfmt::skip]

@@ -1,4 +1,5 @@
-//! No messages break the invariants of a membership, or make it send what its peers would refuse.
+//! Checks that no message sequence breaks the membership invariants, or makes the node send a message that peers
+//! reject.
 //!
 //! Input: a byte for how the node starts, then steps.
 
@@ -18,7 +19,7 @@ use gristmill_messages::{Incarnation, MemberId};
 use crate::script::{read, step, steps};
 
 const MESSAGE: u8 = 0;
-/// With the node's own digest, which a fuzzer hardly finds.
+/// A message with the node's own digest, which a fuzzer is unlikely to guess.
 const AGREEING: u8 = 1;
 const JOIN: u8 = 2;
 const ANSWER: u8 = 3;
@@ -89,7 +90,7 @@ struct Node {
 }
 
 impl Node {
-    /// None if the message is refused, or no timer is left.
+    /// Returns `None` if the message is invalid, or no timer is left.
     fn step(&mut self, action: u8, number: u8, bytes: &[u8]) -> Option<()> {
         let from = id(number % 8);
         match action {
@@ -130,7 +131,7 @@ impl Node {
 
     fn handle(&mut self, input: Input) {
         let mut out = Outbox::new();
-        // It checks its invariants itself: both profiles have debug assertions.
+        // The state machine checks its own invariants: both build profiles enable debug assertions.
         self.membership.handle(self.now, input, &mut out);
         for effect in out.drain_effects() {
             match effect {

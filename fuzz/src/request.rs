@@ -1,4 +1,5 @@
-//! The two plain types that `transport/src/frame.rs` takes from its crate. It does not compile if their fields differ.
+//! Copies of the two types that `transport/src/frame.rs` imports from its crate. The build fails if their fields
+//! differ.
 
 use std::sync::Arc;
 

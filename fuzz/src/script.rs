@@ -1,5 +1,5 @@
-//! An input as steps, each an action, a number and a message. A mark ends a step: with a length in its place, most
-//! mutations would spoil all later steps.
+//! Parses an input into steps, each with an action, a number and a message. A delimiter ends each step: with a length
+//! prefix, most mutations would corrupt all later steps.
 
 use prost::Message;
 

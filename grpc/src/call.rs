@@ -1,4 +1,4 @@
-//! From a gRPC request and its metadata to a call of a grain.
+//! Converts a gRPC request and its metadata into a grain call.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{self, StatusCode};
@@ -24,13 +24,13 @@ pub(crate) struct Method {
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
     pub(crate) is_idempotent: bool,
-    /// None if the request has no map.
+    /// `None` if the request type contains no map.
     pub(crate) maps: Option<Maps>,
     pub(crate) message_limit: usize,
 }
 
 /// A call whose message tonic is reading.
-struct Call<'a> {
+struct PendingRequest<'a> {
     method: &'a Method,
     deadline: Option<Deadline>,
 }
@@ -50,7 +50,7 @@ impl Method {
         };
         let may_run_again = self.is_idempotent || headers.contains_key("once") || headers.contains_key("once-bin");
         let mut grpc = Grpc::new(Encoded).max_decoding_message_size(self.message_limit);
-        let response = grpc.unary(Call { method: self, deadline }, request);
+        let response = grpc.unary(PendingRequest { method: self, deadline }, request);
         let mut response = match deadline {
             Some(deadline) => {
                 timeout_at(deadline.response, response).await.unwrap_or_else(|_| timed_out(may_run_again).into_http())
@@ -62,7 +62,7 @@ impl Method {
     }
 }
 
-impl UnaryService<Bytes> for Call<'_> {
+impl UnaryService<Bytes> for PendingRequest<'_> {
     type Response = Bytes;
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
@@ -70,7 +70,7 @@ impl UnaryService<Bytes> for Call<'_> {
         let (grain, message) = (self.grain(request.metadata()), request.into_inner());
         let has_key = matches!(grain, Ok((_, true)));
         let message = match &self.method.maps {
-            // The grain compares calls with a key by their bytes.
+            // The grain compares calls with an idempotency key byte by byte.
             Some(maps) if has_key => maps.sort(message),
             _ => message,
         };
@@ -83,8 +83,8 @@ impl UnaryService<Bytes> for Call<'_> {
     }
 }
 
-impl Call<'_> {
-    /// The grain with the options of the call, and whether the call has an idempotency key.
+impl PendingRequest<'_> {
+    /// Returns the grain with the call's options applied, and whether the call has an idempotency key.
     fn grain(&self, metadata: &MetadataMap) -> Result<(GrainRef, bool), Status> {
         let Method { cluster, kind, is_idempotent, .. } = self.method;
         let name =
@@ -111,15 +111,15 @@ impl Call<'_> {
     }
 }
 
-/// None if there are several: a request has one parent.
+/// Returns `None` if there are several values, because a request has only one parent.
 fn traceparent(metadata: &MetadataMap) -> Option<&str> {
     let mut values = metadata.get_all("traceparent").into_iter();
     let (Some(value), None) = (values.next(), values.next()) else { return None };
     value.to_str().ok().filter(|it| it.len() <= MAX_TRACEPARENT_BYTES)
 }
 
-/// gRPC takes only ASCII as text, so UTF-8 comes as binary metadata. Two values are refused: a layer that checks who
-/// may call which grain could have looked at the other one.
+/// Reads a text value. gRPC text metadata is ASCII only, so UTF-8 is sent as binary metadata. Multiple values are
+/// rejected, because an authorization layer could have checked a different one.
 fn text(metadata: &MetadataMap, plain: &'static str, binary: &'static str) -> Result<Option<String>, Status> {
     let plains = metadata.get_all(plain).into_iter().map(|value| Some(value.to_str().ok()?.to_owned()));
     let binaries =
@@ -128,7 +128,7 @@ fn text(metadata: &MetadataMap, plain: &'static str, binary: &'static str) -> Re
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(Some(text)), None) if !text.is_empty() => Ok(Some(text)),
-        _ => Err(invalid(&format!("send one value that is not empty: ASCII in `{plain}`, or UTF-8 in `{binary}`"))),
+        _ => Err(invalid(&format!("send exactly one non-empty value: ASCII in `{plain}`, or UTF-8 in `{binary}`"))),
     }
 }
 

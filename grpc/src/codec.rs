@@ -2,10 +2,10 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Leaves messages as they are: the grain decodes them.
+/// A pass-through codec: the grain decodes the messages.
 pub(crate) struct Encoded;
 
-/// A message keeps its buffer alive while it waits in a mailbox, so that begins small.
+/// Buffers start small, because a message keeps its buffer alive while it waits in a mailbox.
 fn buffers() -> BufferSettings {
     BufferSettings::new(512, 32 * 1024)
 }

@@ -8,7 +8,8 @@ use tonic::{Code, Status};
 
 use crate::status::not_run;
 
-/// A call ends a tenth before the client's deadline, but at most this much, so that the client learns how it has ended.
+/// A call times out 10 % before the client's deadline, but at most this much earlier, so that the client receives its
+/// status.
 const MAX_MARGIN: Duration = Duration::from_millis(250);
 
 /// The resolution of Tokio's timers.
@@ -21,13 +22,13 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(30 * 365 * 24);
 pub(crate) struct Deadline {
     /// The deadline of the call to the grain.
     pub(crate) call: Instant,
-    /// When the gateway responds even if that call has not ended. At the client's deadline tonic would respond, with
-    /// `CANCELLED` instead of `DEADLINE_EXCEEDED`.
+    /// The time at which the gateway responds even if that call is still pending. At the client's deadline tonic would
+    /// respond, with `CANCELLED` instead of `DEADLINE_EXCEEDED`.
     pub(crate) response: Instant,
 }
 
 impl Deadline {
-    /// Counts from the arrival of the headers, not of the message. None if the client has set no timeout.
+    /// The timeout starts when the headers arrive, not the message. Returns `None` if the client has set no timeout.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, Status> {
         let Some(header) = headers.get("grpc-timeout") else { return Ok(None) };
         let malformed = || not_run(Code::Internal, "grpc-timeout must be a number and a unit, such as 250m");
@@ -37,7 +38,7 @@ impl Deadline {
     }
 }
 
-/// Also takes more than the 8 digits that the protocol allows, since their meaning is clear.
+/// Also accepts more than the 8 digits that the protocol allows, because their meaning is clear.
 fn parse(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number: u64 = number.parse().ok()?;

@@ -1,4 +1,4 @@
-//! gRPC's health service, answered from the node when it is asked.
+//! The gRPC health service, which reads the node's status on demand.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 
-/// How often the node is looked at for a client that watches.
-const EVERY: Duration = Duration::from_millis(250);
+/// The interval at which `Watch` polls the node's status.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub(crate) struct Health {
     pub(crate) cluster: ClusterContext,
-    /// By the name of the service.
+    /// The grain kind of each service, keyed by service name.
     pub(crate) kinds: HashMap<&'static str, &'static str>,
 }
 
 impl Health {
-    /// The empty name stands for the node. A service also needs a member that hosts its kind.
+    /// The empty name refers to the node. A service is healthy only if a member also hosts its kind.
     fn status(&self, service: &str) -> ServingStatus {
         let is_hosted = match self.kinds.get(service) {
             Some(kind) => self.cluster.topology().members().iter().any(|member| member.kinds.contains(*kind)),
@@ -37,12 +37,12 @@ impl health_server::Health for Health {
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
         match self.status(&request.get_ref().service) {
-            ServingStatus::ServiceUnknown => Err(Status::not_found("no such service is served here")),
+            ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
             status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
         }
     }
 
-    /// Ends with the node, since a server that shuts down waits for its streams.
+    /// The stream ends when the node stops, because a graceful server shutdown waits for open streams.
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let changes =
             unfold((self.clone(), request.into_inner().service, None), |(health, service, told)| async move {
@@ -58,7 +58,7 @@ impl health_server::Health for Health {
                     if has_ended {
                         return None;
                     }
-                    tokio::time::sleep(EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
         Ok(Response::new(Box::pin(changes)))

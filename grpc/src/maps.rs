@@ -1,7 +1,7 @@
 //! Finds the maps of a request in the descriptors of its service, and sorts their entries.
 //!
 //! Many clients, such as those in Go, encode a map in a random order. On the wire it looks like a repeated field, whose
-//! order matters, so only the descriptors can tell the two apart.
+//! order matters, so only the descriptors can distinguish the two.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Maps {
     request: String,
 }
 
-/// By full name with a leading dot, as descriptors refer to types.
+/// Keyed by full name with a leading dot, which is how descriptors refer to types.
 type Types = HashMap<String, MessageType>;
 
 struct MessageType {
@@ -50,7 +50,7 @@ impl Schema {
         Ok(Self { types: Arc::new(types), requests })
     }
 
-    /// None if the request of this method has no map at any depth.
+    /// Returns `None` if the request of this method has no map at any depth.
     pub(crate) fn maps_of_request(&self, service: &str, method: &str) -> Option<Maps> {
         let request = self.requests.get(&(service.to_owned(), method.to_owned()))?;
         let (mut pending, mut seen) = (vec![request], HashSet::new());
@@ -66,7 +66,7 @@ impl Schema {
 }
 
 impl Maps {
-    /// A malformed message stays as it is, for the grain to reject.
+    /// Sorts the map entries. A malformed message is left unchanged, for the grain to reject.
     pub(crate) fn sort(&self, message: Bytes) -> Bytes {
         let mut message = Vec::from(message);
         sort_maps(&mut message, |path, _| self.type_at(path).is_some_and(|field| field.is_map_entry));

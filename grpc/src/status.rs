@@ -1,27 +1,28 @@
-//! From the error of a call to a gRPC status. `docs/guide/grpc.md` has the table.
+//! Maps call errors to gRPC statuses. `docs/guide/grpc.md` has the table.
 
 use axum::http::{HeaderMap, HeaderValue};
 use gristmill::{ErrorCode, GrainError, RequestError, Undelivered};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// Bytes of the text, and as many of the details. Clients refuse trailers of more than 8 KiB, and encoding adds some.
-const BYTES: usize = 1_000;
+/// The maximum bytes of the message, and separately of the details. Clients reject trailers over 8 KiB, and encoding
+/// adds overhead.
+const MAX_TEXT_BYTES: usize = 1_000;
 
-/// Details that are sent, at most.
-const DETAILS: usize = 16;
+/// The maximum number of details that are sent.
+const MAX_DETAILS: usize = 16;
 
 const RAN: &str = "grain-ran";
 const SAFE: &str = "safe-to-repeat";
 
-/// The gateway rejects a request without calling the grain.
+/// Returns the status of a request that the gateway rejects without calling the grain.
 pub(crate) fn not_run(code: Code, why: &str) -> Status {
     status(code, why, "no", true)
 }
 
-/// The call has not ended in time for the client.
+/// Returns the status of a call that did not complete before the client's deadline.
 pub(crate) fn timed_out(may_run_again: bool) -> Status {
-    status(Code::DeadlineExceeded, "no answer before the deadline", "maybe", may_run_again)
+    status(Code::DeadlineExceeded, "no reply before the deadline", "maybe", may_run_again)
 }
 
 /// Adds the trailers to a response with which tonic has rejected a request that it could not read.
@@ -45,7 +46,7 @@ pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
         RequestError::Overloaded | RequestError::TooLarge { .. } => Code::ResourceExhausted,
         RequestError::DeadlineExceeded { .. }
         | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => Code::DeadlineExceeded,
-        // Clients and proxies repeat calls with this code by themselves.
+        // Clients and proxies automatically retry calls that fail with this code.
         _ if is_safe => Code::Unavailable,
         _ => Code::Unknown,
     };
@@ -72,15 +73,15 @@ fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
         },
         _ => Code::Internal,
     };
-    let (mut status, mut room) = (status(code, &error.message, ran, is_safe), BYTES);
-    // Clients may reset a stream whose metadata is not printable ASCII, or has spaces at its ends.
+    let (mut status, mut room) = (status(code, &error.message, ran, is_safe), MAX_TEXT_BYTES);
+    // Clients may reset a stream whose metadata is not printable ASCII, or has leading or trailing spaces.
     let code = shortened(error.code.as_str()).trim_ascii();
     if code.bytes().all(|byte| matches!(byte, b' '..=b'~'))
         && let Ok(code) = code.parse()
     {
         status.metadata_mut().insert("grain-code", code);
     }
-    for detail in error.details.iter().take(DETAILS).map(|(key, value)| format!("{key}={value}")) {
+    for detail in error.details.iter().take(MAX_DETAILS).map(|(key, value)| format!("{key}={value}")) {
         if let Some(left) = room.checked_sub(detail.len()) {
             status.metadata_mut().append_bin("grain-detail-bin", MetadataValue::from_bytes(detail.as_bytes()));
             room = left;
@@ -97,5 +98,5 @@ fn status(code: Code, text: &str, ran: &'static str, is_safe: bool) -> Status {
 }
 
 fn shortened(text: &str) -> &str {
-    text.split_at(text.floor_char_boundary(BYTES)).0
+    text.split_at(text.floor_char_boundary(MAX_TEXT_BYTES)).0
 }

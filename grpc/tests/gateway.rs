@@ -1,4 +1,4 @@
-//! A client of tonic calls a member over TLS. The example `grpc` shows reflection, and a member that is killed.
+//! A tonic client calls a member over TLS. The example `grpc` covers reflection, and a member that is killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "gateway/protocol.rs"]
@@ -81,7 +81,7 @@ struct Line {
 
 #[gristmill::grain]
 trait Till {
-    /// Returns the basket as it has arrived.
+    /// Returns the basket as it was received.
     async fn pay(&mut self, basket: Basket) -> Result<Basket, GrainError>;
 }
 
@@ -141,8 +141,8 @@ async fn send<M: Message + 'static, R: Message + Default + 'static>(
     Ok(client.unary(request, path.parse().unwrap(), tonic_prost::ProstCodec::default()).await?.into_inner())
 }
 
-/// The code, whether the grain ran, and whether it is safe to repeat the call.
-fn told(answer: Result<String, Status>) -> String {
+/// Formats the code, whether the grain ran, and whether a retry is safe.
+fn summary(answer: Result<String, Status>) -> String {
     let status = answer.unwrap_err();
     let [ran, safe] =
         ["grain-ran", "safe-to-repeat"].map(|name| status.metadata().get(name).unwrap().to_str().unwrap());
@@ -182,12 +182,12 @@ async fn equal_maps_are_the_same_keyed_call() {
 }
 
 #[tokio::test]
-async fn wrong_metadata_runs_nothing() {
+async fn invalid_metadata_is_rejected_without_calling_the_grain() {
     let ((_cluster, _, channel), long, a) = (start().await, "a".repeat(2_000), ("grain", "a"));
     let wrong: [&[_]; 6] =
         [&[], &[a, a], &[a, ("grain-bin", "w6Q")], &[("grain-bin", "/w")], &[a, ("once", "")], &[("grain", &long)]];
     for metadata in wrong {
-        assert_eq!(told(call(&channel, "Count", metadata).await), "InvalidArgument no yes", "{metadata:?}");
+        assert_eq!(summary(call(&channel, "Count", metadata).await), "InvalidArgument no yes", "{metadata:?}");
     }
     assert_eq!(call(&channel, "Other", &[a]).await.unwrap_err().code(), Code::Unimplemented);
     assert_eq!(call(&channel, "Count", &[a]).await.unwrap(), "a 1");
@@ -199,12 +199,12 @@ async fn a_status_says_whether_the_grain_ran() {
     let refused = call(&channel, "Refuse", &[("grain", "a")]).await.unwrap_err();
     assert_eq!(refused.metadata().get("grain-code").unwrap(), "SOLD_OUT");
     assert_eq!(refused.metadata().get_bin("grain-detail-bin").unwrap().to_bytes().unwrap(), "left=0");
-    assert_eq!(told(Err(refused)), "FailedPrecondition yes no");
+    assert_eq!(summary(Err(refused)), "FailedPrecondition yes no");
     let (plain, idempotent) =
         tokio::join!(call(&channel, "Hang", &[("grain", "b")]), call(&channel, "Read", &[("grain", "c")]));
-    assert_eq!([told(plain), told(idempotent)], ["DeadlineExceeded maybe no", "DeadlineExceeded maybe yes"]);
+    assert_eq!([summary(plain), summary(idempotent)], ["DeadlineExceeded maybe no", "DeadlineExceeded maybe yes"]);
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
-    assert_eq!(told(call(&channel, "Count", &[("grain", "a")]).await), "Unavailable no yes");
+    assert_eq!(summary(call(&channel, "Count", &[("grain", "a")]).await), "Unavailable no yes");
 }
 
 #[tokio::test]

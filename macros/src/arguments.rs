@@ -1,9 +1,9 @@
-//! What stands in the parentheses of `#[grain(…)]`.
+//! Parses the arguments of `#[grain(…)]`.
 
 use syn::parse::{Parse, ParseStream};
 use syn::{Error, Ident, LitStr, Result, Token};
 
-const KIND_IS_A_STRING: &str = "the name of the kind is a string, as in #[grain(\"account\")]";
+const KIND_IS_A_STRING: &str = "the kind name must be a string literal, as in #[grain(\"account\")]";
 
 #[derive(Default)]
 pub(crate) struct Arguments {
@@ -26,7 +26,10 @@ impl Parse for Arguments {
             } else if key == "client" && arguments.client.is_none() {
                 arguments.client = Some(input.parse()?);
             } else {
-                return Err(Error::new(key.span(), "#[grain] takes `kind = \"name\"` and `client = Name`, each once"));
+                return Err(Error::new(
+                    key.span(),
+                    "#[grain] takes `kind = \"name\"` and `client = Name`, each at most once",
+                ));
             }
             if !input.is_empty() {
                 input.parse::<Token![,]>()?;

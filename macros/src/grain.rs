@@ -1,4 +1,4 @@
-//! Adds to the trait what each grain has, and writes its client.
+//! Adds the methods common to all grains to the trait, and generates its client.
 
 use heck::{ToShoutySnakeCase, ToSnakeCase};
 use proc_macro2::{Span, TokenStream};
@@ -12,28 +12,29 @@ use syn::{
 
 use crate::arguments::Arguments;
 
-/// Methods that the trait or its client has already. `gristmill-build` has the same list.
-const TAKEN: [&str; 8] = ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
+/// Method names reserved for the trait and its client. `gristmill-build` has the same list.
+const RESERVED: [&str; 8] =
+    ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
 
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let item: ItemTrait = syn::parse2(item)
-        .map_err(|error| Error::new(error.span(), "#[grain] stands before a trait, whose methods are the calls"))?;
+    let item: ItemTrait =
+        syn::parse2(item).map_err(|error| Error::new(error.span(), "#[grain] can only be applied to a trait"))?;
     let Arguments { kind, client } = syn::parse2(arguments)?;
     let kind = kind.unwrap_or_else(|| item.ident.to_string().to_snake_case());
     if !item.generics.params.is_empty() {
-        return Err(Error::new_spanned(&item.generics, "a kind of grain has no parameters"));
+        return Err(Error::new_spanned(&item.generics, "a grain trait cannot have generic parameters"));
     }
     let calls = item.items.into_iter().map(Call::parse).collect::<Result<Vec<_>>>()?;
     let (attributes, visibility, name, bounds) = (&item.attrs, &item.vis, &item.ident, item.supertraits.iter());
-    // A future that holds `&self` is `Send` only then.
+    // A future that holds `&self` is `Send` only if the grain is `Sync`.
     let sync = calls.iter().any(|call| call.is_shared).then(|| quote!(+ ::core::marker::Sync));
     let (declarations, arms) = (calls.iter().map(Call::declaration), calls.iter().map(|call| call.arm(name)));
     let names = calls.iter().filter(|call| call.can_be_timed()).map(Call::name);
     let client = client.unwrap_or_else(|| format_ident!("{}Client", name));
-    // Every path is absolute, since a message beside the trait may have any name of the prelude.
+    // Every path is absolute, because the user's message types may shadow any name of the prelude.
     let (send, future) = (quote!(::core::marker::Send), quote!(::core::future::Future));
-    let client_doc = format!("Calls a grain of the kind `{kind}`, see [`{name}`]. A cheap clone.");
-    let kind_doc = format!("The kind `{kind}`, whose activations are made by `factory`.");
+    let client_doc = format!("A client for a grain of the kind `{kind}`; see [`{name}`]. Cloning is cheap.");
+    let kind_doc = format!("Returns the kind `{kind}`, whose activations are created by `factory`.");
     let requests = calls.iter().map(|call| call.request(visibility));
     // A call named `once` takes precedence.
     let once = calls.iter().all(|call| call.signature.ident != "once").then(|| once(&client, visibility));
@@ -44,7 +45,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
 
             #(#names)*
 
-            /// As [`Grain::on_activate`](::gristmill::Grain::on_activate).
+            /// See [`Grain::on_activate`](::gristmill::Grain::on_activate).
             fn on_activate(
                 &mut self,
                 context: &::gristmill::GrainContext,
@@ -53,7 +54,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 async { ::core::result::Result::Ok(()) }
             }
 
-            /// As [`Grain::on_deactivate`](::gristmill::Grain::on_deactivate).
+            /// See [`Grain::on_deactivate`](::gristmill::Grain::on_deactivate).
             fn on_deactivate(
                 &mut self,
                 reason: ::gristmill::DeactivationReason,
@@ -63,7 +64,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 async {}
             }
 
-            /// Handles a message that is none of these calls, such as one of a topic. By default it is refused.
+            /// Handles a message that matches no method, such as one from a topic. The default rejects it.
             fn receive(
                 &mut self,
                 call: ::gristmill::Call<'_>,
@@ -117,7 +118,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
 
         #[allow(dead_code, missing_docs)]
         impl #client {
-            /// The grain with this name, active or not.
+            /// Creates a client for the grain with this name, whether or not it is active.
             #visibility fn new(
                 context: &::gristmill::ClusterContext,
                 name: impl ::core::convert::Into<::std::string::String>,
@@ -125,17 +126,17 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
                 Self(context.grain((#kind, name)))
             }
 
-            /// The same grain, with a limit for each call, retries included.
+            /// Returns a client with this timeout for each call, including retries.
             #visibility fn deadline(&self, timeout: ::core::time::Duration) -> Self {
                 Self(self.0.clone().deadline(timeout))
             }
 
-            /// The same grain, whose calls may run twice: each is retried until its deadline.
+            /// Returns a client whose calls may run twice: each is retried until its deadline.
             #visibility fn idempotent(&self) -> Self {
                 Self(self.0.clone().idempotent())
             }
 
-            /// For calls without types, and to deactivate the grain.
+            /// Returns the grain reference, for untyped calls and for deactivating the grain.
             #visibility fn grain(&self) -> &::gristmill::GrainRef {
                 &self.0
             }
@@ -159,10 +160,10 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
     })
 }
 
-/// Gives the client `once` without defining an inherent method, which would conflict with one of the program.
+/// Provides `once` on the client without an inherent method, which would conflict with one that the user defines.
 fn once(client: &Ident, visibility: &syn::Visibility) -> TokenStream {
     quote! {
-        /// Provides `once(key)`: the same grain, whose calls run once for this idempotency key within a day.
+        /// Provides `once(key)`, which returns a client whose calls are deduplicated by this idempotency key for a day.
         impl ::core::ops::Deref for #client {
             type Target = dyn ::gristmill::generated::Keyed<Self>;
 
@@ -187,10 +188,10 @@ fn once(client: &Ident, visibility: &syn::Visibility) -> TokenStream {
 struct Call {
     attributes: Vec<Attribute>,
     signature: Signature,
-    /// It takes `&self`.
+    /// Whether the method takes `&self`.
     is_shared: bool,
     message: Option<(Ident, Type)>,
-    /// What it returns when it succeeds. None: it is one-way.
+    /// The success type, or `None` for a one-way method.
     reply: Option<Type>,
     idempotent: bool,
 }
@@ -198,7 +199,7 @@ struct Call {
 impl Call {
     fn parse(item: TraitItem) -> Result<Self> {
         let TraitItem::Fn(method) = item else {
-            return Err(Error::new_spanned(item, "the trait of a grain has calls only, which are async methods"));
+            return Err(Error::new_spanned(item, "a grain trait can only contain async methods"));
         };
         let signature = method.sig;
         let (options, attributes): (Vec<_>, _) =
@@ -211,24 +212,27 @@ impl Call {
                 let is_known = meta.path.is_ident("idempotent") || meta.path.is_ident("one_way");
                 match (is_known, idempotent && one_way) {
                     (true, false) => Ok(()),
-                    (false, _) => Err(meta.error("a call can be `idempotent` or `one_way`")),
-                    (true, true) => Err(meta.error("a call can be `idempotent` or `one_way`, not both")),
+                    (false, _) => Err(meta.error("expected `idempotent` or `one_way`")),
+                    (true, true) => Err(meta.error("a method cannot be both `idempotent` and `one_way`")),
                 }
             })?;
         }
         let name = signature.ident.to_string();
-        if TAKEN.contains(&name.as_str()) {
-            return Err(Error::new_spanned(&signature.ident, format!("every grain has a `{name}`: use another name")));
+        if RESERVED.contains(&name.as_str()) {
+            return Err(Error::new_spanned(
+                &signature.ident,
+                format!("`{name}` is reserved by #[grain]: rename the method"),
+            ));
         }
         if signature.asyncness.is_none() {
-            return Err(Error::new_spanned(signature.fn_token, "a call is an `async fn`"));
+            return Err(Error::new_spanned(signature.fn_token, "a grain method must be an `async fn`"));
         }
         if let Some(body) = method.default {
-            return Err(Error::new_spanned(body, "a call has its body in the implementation of the trait"));
+            return Err(Error::new_spanned(body, "a grain method cannot have a default body: move it to the `impl`"));
         }
         let Some(ReceiverKind::Reference(_, _, mutability)) = signature.receiver().map(|receiver| &receiver.kind)
         else {
-            return Err(Error::new_spanned(&signature.ident, "a call takes `&mut self` or `&self`"));
+            return Err(Error::new_spanned(&signature.ident, "a grain method must take `&mut self` or `&self`"));
         };
         let is_shared = mutability.is_none();
         let mut message = None;
@@ -236,32 +240,43 @@ impl Call {
             match input {
                 FnArg::Typed(input) if !is_context(&input.ty) && !is_turn(&input.ty) => match &*input.pat {
                     _ if message.is_some() => {
-                        return Err(Error::new_spanned(input, "a call takes one message: put these into one"));
+                        return Err(Error::new_spanned(
+                            input,
+                            "a grain method takes at most one message: combine the parameters in a struct",
+                        ));
                     }
                     Pat::Ident(name) => message = Some((name.ident.clone(), (*input.ty).clone())),
-                    other => return Err(Error::new_spanned(other, "the message needs a name")),
+                    other => {
+                        return Err(Error::new_spanned(
+                            other,
+                            "the message parameter must be an identifier, not a pattern",
+                        ));
+                    }
                 },
                 _ => {}
             }
         }
         let reply = match &signature.output {
             ReturnType::Type(_, output) if one_way => {
-                return Err(Error::new_spanned(output, "a one-way call returns nothing: its callers do not wait"));
+                return Err(Error::new_spanned(
+                    output,
+                    "a one-way method cannot have a return type: its callers do not wait",
+                ));
             }
             ReturnType::Type(_, output) => match success(output) {
                 Some(reply) => Some(reply.clone()),
-                None => return Err(Error::new_spanned(output, "a call returns `Result<T, GrainError>`")),
+                None => return Err(Error::new_spanned(output, "a grain method must return `Result<T, GrainError>`")),
             },
             ReturnType::Default if one_way => None,
             ReturnType::Default => {
-                let problem = "a call returns `Result<T, GrainError>`, unless it is `#[call(one_way)]`";
+                let problem = "a grain method must return `Result<T, GrainError>`, unless it is `#[call(one_way)]`";
                 return Err(Error::new_spanned(&signature.ident, problem));
             }
         };
         Ok(Self { attributes, signature, is_shared, message, reply, idempotent })
     }
 
-    /// The method of the trait. Unlike that of an `async fn`, its future is `Send`.
+    /// Generates the trait method. Unlike that of an `async fn`, its future is `Send`.
     fn declaration(&self) -> TokenStream {
         let (attributes, mut signature) = (&self.attributes, self.signature.clone());
         let output = match &signature.output {
@@ -269,14 +284,14 @@ impl Call {
             ReturnType::Type(_, output) => (**output).clone(),
         };
         signature.asyncness = None;
-        // An implementation with another type is then compared with this type, not with the attribute.
+        // With this span, a type mismatch in an implementation points at the return type, not at the attribute.
         signature.output = parse_quote_spanned! {self.output_span()=>
             -> impl ::core::future::Future<Output = #output> + ::core::marker::Send
         };
         quote!(#(#attributes)* #signature;)
     }
 
-    /// Where a wrong return type is reported.
+    /// Returns the span at which a wrong return type is reported.
     fn output_span(&self) -> Span {
         match &self.signature.output {
             ReturnType::Default => self.signature.ident.span(),
@@ -284,16 +299,16 @@ impl Call {
         }
     }
 
-    /// Whether a timer or a reminder can make the call.
+    /// Returns whether a timer or a reminder can call the method.
     fn can_be_timed(&self) -> bool {
         self.message.as_ref().is_none_or(|(_, message)| is_named(message, "Reminder"))
     }
 
-    /// A constant with the name of the method.
+    /// Generates a constant with the name of the method.
     fn name(&self) -> TokenStream {
         let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
         let constant = format_ident!("{}", name.to_shouty_snake_case());
-        let docs = format!("Names [`{method}`](Self::{}) for a timer or a reminder.", method.unraw());
+        let docs = format!("The name of [`{method}`](Self::{}), for timers and reminders.", method.unraw());
         quote! {
             #[doc = #docs]
             #[allow(dead_code)]
@@ -301,7 +316,7 @@ impl Call {
         }
     }
 
-    /// Handles the call on the grain's side.
+    /// Generates the match arm that dispatches the call in the grain.
     fn arm(&self, of: &Ident) -> TokenStream {
         let (method, name) = (&self.signature.ident, self.signature.ident.to_string());
         let arguments = self.signature.inputs.iter().skip(1).map(|input| match input {
@@ -313,7 +328,7 @@ impl Call {
             _ => quote!(context),
         });
         let grain = if self.is_shared { quote!(&self.0) } else { quote!(&mut self.0) };
-        // By its path, since `self.0.into()` would be the method of the prelude.
+        // Use the qualified path, because `self.0.into()` would resolve to the method of the prelude.
         let handled = quote_spanned!(self.output_span()=> <__Grain as #of>::#method(#grain #(, #arguments)*).await);
         match &self.reply {
             Some(reply) => {
@@ -324,13 +339,13 @@ impl Call {
         }
     }
 
-    /// The method of the client.
+    /// Generates the client method.
     fn request(&self, visibility: &syn::Visibility) -> TokenStream {
         let (method, name, idempotent) = (&self.signature.ident, self.signature.ident.to_string(), self.idempotent);
         let docs = self.attributes.iter().filter(|attribute| attribute.path().is_ident("doc"));
         let parameter = self.message.iter().map(|(name, message)| quote!(, #name: #message));
         let message = self.message.as_ref().map_or_else(|| quote!(()), |(name, _)| quote!(#name));
-        // The types are spelled out, so that the compiler points at the one that is no message.
+        // The types are explicit, so that the compiler points at the one that is not a message.
         let sent = self.message.as_ref().map_or_else(|| quote!(()), |(_, message)| quote!(#message));
         let (reply, function, arguments) = match &self.reply {
             Some(reply) => {
@@ -369,7 +384,7 @@ fn bare(of: &Type) -> &Type {
     }
 }
 
-/// Whether a type has this name, in whichever module.
+/// Returns whether the last segment of a type's path is `name`.
 fn is_named(of: &Type, name: &str) -> bool {
     matches!(bare(of), Type::Path(of) if of.path.segments.last().is_some_and(|segment| segment.ident == name))
 }

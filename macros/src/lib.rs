@@ -5,34 +5,34 @@ mod grain;
 
 use proc_macro::TokenStream;
 
-/// Makes a trait the contract of a kind of grain: what its callers can ask, and what its grains implement.
+/// Defines the interface of a grain kind from a trait, and generates a typed client for it.
 ///
 #[doc = include_str!("example.md")]
 ///
-/// # The calls
-/// Each method is an `async fn` that takes at most one prost message, besides a `&GrainContext` if it wants one, and
-/// returns `Result<T, GrainError>` with another message. Numbers, `bool`, `String`, `Vec<u8>`, `Bytes` and `()` are
-/// messages too. Several values go into a struct that derives `prost::Message`.
+/// # Methods
+/// Each method is an `async fn` that takes at most one prost message and optionally a `&GrainContext`, or a `&Turn` to
+/// run as a transaction. It returns `Result<T, GrainError>`, where `T` is also a message. Numbers, `bool`, `String`,
+/// `Vec<u8>`, `Bytes` and `()` are messages too. To pass several values, use a struct that derives `prost::Message`.
 ///
-/// A call is sent under the name of its method, and a member that does not know it answers `UNIMPLEMENTED`. While
-/// members of two versions run, messages may get new fields, but a method must keep its types: add another one instead.
+/// Calls are dispatched by method name, and a member that does not know the name returns `UNIMPLEMENTED`. During a
+/// rolling upgrade, messages may gain fields, but a method must keep its types: add a new method instead.
 ///
-/// The context names the grain and calls others: `AccountClient::new(context.cluster(), "bob")`. Such a call has the
-/// time that is left for the one that the grain handles. To clean up after a timeout, give it a `deadline` of its own.
+/// The context identifies the grain and calls other grains: `AccountClient::new(context.cluster(), "bob")`. A nested
+/// call inherits the deadline of the call being handled. To clean up after a timeout, give it its own `deadline`.
 ///
-/// | before a method | what it does |
+/// | method attribute | effect |
 /// | --- | --- |
-/// | `#[call(idempotent)]` | it may run twice: it is retried until its deadline, also when its outcome is unknown |
-/// | `#[call(one_way)]` | its callers do not wait for it. It returns nothing |
+/// | `#[call(idempotent)]` | the call may run twice: it is retried until its deadline, even after an unknown outcome |
+/// | `#[call(one_way)]` | callers do not wait for a reply, and the method returns nothing |
 ///
-/// # What is added
-/// - To the trait: `on_activate`, `on_deactivate` and `receive` as in `gristmill::Grain`, each with a default, and
-///   `kind`, which makes the kind for the configuration. Its name is that of the trait in snake case, or the one in
-///   `#[gristmill::grain(kind = "name")]`, for short `#[gristmill::grain("name")]`.
-/// - Also to the trait: for each method that takes no message, or a `Reminder`, a constant with its name, such as
-///   `BALANCE`. Timers and reminders call the method by it: `context.timer(Self::BALANCE, period)`.
-/// - `AccountClient`, which calls the grains. `deadline` and `idempotent` return one with that option.
-///   `#[gristmill::grain(client = Teller)]` gives it another name.
+/// # Generated items
+/// - On the trait: `on_activate`, `on_deactivate` and `receive` as in `gristmill::Grain`, each with a default, and
+///   `kind`, which creates the kind to register in the configuration. The kind's name is the trait's name in snake
+///   case, unless you set it with `#[gristmill::grain(kind = "name")]` or `#[gristmill::grain("name")]`.
+/// - On the trait: a constant such as `BALANCE` with the name of each method that takes no message, or a `Reminder`.
+///   Timers and reminders refer to the method by this constant: `context.timer(Self::BALANCE, period)`.
+/// - `AccountClient`, the typed client. `deadline` and `idempotent` return a client with that option set.
+///   `#[gristmill::grain(client = Teller)]` renames it.
 /// - `client.once(key)`, which returns a client whose calls have this idempotency key. The client provides it through
 ///   `Deref`, so a method of your own named `once` takes precedence; `(*client).once(key)` still reaches this one.
 ///

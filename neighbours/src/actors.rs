@@ -9,7 +9,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::Outcome;
 
-/// Its message is a `HostedCall`.
+/// An actor whose message type is `HostedCall`.
 struct Echo;
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
@@ -30,7 +30,7 @@ impl Actor for Echo {
     }
 }
 
-/// Its message contains a `HostedCall`.
+/// An actor whose message type wraps a `HostedCall`.
 struct Counter;
 
 enum Count {

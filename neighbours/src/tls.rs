@@ -1,4 +1,4 @@
-//! TLS of Gristmill, and TLS of the service with the provider that its features select.
+//! Gristmill's TLS, alongside the service's own TLS with the provider that its features select.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Joins the spans of grain calls into traces of OpenTelemetry 0.33, across processes.
+//! Distributed tracing of grain calls with OpenTelemetry 0.33.
 //!
 //! Set up `tracing-opentelemetry` 0.34 as for any service, and give [`OpenTelemetry`] to each member and client:
 //!
@@ -14,7 +14,7 @@
 //! # Ok::<_, gristmill::ConfigError>(())
 //! ```
 //!
-//! With another version of these crates there are no traces: implement [`Propagator`] for yours, as it is done here.
+//! Other versions of these crates produce no traces. For those, implement [`Propagator`] as this crate does.
 
 use std::collections::HashMap;
 
@@ -63,7 +63,7 @@ impl Propagator for OpenTelemetry {
     }
 }
 
-/// None for an invalid `traceparent`. The SDK alone would accept some, such as those with short ids.
+/// Returns `None` for an invalid `traceparent`. The SDK alone would accept some, such as those with short ids.
 fn extract(traceparent: &str, tracestate: &str) -> Option<Context> {
     let headers = [(TRACEPARENT, traceparent), (TRACESTATE, tracestate)];
     let headers: HashMap<String, String> = headers.map(|(name, value)| (name.into(), value.into())).into();

@@ -1,4 +1,4 @@
-//! This process has the kind `front`, another one the kind `back`. Each exports its spans into its own memory.
+//! This process hosts the kind `front`, and a second one the kind `back`. Each has an in-memory span exporter.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 #[path = "two_processes/propagation.rs"]
@@ -92,7 +92,7 @@ impl Back for Store {
     }
 }
 
-/// A line for each: its id, that of its parent, and what it is.
+/// Returns one line per span: its id, its parent's id, and a description.
 fn spans(process: &str) -> String {
     let line = |SpanData { span_context: own, parent_span_id: parent, name, span_kind, status, .. }| {
         let (trace, own) = (own.trace_id(), own.span_id());
@@ -101,7 +101,7 @@ fn spans(process: &str) -> String {
     EXPORTED.get_finished_spans().unwrap().into_iter().map(line).collect()
 }
 
-/// The way from its root to each span.
+/// Returns the path from the root to each span.
 fn paths(lines: &str) -> Vec<String> {
     let spans: Vec<Vec<_>> = lines.lines().map(|line| line.split('|').collect()).collect();
     let path = |span| {
@@ -154,7 +154,7 @@ async fn each_turn_is_a_child_of_its_call() {
         "back/ring Client here > back/ring Server there".into(),
     ];
     loop {
-        // Either member may take the reminder.
+        // Either member may fire the reminder.
         let there = back.spans().await.unwrap().replace("ring Client there", "ring Client here");
         let found = paths(&(spans("here") + &there));
         let Some(missing) = expected.iter().find(|path| !found.contains(path)) else { break };

@@ -10,23 +10,23 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::handshakes::{Handshakes, Place};
+use self::handshakes::{HandshakeSlot, Handshakes};
 use crate::config::Local;
-use crate::dial::{nonce, shake_hands};
+use crate::dial::{nonce, run_handshake};
 use crate::network::{Listener, Stream};
 use crate::sync::lock;
 use crate::{ConnectError, Connection, Handler};
 
-/// The pause after a failed accept, as when the process has too many files open.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The backoff after a failed accept, for example when the process is out of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
-/// Refusals that are logged in a second: strangers must not flood the log.
-const LOGGED: u32 = 10;
+/// The rate limit for logging refusals, so that unauthenticated peers cannot flood the log.
+const MAX_LOGGED_PER_SECOND: u32 = 10;
 
 /// Accepts connections until it is shut down or dropped.
 ///
-/// Each handshake runs in a task of its own, with a deadline and 4 KiB for a frame, and their number is bounded: a bad
-/// peer only loses its own connection.
+/// Each handshake runs in its own task, with a timeout and a frame limit of 4 KiB. The number of concurrent handshakes
+/// is bounded, so a misbehaving peer only loses its own connection.
 pub struct Acceptor {
     address: Address,
     stop: watch::Sender<Option<String>>,
@@ -34,7 +34,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Begins to accept. Each admitted peer gets a connection with `handler`.
+    /// Starts accepting connections. Each admitted peer gets a connection that uses `handler`.
     #[must_use]
     pub fn start(listener: Box<dyn Listener>, local: Local, handler: Arc<dyn Handler>) -> Self {
         let address = listener.local_address();
@@ -44,14 +44,14 @@ impl Acceptor {
         Self { address, stop, task: tokio::spawn(accept(listener, node)) }
     }
 
-    /// The address with the port that was chosen.
+    /// Returns the listening address, including the assigned port.
     #[must_use]
     pub const fn address(&self) -> &Address {
         &self.address
     }
 
-    /// Frees the address, gives handshakes up, closes all accepted connections, and waits until they have ended, which
-    /// takes the linger time at most. Dropping the future does the same without waiting.
+    /// Closes the listener, aborts pending handshakes, closes all accepted connections and waits for them, for at most
+    /// the linger time. Dropping the future does the same without waiting.
     pub async fn shutdown(mut self, reason: &str) {
         self.stop.send_replace(Some(reason.into()));
         let _ = (&mut self.task).await;
@@ -64,7 +64,7 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// What each accepted connection needs.
+/// The state shared by all accepted connections.
 #[derive(Clone)]
 struct Node {
     local: Local,
@@ -72,7 +72,7 @@ struct Node {
     /// A permit for each connection that may still be accepted.
     connections: Arc<Semaphore>,
     stopped: watch::Receiver<Option<String>>,
-    /// When the current second began, and the refusals since.
+    /// The start of the current one-second interval, and the number of refusals in it.
     logged: Arc<Mutex<(Instant, u32)>>,
 }
 
@@ -83,12 +83,12 @@ impl Node {
             (*since, *count) = (Instant::now(), 0);
         }
         *count += 1;
-        if *count <= LOGGED {
+        if *count <= MAX_LOGGED_PER_SECOND {
             tracing::warn!(from, reason, "a connection was refused");
         }
     }
 
-    /// Waits for the end of the acceptor, and returns the reason.
+    /// Waits until the acceptor stops, and returns the reason.
     async fn stopped(&mut self) -> String {
         match self.stopped.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
@@ -107,7 +107,7 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
                 Ok(stream) => Some((stream, handshakes.enter().await)),
                 Err(error) => {
                     tracing::warn!(address = %listener.local_address(), %error, "cannot accept connections");
-                    sleep(PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                     None
                 }
             }
@@ -115,8 +115,8 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
         tokio::select! {
             biased;
             _ = node.stopped() => break,
-            accepted = next => if let Some((stream, place)) = accepted {
-                peers.spawn(receive(stream, node.clone(), place));
+            accepted = next => if let Some((stream, slot)) = accepted {
+                peers.spawn(receive(stream, node.clone(), slot));
             },
         }
     }
@@ -124,43 +124,43 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
     while peers.join_next().await.is_some() {}
 }
 
-/// One peer, from its handshake to its end.
-async fn receive(stream: Stream, mut node: Node, handshake: Arc<Place>) {
+/// Serves one peer, from the handshake until the connection closes.
+async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) {
     let remote = stream.remote.clone();
-    let mut place = None;
+    let mut slot = None;
     let machine = Opening::acceptor(node.local.peer().clone(), node.local.policy(), nonce());
     let admit = |peer: &_| {
         node.handler.admit(peer)?;
         let full = |_| Refusal::new(RefusalKind::Overloaded, "too many connections");
-        place = Some(Arc::clone(&node.connections).try_acquire_owned().map_err(full)?);
+        slot = Some(Arc::clone(&node.connections).try_acquire_owned().map_err(full)?);
         Ok(())
     };
-    let mut has_spoken = false;
+    let mut has_sent_frame = false;
     let advanced = || {
-        has_spoken = true;
+        has_sent_frame = true;
         handshake.advance();
     };
-    let opening = shake_hands(stream, &remote, &node.local, machine, admit, advanced);
+    let opening = run_handshake(stream, &remote, &node.local, machine, admit, advanced);
     let mut stopping = node.clone();
     let opened = tokio::select! {
         _ = stopping.stopped() => return,
-        () = handshake.pushed_out() => Err("the handshake stood still while others waited"),
+        () = handshake.evicted() => Err("the handshake stalled while other connections were waiting"),
         opened = timeout(node.local.config().handshake_timeout, opening) => {
-            opened.map_err(|_| "the handshake took too long")
+            opened.map_err(|_| "the handshake timed out")
         }
     };
     drop(handshake);
     let opened = opened.map_err(|reason| (reason.into(), true));
-    let (peer, stream, decoder) = match opened.and_then(|opened| opened.map_err(|error| explained(&error, has_spoken)))
-    {
-        Ok(opened) => opened,
-        Err((reason, is_unusual)) => {
-            if is_unusual {
-                node.log_refusal(&remote, &reason);
+    let (peer, stream, decoder) =
+        match opened.and_then(|opened| opened.map_err(|error| describe(&error, has_sent_frame))) {
+            Ok(opened) => opened,
+            Err((reason, is_unusual)) => {
+                if is_unusual {
+                    node.log_refusal(&remote, &reason);
+                }
+                return node.handler.refused(&remote, &reason);
             }
-            return node.handler.refused(&remote, &reason);
-        }
-    };
+        };
     let connection = Connection::start(peer, &node.local, stream, decoder, Arc::clone(&node.handler));
     tokio::select! {
         reason = node.stopped() => {
@@ -169,14 +169,14 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<Place>) {
         }
         _ = connection.closed() => {}
     }
-    drop(place);
+    drop(slot);
 }
 
-/// The reason in words, and whether it is worth a warning. A probe of the port is not, nor a peer that looks for the
-/// member that was here before.
-fn explained(error: &ConnectError, has_spoken: bool) -> (String, bool) {
+/// Returns a description of the error, and whether to log a warning. Port probes, and peers that expect the previous
+/// member at this address, cause no warning.
+fn describe(error: &ConnectError, has_sent_frame: bool) -> (String, bool) {
     match error {
-        ConnectError::Lost { source, .. } => (format!("{error}: {source}"), has_spoken),
+        ConnectError::Lost { source, .. } => (format!("{error}: {source}"), has_sent_frame),
         ConnectError::Refused { refusal, .. } | ConnectError::RefusedByPeer { refusal, .. } => {
             (error.to_string(), refusal.kind != RefusalKind::WrongMember)
         }

@@ -4,42 +4,42 @@ use std::time::Duration;
 use gristmill_core::session::{LocalPeer, Policy, Secret};
 
 use crate::frame::PREFIX;
-use crate::tls::{Certificates, Renewed, Tls};
+use crate::tls::{CertificateReloader, Certificates, Tls};
 
-/// Limits and timers of all connections of a node.
+/// Limits and timeouts for all connections of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransportConfig {
-    /// Bytes of a frame, at most; the same on all members. Larger ones fail at the sender. Default 16 MiB (gRPC allows
-    /// 4 MiB; more would delay other frames of the lane).
+    /// The maximum frame size in bytes. Must be the same on all members. Larger frames fail at the sender. Default 16
+    /// MiB (gRPC allows 4 MiB; more would delay other frames on the lane).
     pub frame_limit: usize,
-    /// Requests in the send queue of a connection, at most. Default 8,192 (measured: more only adds latency).
+    /// The maximum number of requests in a connection's send queue. Default 8,192 (measured: more only adds latency).
     pub queue_frames: usize,
-    /// Bytes of requests in the send queue of a connection, at most; the last one may exceed it. With more bytes of
-    /// answers in it, further requests of the peer are refused. Default 16 MiB.
+    /// The maximum bytes of requests in a connection's send queue; the last request may exceed it. While the queue
+    /// holds more than this in replies, further requests from the peer are refused. Default 16 MiB.
     pub queue_bytes: usize,
-    /// Calls of one side of a connection without an answer, at most; the same on all members. Default 16,384
-    /// (throughput is flat from 1,000 on; the rest is for slow grains, and for calls that wait for calls back).
+    /// The maximum number of calls in flight per connection and direction. Must be the same on all members. Default
+    /// 16,384 (throughput is flat above 1,000; the rest is headroom for slow grains and nested calls).
     pub window: usize,
-    /// The connection is closed when the peer takes no byte for so long while something is to be sent. Default 10 s
-    /// (guess: longer than a stall that membership forgives). Over TCP on Linux the system gives up after 5 s.
+    /// The connection is closed if the peer reads nothing for this long while data is waiting. Default 10 s (an
+    /// estimate: longer than any stall that membership tolerates). With TCP on Linux, the kernel times out after 5 s.
     pub stall_timeout: Duration,
-    /// For connecting and the handshake together. Default 5 s.
+    /// The timeout for connecting, including the handshake. Default 5 s.
     pub handshake_timeout: Duration,
-    /// Accepted sockets without a finished handshake, at most. Further ones wait until one ends or stalls.
-    /// Default 512 (a process may often open no more than 1,024 files).
+    /// The maximum number of concurrent inbound handshakes. Further connections wait until one completes or stalls.
+    /// Default 512 (the limit on open files is often 1,024).
     pub max_handshakes: usize,
-    /// Accepted connections, at most; more are refused as overloaded. Default 16,384 (two lanes of 1,000 members, and
-    /// 14,000 clients).
+    /// The maximum number of accepted connections; more are refused as overloaded. Default 16,384 (two lanes for each
+    /// of 1,000 members, and 14,000 clients).
     pub max_connections: usize,
-    /// How long a closing connection tries to send what is queued. Default 1 s (guess).
+    /// How long a closing connection tries to flush its queue. Default 1 s (an estimate).
     pub linger: Duration,
-    /// How late an expired deadline may be noticed. Default 10 ms (costs one wake-up per interval and connection with
-    /// open calls).
+    /// The interval between checks for expired deadlines. Default 10 ms. Each check costs one wake-up per connection
+    /// with pending calls.
     pub sweep_interval: Duration,
 }
 
 impl TransportConfig {
-    /// For members in one data centre: the defaults.
+    /// Returns the defaults, which suit members in one data centre.
     #[must_use]
     pub const fn lan() -> Self {
         Self {
@@ -56,7 +56,7 @@ impl TransportConfig {
         }
     }
 
-    /// For tests: short timeouts.
+    /// Returns a configuration with short timeouts, for tests.
     #[must_use]
     pub const fn test() -> Self {
         Self {
@@ -71,7 +71,7 @@ impl TransportConfig {
     /// Checks that each field is in its range.
     ///
     /// # Errors
-    /// The first field that is not.
+    /// Names the first field that is out of range.
     pub fn validate(&self) -> Result<(), InvalidConfig> {
         let sizes = [
             ("frame_limit", self.frame_limit, 4096, MAX_SIZE - PREFIX),
@@ -81,9 +81,9 @@ impl TransportConfig {
             ("max_handshakes", self.max_handshakes, 1, MAX_SIZE),
             ("max_connections", self.max_connections, 1, MAX_SIZE),
         ];
-        for (field, value, least, most) in sizes {
-            if !(least..=most).contains(&value) {
-                return Err(InvalidConfig(format!("{field} is {value}, not {least} to {most}")));
+        for (field, value, min, max) in sizes {
+            if !(min..=max).contains(&value) {
+                return Err(InvalidConfig(format!("{field} is {value}, not {min} to {max}")));
             }
         }
         let timers = [
@@ -98,32 +98,32 @@ impl TransportConfig {
     }
 }
 
-/// 512 MiB: what a tokio semaphore counts on every platform.
+/// 512 MiB, the capacity of a Tokio semaphore on 32-bit platforms.
 const MAX_SIZE: usize = 512 * 1024 * 1024;
 
-/// The field of a [`TransportConfig`] that is out of its range, or the file of [`Certificates`] that is wrong.
+/// A [`TransportConfig`] field is out of range, or a file of [`Certificates`] is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(String);
 
-/// What a node accepts and demands beside its secret.
+/// Authentication and encryption settings in addition to the cluster secret.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Security {
     /// See [`Policy::former_secret`].
     pub former_secret: Secret,
-    /// By which peers are accepted, too.
+    /// Certificates for mutual TLS (mTLS), as a further way to authenticate peers.
     pub certificates: Option<Certificates>,
     /// See [`Policy::requires_encryption`].
     pub requires_encryption: bool,
 }
 
-/// What a node's connections know of it. A clone shares it.
+/// The local node's identity and settings, as its connections use them. Clones share the same data.
 #[derive(Debug, Clone)]
-pub struct Local(Arc<Shared>);
+pub struct Local(Arc<LocalInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct LocalInner {
     peer: LocalPeer,
     config: TransportConfig,
     policy: Policy,
@@ -131,7 +131,7 @@ struct Shared {
 }
 
 impl Local {
-    /// Combines the node's side of each handshake with its limits.
+    /// Combines the node's handshake identity with its limits.
     ///
     /// # Errors
     /// See [`TransportConfig::validate`].
@@ -139,10 +139,10 @@ impl Local {
         Self::with_security(peer, config, Security::default())
     }
 
-    /// As [`new`](Self::new), with more than a secret.
+    /// Like [`new`](Self::new), with additional security settings.
     ///
     /// # Errors
-    /// Also if the certificates cannot be read, or peers with the same ones would refuse them.
+    /// Also fails if the certificates cannot be read, or if peers with the same files would refuse them.
     pub fn with_security(peer: LocalPeer, config: TransportConfig, security: Security) -> Result<Self, InvalidConfig> {
         config.validate()?;
         let mut policy = Policy::default();
@@ -150,14 +150,16 @@ impl Local {
         policy.has_certificate = security.certificates.is_some();
         policy.requires_encryption = security.requires_encryption;
         let tls = match security.certificates {
-            Some(files) => Tls::Certified(Renewed::new(&files, peer.address.is_some()).map_err(InvalidConfig)?),
+            Some(files) => {
+                Tls::Certified(CertificateReloader::new(&files, peer.address.is_some()).map_err(InvalidConfig)?)
+            }
             None => Tls::Anonymous(OnceLock::new()),
         };
-        Ok(Self(Arc::new(Shared { peer, config, policy, tls })))
+        Ok(Self(Arc::new(LocalInner { peer, config, policy, tls })))
     }
 
-    /// What is wrong with this node's certificate: it has expired or is in the last tenth of its time, or its files
-    /// were replaced by some that cannot be used.
+    /// Describes a problem with this node's certificate, if any: it has expired, it is in the last tenth of its
+    /// validity period, or its files were replaced by invalid ones.
     #[must_use]
     pub fn certificate_problem(&self) -> Option<String> {
         let Tls::Certified(files) = self.tls() else { return None };
@@ -172,13 +174,13 @@ impl Local {
         &self.0.tls
     }
 
-    /// The node's side of each handshake.
+    /// Returns the identity that the node presents in handshakes.
     #[must_use]
     pub fn peer(&self) -> &LocalPeer {
         &self.0.peer
     }
 
-    /// The limits.
+    /// Returns the limits and timeouts.
     #[must_use]
     pub fn config(&self) -> &TransportConfig {
         &self.0.config

@@ -1,25 +1,25 @@
-//! A connection after its handshake: calls and one-way requests in both directions.
+//! An established connection: calls and one-way requests in both directions.
 //!
 //! ```text
-//!  call ──> window ──> room ──> queue ──> writer ──> peer
-//!    ^      (calls     (bytes   (encoded  (one write for
-//!    │      without    queued)  frames)   what is queued)
-//!    │      answer)
+//!  call ──> window ──> limit ─> queue ──> writer ──> peer
+//!    ^      (calls     (bytes   (encoded  (one write
+//!    │      in         queued)  frames)   per batch)
+//!    │      flight)
 //!  pending calls <── reader <── peer
 //!                      │ requests
 //!                      v
 //!                    Handler ──> Responder ──> queue
 //! ```
 //!
-//! - A call ends: with the peer's [`Outcome`], or with a [`CallError`] that says whether it may have run. The peer is
-//!   told of a call that expires or is dropped, and gives its place in the window back at once.
-//! - The one-way requests of a task reach the peer's [`Handler`] in the order in which they were sent, and behind the
-//!   calls that it has waited for. A long call is sent in parts, and others may pass it.
-//! - Every queue is bounded. Requests wait for room until their deadline. Answers never wait: the window bounds their
-//!   number, and requests of a peer that reads its answers too slowly are refused.
-//! - The reader never waits for a handler, so that grains that call each other do not block each other's answers. Calls
-//!   back and forth over several hops can still fill both windows, and then end by their deadlines.
-//! - A silent peer is only noticed while something is sent to it; membership probes do that.
+//! - Every call completes, with the peer's [`Outcome`] or with a [`CallError`] that says whether it may have run. A
+//!   call that expires or is dropped is cancelled at the peer, which releases its slot in the window immediately.
+//! - The one-way requests of a task reach the peer's [`Handler`] in send order, after the calls that the task has
+//!   awaited. A large call is sent in parts, and other requests may overtake it.
+//! - Every queue is bounded (backpressure). Requests wait for capacity until their deadline. Replies never wait: the
+//!   window bounds their number, and a peer that reads its replies too slowly has its requests refused.
+//! - The reader never waits for a handler, so grains that call each other do not block each other's replies. Nested
+//!   calls over several hops can still fill both windows, and then fail at their deadlines.
+//! - An unresponsive peer is only detected while data is sent to it. Membership probes provide that traffic.
 
 mod arrived;
 mod by_id;
@@ -50,105 +50,106 @@ use crate::config::Local;
 use crate::frame::{Decoder, FrameError, LastRead, name_len};
 use crate::network::Stream;
 use crate::{Handler, Outcome, Request};
-use caller::{Answer, Caller};
-use traffic::{Farewell, Refused, Traffic};
+use caller::{CallResult, Caller};
+use traffic::{Disconnect, QueueError, Traffic};
 
-/// Why a connection ended.
+/// The reason why a connection closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CloseReason {
     /// This node closed it.
     #[error("closed here: {0}")]
     Requested(String),
-    /// The peer closed it on purpose.
+    /// The peer closed it deliberately.
     #[error("closed by the peer: {0}")]
     ByPeer(String),
-    /// The peer closed its socket without a reason, or its process ended.
+    /// The peer closed its socket without giving a reason, or its process exited.
     #[error("the peer hung up")]
     EndOfStream,
     /// The network failed.
     #[error("the network failed: {0}")]
     Network(io::ErrorKind),
-    /// The peer took no bytes for the stall timeout.
-    #[error("the peer took nothing for {0:?}")]
+    /// The peer read no data within the stall timeout.
+    #[error("the peer read no data for {0:?}")]
     Stalled(Duration),
-    /// The peer sent bytes that are no frame, or a frame over the limit.
-    #[error("the peer broke the protocol: {0}")]
+    /// The peer sent a malformed or oversized frame.
+    #[error("the peer violated the protocol: {0}")]
     BadFrame(#[from] FrameError),
-    /// The peer sent a frame of the handshake after the handshake.
-    #[error("the peer sent a handshake frame out of turn")]
+    /// The peer sent a handshake frame on an established connection.
+    #[error("the peer sent a handshake frame after the handshake")]
     OutOfTurn,
-    /// A [`Handler`] panicked: a defect of this node.
+    /// A [`Handler`] panicked, which is a bug in this node.
     #[error("the handler panicked")]
     HandlerPanicked,
 }
 
 impl CloseReason {
-    /// Whether the peer may still read: then what is queued is sent, and the reason after it.
-    const fn is_orderly(&self) -> bool {
+    /// Returns whether the peer may still be reading. If so, the queue is flushed, followed by the close reason.
+    const fn is_graceful(&self) -> bool {
         matches!(self, Self::Requested(_) | Self::BadFrame(_) | Self::OutOfTurn | Self::HandlerPanicked)
     }
 }
 
-/// Why a call has no outcome.
+/// The reason why a call has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The connection ended before the peer read the request. It did not run; a retry over another connection is safe.
+    /// The connection closed before the peer read the request. It did not run; a retry on another connection is safe.
     #[error("not sent, the connection is gone: {reason}")]
     NotSent {
-        /// Why the connection ended.
+        /// The reason why the connection closed.
         reason: CloseReason,
     },
-    /// The connection ended after the request may have been sent. It may have run.
+    /// The connection closed after the request may have been sent. It may have run.
+    // The rolling upgrade test matches "the connection is gone" in the errors of every version.
     #[error("no answer, the connection is gone: {reason}")]
     ConnectionLost {
-        /// Why the connection ended.
+        /// The reason why the connection closed.
         reason: CloseReason,
     },
-    /// The deadline passed. If the request was not sent it did not run, else it may have.
-    #[error("the deadline has passed, {}", if *sent { "the answer did not come" } else { "the request was not sent" })]
+    /// The deadline has passed. The request may have run only if it was sent.
+    #[error("the deadline has passed, {}", if *sent { "no reply was received" } else { "the request was not sent" })]
     Expired {
         /// Whether the request may have been sent.
         sent: bool,
     },
-    /// The request exceeds the frame limit. The caller's fault; nothing was sent, a retry does not help.
+    /// The request exceeds the frame limit. Nothing was sent, and a retry does not help.
     #[error("a request of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
-        /// Bytes of the request as a frame.
+        /// The size of the request frame in bytes.
         bytes: usize,
-        /// Bytes of a frame, at most.
+        /// The maximum frame size in bytes.
         limit: usize,
     },
-    /// There was no room to send it within its deadline. It did not run; a retry with backoff is safe.
-    #[error("no room to send within the deadline")]
+    /// The send queue or the window stayed full until the deadline. It did not run; a retry with backoff is safe.
+    #[error("the send queue or call window stayed full until the deadline")]
     Overloaded,
 }
 
 /// How a request is sent.
 #[derive(Clone, Copy)]
-enum Way<'a> {
-    /// It wants an answer.
+enum SendMode<'a> {
+    /// A request that expects a reply.
     Call,
-    /// It wants none, and may name the grain that it is for.
-    Notice(&'a [u8]),
+    /// A one-way request, with the encoded identity of its target grain, or an empty slice.
+    OneWay(&'a [u8]),
 }
 
-impl Way<'_> {
+impl SendMode<'_> {
     const fn is_call(self) -> bool {
         matches!(self, Self::Call)
     }
 }
 
-/// A connection to a peer. A clone is another handle to it. It lives until either side closes it, whether or not a
-/// handle is left.
+/// A connection to a peer. Clones are handles to the same connection. It stays open until either side closes it, even
+/// if all handles are dropped.
 #[derive(Clone)]
 pub struct Connection {
     shared: Arc<Shared>,
 }
 
 impl Connection {
-    /// Begins to read and write. `decoder` holds what came behind the handshake.
+    /// Spawns the reader and the writer. `decoder` holds any bytes received after the handshake.
     pub(crate) fn start(
         peer: Peer,
         local: &Local,
@@ -168,14 +169,14 @@ impl Connection {
         Self { shared }
     }
 
-    /// The other side.
+    /// Returns the remote peer.
     #[must_use]
     pub fn peer(&self) -> &Peer {
         &self.shared.peer
     }
 
-    /// Sends a request and waits for its outcome until `deadline`, which travels with it. Dropping the future gives the
-    /// call up.
+    /// Sends a request and waits for its outcome until `deadline`, which is propagated to the peer. Dropping the future
+    /// cancels the call.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -190,44 +191,50 @@ impl Connection {
     #[doc(hidden)]
     pub async fn begin_call(&self, request: &Request, deadline: Instant) -> Result<PendingCall, CallError> {
         // A call that was sent always has a `PendingCall`.
-        self.send(request, Way::Call, deadline).await?.ok_or(CallError::Expired { sent: false })
+        self.send(request, SendMode::Call, deadline).await?.ok_or(CallError::Expired { sent: false })
     }
 
-    /// Queues a request that wants no answer, as soon as there is room, until `deadline`.
+    /// Queues a one-way request, waiting for queue capacity until `deadline`.
     ///
-    /// `Ok` says that it is queued, not that it arrives. Dropping the future before that sends nothing.
+    /// `Ok` means that the request is queued, not that it is delivered. If the future is dropped first, nothing is
+    /// sent.
     ///
     /// # Errors
-    /// All but [`CallError::ConnectionLost`]; nothing was sent then.
+    /// Any [`CallError`] except [`CallError::ConnectionLost`]. The request was not sent.
     pub async fn notify(&self, request: Request, deadline: Instant) -> Result<(), CallError> {
-        self.send(&request, Way::Notice(&[]), deadline).await.map(drop)
+        self.send(&request, SendMode::OneWay(&[]), deadline).await.map(drop)
     }
 
-    /// As [`notify`](Self::notify), to an activation of this grain, an encoded
-    /// [`ClusterIdentity`](gristmill_messages::ClusterIdentity). If it has ended, the peer's
-    /// [`Handler::tell`] can pass the message on.
+    /// Like [`notify`](Self::notify), for an activation of `grain`, an encoded
+    /// [`ClusterIdentity`](gristmill_messages::ClusterIdentity). If that activation has stopped, the peer's
+    /// [`Handler::tell`] can forward the message.
     ///
     /// # Errors
     /// As [`notify`](Self::notify).
     pub async fn tell(&self, request: Request, grain: &[u8], deadline: Instant) -> Result<(), CallError> {
-        self.send(&request, Way::Notice(grain), deadline).await.map(drop)
+        self.send(&request, SendMode::OneWay(grain), deadline).await.map(drop)
     }
 
-    async fn send(&self, request: &Request, way: Way<'_>, deadline: Instant) -> Result<Option<PendingCall>, CallError> {
-        if let Some(sent) = self.try_queue(request, way, Some((deadline, Instant::now()))) {
+    async fn send(
+        &self,
+        request: &Request,
+        mode: SendMode<'_>,
+        deadline: Instant,
+    ) -> Result<Option<PendingCall>, CallError> {
+        if let Some(sent) = self.try_queue(request, mode, Some((deadline, Instant::now()))) {
             return sent;
         }
-        let queue = || self.queue(request, way, Some((deadline, Instant::now())));
-        let wait = self.shared.traffic.gate(request, way.is_call()).wait(queue);
-        // Boxed, since this is rare, and would make the future of every call larger.
+        let queue = || self.queue(request, mode, Some((deadline, Instant::now())));
+        let wait = self.shared.traffic.gate(request, mode.is_call()).wait(queue);
+        // Boxed, because this path is rare and would enlarge the future of every call.
         Box::pin(timeout_at(deadline, wait)).await.unwrap_or(Err(CallError::Overloaded))
     }
 
-    /// Sends a request at once, with a [`PendingCall`] if it is a call. `None` when it would have to wait for room.
-    /// `now` is the time, which the caller has mostly read already.
+    /// Sends a request without waiting, and returns a [`PendingCall`] if it is a call. Returns `None` if there is no
+    /// capacity. `now` is the current time, which the caller has usually read already.
     ///
     /// # Errors
-    /// All but [`CallError::ConnectionLost`]; nothing was sent then.
+    /// Any [`CallError`] except [`CallError::ConnectionLost`]. The request was not sent.
     #[inline]
     pub fn try_send(
         &self,
@@ -236,11 +243,11 @@ impl Connection {
         deadline: Instant,
         now: Instant,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
-        self.try_queue(request, if call { Way::Call } else { Way::Notice(&[]) }, Some((deadline, now)))
+        self.try_queue(request, if call { SendMode::Call } else { SendMode::OneWay(&[]) }, Some((deadline, now)))
     }
 
-    /// As [`tell`](Self::tell), at once. `time` has the deadline and the present time; without it there is no deadline,
-    /// and no need to read the clock. `None` when it would have to wait for room.
+    /// Like [`tell`](Self::tell), without waiting. `time` holds the deadline and the current time; pass `None` for no
+    /// deadline, which saves reading the clock. Returns `None` if there is no capacity.
     ///
     /// # Errors
     /// As [`notify`](Self::notify).
@@ -250,29 +257,29 @@ impl Connection {
         grain: &[u8],
         time: Option<(Instant, Instant)>,
     ) -> Option<Result<(), CallError>> {
-        self.try_queue(request, Way::Notice(grain), time).map(|sent| sent.map(drop))
+        self.try_queue(request, SendMode::OneWay(grain), time).map(|sent| sent.map(drop))
     }
 
     #[inline]
     fn try_queue(
         &self,
         request: &Request,
-        way: Way<'_>,
+        mode: SendMode<'_>,
         time: Option<(Instant, Instant)>,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
-        // Others may have waited for longer.
-        let is_free = self.shared.traffic.gate(request, way.is_call()).is_free();
-        if is_free { self.queue(request, way, time) } else { None }
+        // Do not overtake requests that are already waiting.
+        let is_free = self.shared.traffic.gate(request, mode.is_call()).is_free();
+        if is_free { self.queue(request, mode, time) } else { None }
     }
 
     fn queue(
         &self,
         request: &Request,
-        way: Way<'_>,
+        mode: SendMode<'_>,
         time: Option<(Instant, Instant)>,
     ) -> Option<Result<Option<PendingCall>, CallError>> {
         let shared = &self.shared;
-        let grain = if let Way::Notice(grain) = way { grain } else { &[] };
+        let grain = if let SendMode::OneWay(grain) = mode { grain } else { &[] };
         let (bytes, limit) = (request.encoded_len() + name_len(grain), shared.local.config().frame_limit);
         if bytes > limit {
             return Some(Err(CallError::TooLarge { bytes, limit }));
@@ -281,43 +288,43 @@ impl Connection {
         if limit.is_some_and(|(_, left)| left.is_zero()) {
             return Some(Err(CallError::Expired { sent: false }));
         }
-        // 0 would stand for no deadline.
+        // Round up, because 0 means no deadline.
         let milliseconds = |left: Duration| u32::try_from(left.as_millis()).unwrap_or(u32::MAX).saturating_add(1);
-        let call = limit.filter(|_| way.is_call()).map(|(deadline, left)| (deadline, milliseconds(left)));
+        let call = limit.filter(|_| mode.is_call()).map(|(deadline, left)| (deadline, milliseconds(left)));
         match shared.traffic.send(request, grain, bytes, call) {
             Ok(sent) => Some(Ok(sent.map(|(id, caller)| PendingCall { connection: Arc::clone(shared), id, caller }))),
-            Err(Refused::Closed) => Some(Err(CallError::NotSent { reason: shared.reason() })),
-            Err(Refused::Full) => None,
+            Err(QueueError::Closed) => Some(Err(CallError::NotSent { reason: shared.reason() })),
+            Err(QueueError::Full) => None,
         }
     }
 
-    /// Ends the connection: calls end now, what is queued and the reason are sent within the linger time, and then the
-    /// socket is closed. Does nothing when the connection has ended.
+    /// Closes the connection. Pending calls fail immediately, the queue and the reason are flushed within the linger
+    /// time, and then the socket is closed. Does nothing if the connection is already closed.
     pub fn close(&self, reason: impl Into<String>) {
         self.shared.close(CloseReason::Requested(reason.into()));
     }
 
-    /// Waits until the connection has ended and its handler was told.
+    /// Waits until the connection has closed and its handler has been notified.
     pub async fn closed(&self) -> CloseReason {
         // The sender lives in `shared`, which this handle holds.
         let _ = self.shared.ended.subscribe().wait_for(|ended| *ended).await;
         self.shared.reason()
     }
 
-    /// Whether it has ended, or is about to: then no request is sent any more.
+    /// Returns whether the connection is closed or closing. If so, it sends no more requests.
     #[must_use]
     #[inline]
     pub fn is_closed(&self) -> bool {
         self.shared.is_closed()
     }
 
-    /// Calls of this side that wait for their answer.
+    /// Returns the number of outbound calls that await a reply.
     #[must_use]
     pub fn pending_calls(&self) -> usize {
         self.shared.traffic.pending_calls()
     }
 
-    /// Requests of the peer that wait for this side's answer.
+    /// Returns the number of inbound calls that have not been answered yet.
     #[must_use]
     pub fn open_requests(&self) -> usize {
         self.shared.traffic.open_requests()
@@ -331,11 +338,11 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// A call that was sent: the future of its outcome. Dropping it gives the call up.
-#[must_use = "dropping it gives the call up"]
+/// A call in flight: a future that resolves to its outcome. Dropping it cancels the call.
+#[must_use = "dropping it cancels the call"]
 pub struct PendingCall {
     connection: Arc<Shared>,
-    /// 0 once it has ended.
+    /// 0 once the call has completed.
     id: u64,
     caller: Caller,
 }
@@ -348,10 +355,10 @@ impl Future for PendingCall {
         let answer = ready!(self.caller.poll(context));
         self.id = 0;
         Poll::Ready(match answer {
-            Answer::Received(outcome) => Ok(outcome),
-            Answer::Expired { sent } => Err(CallError::Expired { sent }),
-            Answer::NotSent => Err(CallError::NotSent { reason: self.connection.reason() }),
-            Answer::Lost => Err(CallError::ConnectionLost { reason: self.connection.reason() }),
+            CallResult::Received(outcome) => Ok(outcome),
+            CallResult::Expired { sent } => Err(CallError::Expired { sent }),
+            CallResult::NotSent => Err(CallError::NotSent { reason: self.connection.reason() }),
+            CallResult::Lost => Err(CallError::ConnectionLost { reason: self.connection.reason() }),
         })
     }
 }
@@ -360,7 +367,7 @@ impl Drop for PendingCall {
     #[inline]
     fn drop(&mut self) {
         if self.id != 0 {
-            self.connection.traffic.give_up(self.id);
+            self.connection.traffic.abandon(self.id);
         }
     }
 }
@@ -371,14 +378,14 @@ impl fmt::Debug for PendingCall {
     }
 }
 
-/// What handles, reader, writer and responders of one connection share.
+/// The state shared by the handles, reader, writer and responders of one connection.
 #[repr(C)]
 pub(crate) struct Shared {
     traffic: Traffic,
     peer: Peer,
     local: Local,
     reason: OnceLock<CloseReason>,
-    /// Tells the connection's task that there is a reason to end.
+    /// Wakes the connection task when `reason` is set.
     closing: Notify,
     ended: watch::Sender<bool>,
 }
@@ -389,18 +396,18 @@ impl Shared {
         self.reason.get().is_some()
     }
 
-    /// Why it ended. Only asked once it has.
+    /// Returns the close reason. Only called after the connection has closed.
     fn reason(&self) -> CloseReason {
         self.reason.get().cloned().unwrap_or(CloseReason::EndOfStream)
     }
 
-    /// Answers a request of the peer, unless it was answered or cancelled before.
+    /// Answers an inbound call, unless it was already answered or cancelled.
     #[inline]
     pub(crate) fn respond(&self, request_id: u64, outcome: &Outcome) {
         self.traffic.respond(request_id, outcome);
     }
 
-    /// Whether the caller of a request that was not answered yet has gone.
+    /// Returns whether the caller of an unanswered call has stopped waiting.
     #[inline]
     pub(crate) fn is_cancelled(&self, request_id: u64) -> bool {
         self.is_closed() || self.traffic.is_cancelled(request_id)
@@ -411,17 +418,17 @@ impl Shared {
     }
 
     fn close_after(&self, reason: CloseReason, last_read_by_peer: Option<LastRead>) {
-        let names_last_request = self.peer.version >= 5;
-        let farewell = reason.is_orderly().then(|| Farewell { reason: reason.to_string(), names_last_request });
+        let supports_last_read = self.peer.version >= 5;
+        let disconnect = reason.is_graceful().then(|| Disconnect { reason: reason.to_string(), supports_last_read });
         if self.reason.set(reason).is_err() {
             return;
         }
-        self.traffic.close(farewell, last_read_by_peer);
+        self.traffic.close(disconnect, last_read_by_peer);
         self.closing.notify_one();
     }
 }
 
-/// The life of a connection.
+/// The connection task: runs the reader, the writer and the deadline sweep until the connection closes.
 async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: Arc<dyn Handler>) {
     let config = shared.local.config();
     let mut tasks = JoinSet::new();
@@ -431,7 +438,8 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
         async move {
             let reason = writer::write(&shared, stream.writer).await;
             if matches!(reason, CloseReason::Network(_)) && !shared.is_closed() {
-                // The reader ends the connection, after the answers and the farewell that have arrived before.
+                // Let the reader close the connection, after it has handled the replies and the disconnect frame
+                // already received.
                 tokio::time::sleep(shared.local.config().sweep_interval).await;
             }
             reason
@@ -447,7 +455,7 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     };
     shared.close(reason);
     let reason = shared.reason();
-    if !reason.is_orderly() {
+    if !reason.is_graceful() {
         reader.abort();
     }
     let flushed = timeout(config.linger, async { while tasks.join_next().await.is_some() {} });
@@ -457,12 +465,12 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     let Peer { member: peer, lane, .. } = &shared.peer;
     match &reason {
         CloseReason::Requested(_) | CloseReason::ByPeer(_) => {
-            tracing::debug!(%peer, ?lane, %reason, "connection ended")
+            tracing::debug!(%peer, ?lane, %reason, "connection closed")
         }
         CloseReason::Network(io::ErrorKind::InvalidData) => {
-            tracing::warn!(%peer, ?lane, "a connection was ended, since its bytes were altered")
+            tracing::warn!(%peer, ?lane, "connection closed: its data was altered in transit")
         }
-        _ => tracing::info!(%peer, ?lane, %reason, "a connection was lost"),
+        _ => tracing::info!(%peer, ?lane, %reason, "connection lost"),
     }
     handler.disconnected(&shared.peer, &reason);
     shared.ended.send_replace(true);

@@ -15,22 +15,22 @@ use crate::frame::{Decoder, Frame, encode};
 use crate::network::{Network, Stream};
 use crate::{Connection, Handler};
 
-/// Room for one read of a handshake.
-const READ: usize = 1024;
+/// The buffer space reserved for each read during a handshake.
+const READ_SIZE: usize = 1024;
 
-/// Why there is no connection. Nothing is left of the attempt.
+/// The reason why a connection attempt failed. The attempt leaves no resources behind.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// No process listens there, or the network fails. Retry with backoff.
+    /// No process listens at the address, or the network failed. Retry with backoff.
     #[error("{address} cannot be reached")]
     Unreachable {
         /// The address.
         address: String,
-        /// The error of the network.
+        /// The network error.
         source: io::Error,
     },
-    /// Connecting and the handshake took too long. Retry with backoff.
+    /// The connection was not established within the handshake timeout. Retry with backoff.
     #[error("{address} did not answer within {after:?}")]
     TimedOut {
         /// The address.
@@ -43,18 +43,19 @@ pub enum ConnectError {
     Lost {
         /// The address.
         address: String,
-        /// The error of the network.
+        /// The network error.
         source: io::Error,
     },
-    /// Another member than the expected one has proven that it listens there. Permanent for this expectation.
-    #[error("{address} is where {} listens", met.member)]
+    /// An authenticated member other than the expected one listens at the address. Retrying for the same member does
+    /// not help.
+    #[error("another member, {}, listens at {address}", met.member)]
     MetAnother {
         /// The address.
         address: String,
-        /// The other member, and where it says that it listens: elsewhere, if the address was mistaken.
+        /// The other member and its advertised address, which differs if the dialed address was wrong.
         met: Peer,
     },
-    /// This side refuses the peer; the [`Refusal`] says whether a retry can help.
+    /// This node refused the peer. The [`Refusal`] says whether a retry can help.
     #[error("{address} was refused: {refusal}")]
     Refused {
         /// The address.
@@ -62,7 +63,7 @@ pub enum ConnectError {
         /// The reason.
         refusal: Refusal,
     },
-    /// The peer refuses this side; the [`Refusal`] says whether a retry can help.
+    /// The peer refused this node. The [`Refusal`] says whether a retry can help.
     #[error("{address} refused: {refusal}")]
     RefusedByPeer {
         /// The address.
@@ -73,7 +74,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// Whether a retry with the same configuration and the same `MemberId` is pointless.
+    /// Returns whether a retry with the same configuration and the same `MemberId` would fail again.
     #[must_use]
     pub const fn is_permanent(&self) -> bool {
         match self {
@@ -84,8 +85,8 @@ impl ConnectError {
     }
 }
 
-/// Connects to `address` and performs the handshake, within the handshake timeout. Any other member than `expected` is
-/// refused. Dropping the future gives the attempt up.
+/// Connects to `address` and performs the handshake, within the handshake timeout. Any member other than `expected` is
+/// refused. Dropping the future cancels the attempt.
 ///
 /// # Errors
 /// See [`ConnectError`].
@@ -102,7 +103,7 @@ pub async fn dial(
         let unreachable = |source| ConnectError::Unreachable { address: address.into(), source };
         let stream = network.connect(address).await.map_err(unreachable)?;
         let handshake = Opening::initiator(local.peer().clone(), local.policy(), lane, expected, nonce());
-        let (peer, stream, decoder) = shake_hands(stream, address, local, handshake, |_| Ok(()), || {}).await?;
+        let (peer, stream, decoder) = run_handshake(stream, address, local, handshake, |_| Ok(()), || {}).await?;
         Ok(Connection::start(peer, local, stream, decoder, handler))
     };
     let timed_out = |_| ConnectError::TimedOut { address: address.into(), after };
@@ -114,9 +115,9 @@ pub(crate) fn nonce() -> Nonce {
     Nonce::new(rand::random())
 }
 
-/// Performs a handshake of either side. `advanced` is called after each step of the peer. Returns the stream, which
-/// may be encrypted now, and a decoder with the bytes that came behind the handshake.
-pub(crate) async fn shake_hands(
+/// Performs either side of a handshake, and calls `advanced` after each step of the peer. Returns the stream, which may
+/// now be encrypted, and a decoder with any bytes received after the handshake.
+pub(crate) async fn run_handshake(
     mut stream: Stream,
     address: &str,
     local: &Local,
@@ -156,13 +157,13 @@ pub(crate) async fn shake_hands(
         } else if !handshake.wants_tls() {
             handshake.handle(receive(&mut stream, &mut decoder).await.map_err(lost)?, &mut out);
         } else if decoder.restart() {
-            // Boxed, since it is large, and would stay in the task of the connection.
+            // Boxed, because this future is large and would occupy the connection's task for its lifetime.
             let encrypted = Box::pin(local.tls().encrypt(stream, handshake.is_initiator(), &mut advanced)).await;
             let channel;
-            (stream, channel) = encrypted.map_err(|error| lost(no_tls(&error)))?;
+            (stream, channel) = encrypted.map_err(|error| lost(tls_error(&error)))?;
             handshake.encrypted(channel, &mut out);
         } else {
-            // They would pass for bytes of the TLS session.
+            // These bytes could be mistaken for data of the TLS session.
             let refusal = Refusal::new(RefusalKind::Malformed, "bytes in plain text before TLS");
             handshake.handle(Input::Refuse(refusal), &mut out);
         }
@@ -170,12 +171,12 @@ pub(crate) async fn shake_hands(
     }
 }
 
-fn no_tls(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("no TLS session, as with a node that lacks the secret: {error}"))
+fn tls_error(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("the TLS handshake failed (the peer may lack the cluster secret): {error}"))
 }
 
 async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> io::Result<Input> {
-    // The decoder skips some frames, of which a stranger could send any number.
+    // The decoder skips some frames, and an unauthenticated peer could send any number of them.
     let mut reader = (&mut stream.reader).take(2 * MAX_FRAME as u64);
     loop {
         match decoder.next_frame() {
@@ -184,7 +185,7 @@ async fn receive(stream: &mut Stream, decoder: &mut Decoder) -> io::Result<Input
             Ok(None) => {}
             Err(error) => return Ok(Input::Refuse(Refusal::new(RefusalKind::Malformed, error))),
         }
-        decoder.buffer().reserve(READ);
+        decoder.buffer().reserve(READ_SIZE);
         if reader.read_buf(decoder.buffer()).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -1,33 +1,32 @@
-//! Frames as bytes.
+//! The wire format of frames.
 //!
-//! A frame begins with the length of the rest, 4 bytes. Requests and replies, which are nearly all frames, follow with
-//! a header of fixed size, since that takes the least time:
+//! A frame starts with a 4-byte length prefix. Requests and replies, which make up almost all frames, continue with a
+//! fixed-size header, because that is the fastest to process:
 //!
 //! | request | | reply | |
 //! | --- | --- | --- | --- |
 //! | 1 byte | `01` | 1 byte | `02` |
-//! | 1 | the [`SystemActor`] that gets it; 0: an activation | 8 | id of the request |
+//! | 1 | the target [`SystemActor`]; 0: an activation | 8 | id of the request |
 //! | 4 | milliseconds until the caller's deadline; 0: none | 4 | length of the name |
-//! | 8 | id, unique on this connection; 0: no reply wanted | | full name of the message |
-//! | 8 | the activation that gets it | | the message |
+//! | 8 | id, unique on this connection; 0: one-way | | full name of the message |
+//! | 8 | the target activation | | the message |
 //! | 4 + 4 | lengths of the name and of the context | | |
 //! | | full name of the message, context | | |
 //! | | the message | | |
 //!
-//! The context is a [`RequestContext`]. That of a one-way request to an activation begins with the name of the grain,
-//! so that the receiver can pass the message on when the activation has ended: byte `1a`, then a length-delimited
-//! [`ClusterIdentity`](gristmill_messages::ClusterIdentity). To protobuf it is field 3, which a receiver that does not
-//! know it ignores. Likewise, field 4 is the W3C `tracestate`.
+//! The context is a [`RequestContext`]. In a one-way request to an activation it starts with the identity of the grain,
+//! so that the receiver can forward the message if the activation has stopped: byte `1a`, then a length-delimited
+//! [`ClusterIdentity`](gristmill_messages::ClusterIdentity). In protobuf terms this is field 3, which older receivers
+//! ignore. Likewise, field 4 is the W3C `tracestate`.
 //!
-//! Numbers are big-endian. A long call or reply is sent in parts, so that other frames need not wait behind it. Each
-//! part is a frame that begins with `03`, the last one with `04`. `05` tells the
-//! receiver to drop the parts that it has. `06` and a number of 4 bytes tell the sender how many parts were read; it
-//! waits for that before it sends many more. Since protocol 5, `07` and two ids of 8 bytes come before the last frame
-//! of a connection: those of the last short and the last long call that were read. Any other frame is a
-//! [`remote::Frame`]; protobuf never begins with a byte below 8.
+//! Numbers are big-endian. A large call or reply is split into parts, to avoid head-of-line blocking. Each part is a
+//! frame that starts with `03`, or `04` for the last one. `05` makes the receiver drop the parts that it has buffered.
+//! `06` with a 4-byte count acknowledges parts; the sender limits the number of unacknowledged parts. Since protocol 5,
+//! `07` with two 8-byte ids precedes the last frame of a connection, and identifies the last small and the last large
+//! call that were read. Any other frame is a [`remote::Frame`]; a protobuf message never starts with a byte below 8.
 //!
-//! A length is checked against the limit before anything is reserved for it, and memory grows with the bytes that
-//! arrive, not with the length that is claimed.
+//! A length is checked against the limit before any memory is reserved, and buffers grow with the bytes received, not
+//! with the declared length.
 //!
 //! [`SystemActor`]: gristmill_messages::remote::SystemActor
 //! [`RequestContext`]: gristmill_messages::remote::RequestContext
@@ -46,7 +45,7 @@ use smol_str::SmolStr;
 pub use self::decoder::Decoder;
 use crate::request::{Request, Target};
 
-/// Bytes of the length before each frame.
+/// The size of the length prefix of each frame, in bytes.
 pub const PREFIX: usize = 4;
 
 const REQUEST: u8 = 1;
@@ -57,44 +56,45 @@ const DROP_PARTS: u8 = 5;
 const PARTS_READ: u8 = 6;
 const LAST_READ: u8 = 7;
 
-/// Calls and replies with a longer message are sent in parts of this size.
+/// Calls and replies with a larger message are split into parts of this size.
 pub(crate) const PART_SIZE: usize = 64 * 1024;
 
 const REQUEST_HEADER: usize = 30;
 const REPLY_HEADER: usize = 13;
 
-/// Begins the name of the grain in a context: field 3, length-delimited.
+/// The tag of the grain identity in a context: field 3, length-delimited.
 const GRAIN: u8 = 0x1a;
 
-/// Bytes of a rejection, at most: its metadata takes up to 40 times its encoded size in memory. Checked by the sender.
+/// The maximum encoded size of a rejection, checked by the sender. Decoded metadata takes up to 40 times as much
+/// memory.
 const MAX_REJECTION: usize = 64 * 1024;
 
-/// What one side of a connection sends the other.
+/// The unit of data exchanged on a connection.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Frame {
     /// A message to an actor.
     Request {
-        /// Unique on the connection; 0: no reply is wanted.
+        /// Unique on the connection; 0 for a one-way request.
         id: u64,
-        /// Until the caller's deadline; 0: none.
+        /// The time left until the caller's deadline; 0 for no deadline.
         milliseconds: u32,
         /// The message.
         request: Request,
     },
     /// The message that answers a request.
     Reply {
-        /// Of the request.
+        /// The id of the request.
         id: u64,
-        /// Its full name.
+        /// The full name of the message.
         message: SmolStr,
         /// The encoded message.
         data: Payload,
     },
-    /// The peer has read so many parts of long frames.
+    /// Acknowledges this number of parts of large frames.
     PartsRead(u32),
-    /// The handshake, a call that failed, or the end of the connection.
+    /// A protobuf frame: a handshake message, a failed call, a cancellation or a disconnect.
     Other(MessageType),
-    /// Of a later version.
+    /// A frame that only a later version knows.
     Unknown,
 }
 
@@ -104,25 +104,25 @@ impl From<MessageType> for Frame {
     }
 }
 
-/// Why bytes are no frame, or a message does not become one.
+/// An error in encoding or decoding a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
     /// The frame, or the rejection in it, exceeds the limit. Nothing was reserved or written for it.
     #[error("{claimed} bytes exceed the limit of {limit}")]
     TooLarge {
-        /// Bytes, as claimed or as measured.
+        /// The declared or actual size in bytes.
         claimed: usize,
-        /// Bytes allowed.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// The bytes are no frame.
-    #[error("a frame does not decode: {0}")]
+    /// The bytes are not a valid frame.
+    #[error("malformed frame: {0}")]
     Malformed(String),
 }
 
 impl Frame {
-    /// Without the length before it.
+    /// Returns the encoded size, excluding the length prefix.
     fn encoded_len(&self) -> usize {
         match self {
             Self::Request { request, .. } => request.encoded_len(),
@@ -139,20 +139,20 @@ impl Request {
         self.context.as_deref().map_or(0, context::encoded_len)
     }
 
-    /// As a frame, without the length before it.
+    /// Returns the size as a frame, excluding the length prefix.
     #[inline]
     pub(crate) fn encoded_len(&self) -> usize {
         REQUEST_HEADER + self.message.len() + self.context_len() + self.data.len()
     }
 }
 
-/// Bytes that the encoded name of a grain adds to a request; an empty one adds none.
+/// Returns the bytes that an encoded grain identity adds to a request; 0 if it is empty.
 #[inline]
 pub(crate) fn name_len(grain: &[u8]) -> usize {
     if grain.is_empty() { 0 } else { 1 + length_delimiter_len(grain.len()) + grain.len() }
 }
 
-/// Appends `frame` with its length to `out`, and returns how many bytes that took.
+/// Appends `frame` with its length prefix to `out`, and returns the number of bytes written.
 ///
 /// # Errors
 /// The frame is too large; `out` is unchanged.
@@ -186,7 +186,7 @@ pub fn encode(frame: &Frame, limit: usize, out: &mut impl BufMut) -> Result<usiz
 }
 
 /// Appends a request with its length to `out`. The caller has checked the limit. A one-way request may name its grain.
-#[expect(clippy::cast_possible_truncation, reason = "it is shorter than the limit")]
+#[expect(clippy::cast_possible_truncation, reason = "the length is below the limit")]
 #[inline]
 pub(crate) fn encode_request(
     id: u64,
@@ -202,13 +202,13 @@ pub(crate) fn encode_request(
     out.put_slice(&request.data);
 }
 
-/// Bytes of a reply, without the length before it.
+/// Returns the size of a reply, excluding the length prefix.
 pub(crate) const fn reply_len(message: &str, data: &[u8]) -> usize {
     REPLY_HEADER + message.len() + data.len()
 }
 
 /// Appends a reply with its length to `out`. The caller has checked the limit.
-#[expect(clippy::cast_possible_truncation, reason = "it is shorter than the limit")]
+#[expect(clippy::cast_possible_truncation, reason = "the length is below the limit")]
 #[inline]
 pub(crate) fn encode_reply(id: u64, message: &str, data: &[u8], out: &mut Vec<u8>) {
     out.put_u32(reply_len(message, data) as u32);
@@ -216,17 +216,17 @@ pub(crate) fn encode_reply(id: u64, message: &str, data: &[u8], out: &mut Vec<u8
     out.put_slice(data);
 }
 
-/// What is left to send of a long frame.
-pub(crate) type Long = Chain<Bytes, Bytes>;
+/// The unsent remainder of a large frame.
+pub(crate) type LargeBody = Chain<Bytes, Bytes>;
 
-pub(crate) fn long_request(id: u64, milliseconds: u32, request: &Request) -> Long {
+pub(crate) fn large_request(id: u64, milliseconds: u32, request: &Request) -> LargeBody {
     let mut header = Vec::new();
     put_request_header(id, milliseconds, request, &[], &mut header);
     Bytes::from(header).chain(Bytes::from(&request.data))
 }
 
-/// None for a frame that is sent whole.
-pub(crate) fn long_reply(frame: &Frame, limit: usize) -> Option<Long> {
+/// Returns `None` if the frame is not split into parts.
+pub(crate) fn large_reply(frame: &Frame, limit: usize) -> Option<LargeBody> {
     let Frame::Reply { id, message, data } = frame else { return None };
     if data.len() <= PART_SIZE || frame.encoded_len() > limit {
         return None;
@@ -236,38 +236,38 @@ pub(crate) fn long_reply(frame: &Frame, limit: usize) -> Option<Long> {
     Some(Bytes::from(header).chain(Bytes::from(data)))
 }
 
-/// Appends the next part of a long frame, and returns whether it was the last one.
-#[expect(clippy::cast_possible_truncation, reason = "a part is short")]
-pub(crate) fn put_part(long: &mut Long, out: &mut Vec<u8>) -> bool {
-    let (length, is_last) = (long.remaining().min(PART_SIZE), long.remaining() <= PART_SIZE);
+/// Appends the next part of a large frame, and returns whether it was the last one.
+#[expect(clippy::cast_possible_truncation, reason = "a part is at most `PART_SIZE` bytes")]
+pub(crate) fn put_part(large: &mut LargeBody, out: &mut Vec<u8>) -> bool {
+    let (length, is_last) = (large.remaining().min(PART_SIZE), large.remaining() <= PART_SIZE);
     out.put_u32(1 + length as u32);
     out.put_u8(if is_last { LAST_PART } else { PART });
-    out.put(long.take(length));
+    out.put(large.take(length));
     is_last
 }
 
-/// The ids of the last calls that were read. Short ones keep their order, and so do long ones.
+/// The ids of the last small and the last large call that were read. Each class arrives in order.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastRead {
-    pub(crate) short: u64,
-    pub(crate) long: u64,
+    pub(crate) small: u64,
+    pub(crate) large: u64,
 }
 
-/// Tells the receiver that its later requests were not read.
+/// Appends the frame that reports the last requests read.
 pub(crate) fn put_last_read(last: LastRead, out: &mut Vec<u8>) {
     out.put_u32(17);
     out.put_u8(LAST_READ);
-    out.put_u64(last.short);
-    out.put_u64(last.long);
+    out.put_u64(last.small);
+    out.put_u64(last.large);
 }
 
-/// Tells the receiver to drop the parts that it has.
+/// Appends the frame that makes the receiver drop its buffered parts.
 pub(crate) fn put_drop_parts(out: &mut Vec<u8>) {
     out.put_u32(1);
     out.put_u8(DROP_PARTS);
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "parts are shorter than the whole, whose length fits")]
+#[expect(clippy::cast_possible_truncation, reason = "each field is shorter than the frame, whose length fits")]
 #[inline]
 fn put_reply_header(id: u64, message: &str, out: &mut impl BufMut) {
     out.put_u8(REPLY);
@@ -276,7 +276,7 @@ fn put_reply_header(id: u64, message: &str, out: &mut impl BufMut) {
     out.put_slice(message.as_bytes());
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "parts are shorter than the whole, whose length fits")]
+#[expect(clippy::cast_possible_truncation, reason = "each field is shorter than the frame, whose length fits")]
 #[inline]
 fn put_request_header(id: u64, milliseconds: u32, request: &Request, grain: &[u8], out: &mut impl BufMut) {
     let Request { target, message, context, .. } = request;

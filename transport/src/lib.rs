@@ -1,7 +1,7 @@
 //! Frames, connections, handshake and networks.
 //!
-//! [`frame`] has the bytes, [`connection`] what a connection promises, [`network`] what it runs on. [`dial`] and
-//! [`Acceptor`] open it by the handshake of `gristmill_core::session`.
+//! [`frame`] defines the wire format, [`connection`] the guarantees of a connection, and [`network`] the byte streams
+//! that it runs on. [`dial`] and [`Acceptor`] open connections with the handshake of `gristmill_core::session`.
 //!
 //! ```
 //! # let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -69,6 +69,6 @@ pub use network::{Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwo
 pub use outcome::Outcome;
 pub use request::{Handler, IncomingRequest, Request, Responder, Target};
 pub use tls::Certificates;
-// For the connections of `gristmill` to PostgreSQL. Not a stable API.
+// Used by the PostgreSQL connections of `gristmill`. Not a stable API.
 #[doc(hidden)]
 pub use tls::crypto_provider;

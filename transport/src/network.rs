@@ -1,4 +1,4 @@
-//! Networks: TCP, and one in memory for tests.
+//! The network abstraction, with a TCP implementation and an in-memory one for tests.
 
 mod memory;
 mod tcp;
@@ -22,20 +22,20 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// Listens at `address`, which is `host:port`; port 0 lets the network choose.
     ///
     /// # Errors
-    /// The address is in use, or not of this host.
+    /// The address is in use, or does not belong to this host.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
-    /// Connects to `address`. Dropping the future gives the attempt up.
+    /// Connects to `address`. Dropping the future cancels the attempt.
     ///
     /// # Errors
     /// The connection is refused, or the host cannot be reached. A retry may help.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
-    /// All addresses for which `address` stands now, in an order that does not depend on the host that asks: a name may
-    /// stand for several members. Default: `address` itself.
+    /// Resolves `address` to all its current addresses, in an order that is the same on every host. One name may
+    /// resolve to several members. The default returns `address` itself.
     ///
     /// # Errors
-    /// The name is not known. It may be at another time.
+    /// The name cannot be resolved. A later attempt may succeed.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<Address>>> {
         Box::pin(async move { Ok(vec![address.into()]) })
     }
@@ -43,21 +43,21 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
 
 /// Accepts connections until it is dropped, which frees its address.
 pub trait Listener: fmt::Debug + Send + Sync + 'static {
-    /// The next connection. Dropping the future loses none.
+    /// Accepts the next connection. This method is cancel safe.
     ///
     /// # Errors
-    /// Nothing that a peer can cause, such as too many open files. A later attempt may succeed.
+    /// A local failure that no peer can cause, such as too many open files. A later attempt may succeed.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>>;
 
-    /// The address with the port that was chosen.
+    /// Returns the listening address, including the assigned port.
     fn local_address(&self) -> Address;
 }
 
 /// A connected pair of byte streams.
 pub struct Stream {
-    /// The bytes of the peer.
+    /// Reads from the peer.
     pub reader: Box<dyn AsyncRead + Send + Unpin>,
-    /// The bytes for the peer.
+    /// Writes to the peer.
     pub writer: Box<dyn AsyncWrite + Send + Unpin>,
     /// The address of the peer, for logs.
     pub remote: String,

@@ -7,51 +7,51 @@ use smol_str::SmolStr;
 
 use crate::frame::{Frame, FrameError};
 
-/// What became of a request, as its receiver says.
+/// The outcome of a request, as reported by its receiver.
 #[derive(Debug, Clone)]
 pub enum Outcome {
-    /// It ran and was answered.
+    /// The request ran and was answered.
     Response {
-        /// The full name of the answer.
+        /// The full name of the reply message.
         message: SmolStr,
-        /// The encoded answer.
+        /// The encoded reply.
         data: Payload,
     },
-    /// The grain rejected it. A retry does not help.
+    /// The grain rejected the request. A retry does not help.
     Rejected {
-        /// The grain's own code.
+        /// The error code that the grain chose.
         code: String,
-        /// For people.
+        /// A human-readable description.
         message: String,
-        /// The grain's own details; with code and message 64 KiB at most.
+        /// Details from the grain. At most 64 KiB, including the code and the message.
         details: BTreeMap<String, String>,
     },
-    /// It did not run. A retry is safe; whether it helps depends on the reason.
+    /// The request did not run. A retry is safe; whether it helps depends on the reason.
     NotDelivered {
         /// The reason.
         reason: Reason,
-        /// For people.
+        /// A human-readable description.
         detail: String,
     },
-    /// It may have run. A retry is safe only when running twice is.
+    /// The request may have run. A retry is safe only if the request is idempotent.
     UnknownOutcome {
-        /// For people.
+        /// A human-readable description.
         detail: String,
     },
 }
 
 impl Outcome {
-    /// For a request that did not run.
+    /// Creates the outcome of a request that did not run.
     pub fn not_delivered(reason: Reason, detail: impl Into<String>) -> Self {
         Self::NotDelivered { reason, detail: detail.into() }
     }
 
-    /// For a request that may have run.
+    /// Creates the outcome of a request that may have run.
     pub fn unknown(detail: impl Into<String>) -> Self {
         Self::UnknownOutcome { detail: detail.into() }
     }
 
-    /// The answer to a request of this id.
+    /// Converts the outcome into the reply frame for request `id`.
     pub(crate) fn into_frame(self, id: u64) -> Frame {
         let outcome = match self {
             Self::Response { message, data } => return Frame::Reply { id, message, data },
@@ -66,10 +66,10 @@ impl Outcome {
         Frame::Other(MessageType::Response(Response { request_id: id, outcome: Some(outcome) }))
     }
 
-    /// For a request that ran and whose answer cannot be sent. Another attempt would end in the same way.
+    /// Creates the outcome of a request that ran but whose reply is too large. A retry would fail in the same way.
     pub(crate) fn reply_too_large(error: FrameError) -> Self {
         let (code, message) =
-            ("REPLY_TOO_LARGE".into(), format!("it ran, but its reply does not fit into a frame: {error}"));
+            ("REPLY_TOO_LARGE".into(), format!("the request ran, but its reply does not fit into a frame: {error}"));
         Self::Rejected { code, message, details: BTreeMap::new() }
     }
 }
@@ -89,8 +89,8 @@ impl From<response::Outcome> for Outcome {
 }
 
 impl From<Option<response::Outcome>> for Outcome {
-    /// A response of an unknown kind only says that the request arrived.
+    /// A response of an unknown kind only proves that the request arrived.
     fn from(outcome: Option<response::Outcome>) -> Self {
-        outcome.map_or_else(|| Self::unknown("the peer's answer is of an unknown kind"), Self::from)
+        outcome.map_or_else(|| Self::unknown("the peer's reply is of an unknown kind"), Self::from)
     }
 }

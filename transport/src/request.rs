@@ -16,90 +16,93 @@ use crate::{CloseReason, Connection, Outcome};
 pub enum Target {
     /// An active grain.
     Activation(ActivationId),
-    /// A system actor of the node. One of a later version is `NoSystemActor`.
+    /// A system actor of the node. An actor that only a later version knows is decoded as `NoSystemActor`.
     System(SystemActor),
 }
 
 /// A message to a peer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Request {
-    /// Its receiver.
+    /// The receiver.
     pub target: Target,
     /// The full name of the message.
     pub message: SmolStr,
     /// The encoded message.
     pub data: Payload,
-    /// What the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its `traceparent`.
+    /// The context that the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its
+    /// `traceparent`.
     pub context: Option<Arc<RequestContext>>,
 }
 
-/// A request of a peer.
+/// A request received from a peer.
 #[derive(Debug)]
 pub struct IncomingRequest {
-    /// Its receiver.
+    /// The receiver.
     pub target: Target,
     /// The full name of the message.
     pub message: SmolStr,
     /// The encoded message.
     pub data: Payload,
-    /// What the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its `traceparent`.
+    /// The context that the receiver's own requests inherit. A line feed and a W3C `tracestate` may follow its
+    /// `traceparent`.
     pub context: Option<Arc<RequestContext>>,
-    /// When it was read.
+    /// The time at which the request was read.
     pub received: Instant,
-    /// How long the caller still waited when it was sent; none: no answer is wanted.
+    /// The time that was left until the caller's deadline when it sent the request. `None` for a one-way request.
     pub timeout: Option<Duration>,
-    /// Takes the answer.
+    /// Sends the reply.
     pub responder: Responder,
 }
 
-/// Receives the requests of peers, and is told of connections.
+/// Receives inbound requests and connection events.
 ///
 /// All methods are called from a connection's own tasks and must not block. A panic in one closes the connection.
 pub trait Handler: Send + Sync + 'static {
-    /// Takes a request. The requests of one connection come in the order in which they were sent.
+    /// Handles a request. The requests of one connection arrive in send order.
     fn request(&self, peer: &Peer, request: IncomingRequest);
 
-    /// Takes a one-way request to an activation of a grain, in the same order as the others. `grain` is its name, an
-    /// encoded [`ClusterIdentity`](gristmill_messages::ClusterIdentity). The default ignores it.
+    /// Handles a one-way request to a grain activation, in order with the other requests. `grain` is an encoded
+    /// [`ClusterIdentity`](gristmill_messages::ClusterIdentity). The default ignores `grain` and calls
+    /// [`request`](Self::request).
     fn tell(&self, peer: &Peer, request: IncomingRequest, grain: &[u8]) {
         let _ = grain;
         self.request(peer, request);
     }
 
-    /// Decides whether a peer that has proven the secret may connect. The default admits every peer.
+    /// Decides whether an authenticated peer may connect. The default admits every peer.
     ///
     /// # Errors
-    /// The refusal that the peer is told.
+    /// The refusal to send to the peer.
     fn admit(&self, peer: &Peer) -> Result<(), Refusal> {
         let _ = peer;
         Ok(())
     }
 
-    /// The handshake has succeeded. Comes before the first request.
+    /// Called when the handshake has succeeded, before the first request.
     fn connected(&self, connection: &Connection) {
         let _ = connection;
     }
 
-    /// A connection from `remote` was refused, or ended, before its handshake was done.
+    /// Called when a connection from `remote` is refused or closes before its handshake completes.
     fn refused(&self, remote: &str, reason: &str) {
-        tracing::debug!(remote, reason, "no handshake");
+        tracing::debug!(remote, reason, "handshake failed");
     }
 
-    /// The connection has ended. Comes once, after the last request.
+    /// Called once when the connection has closed, after the last request.
     fn disconnected(&self, peer: &Peer, reason: &CloseReason) {
         let _ = (peer, reason);
     }
 }
 
-/// Takes the answer to one request of a peer. Dropped without an answer it sends [`Outcome::UnknownOutcome`].
-#[must_use = "dropped, it answers with an unknown outcome"]
+/// Sends the reply to one inbound request. If it is dropped without a reply, it sends [`Outcome::UnknownOutcome`].
+#[must_use = "dropping it replies with an unknown outcome"]
 pub struct Responder {
-    /// The connection and the request's id. `None`: no answer is wanted, or it was given.
+    /// The connection and the request id. `None` for a one-way request, and after the reply.
     open: Option<(Arc<Shared>, u64)>,
 }
 
 impl Responder {
-    /// For a request that wants no answer.
+    /// Creates the responder of a one-way request, which discards any reply.
     pub const fn one_way() -> Self {
         Self { open: None }
     }
@@ -108,8 +111,8 @@ impl Responder {
         Self { open: Some((connection, request_id)) }
     }
 
-    /// Queues the answer, and never waits. For an answer over the frame limit, the caller gets [`Outcome::Rejected`].
-    /// When the caller no longer waits, the answer is dropped.
+    /// Queues the reply without waiting. If it exceeds the frame limit, the caller gets [`Outcome::Rejected`]. If the
+    /// caller has stopped waiting, the reply is dropped.
     #[inline(always)]
     pub fn respond(mut self, outcome: Outcome) {
         if let Some((connection, request_id)) = self.open.take() {
@@ -117,7 +120,7 @@ impl Responder {
         }
     }
 
-    /// Whether the caller no longer waits: it gave up, or its connection is closed. False when no answer is wanted.
+    /// Returns whether the caller has cancelled the call or the connection has closed. `false` for a one-way request.
     #[must_use]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
@@ -129,7 +132,7 @@ impl Drop for Responder {
     #[inline]
     fn drop(&mut self) {
         if let Some((connection, request_id)) = self.open.take() {
-            connection.respond(request_id, &Outcome::unknown("dropped without an answer"));
+            connection.respond(request_id, &Outcome::unknown("dropped without a reply"));
         }
     }
 }

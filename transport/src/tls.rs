@@ -1,8 +1,8 @@
-//! TLS 1.3 on a stream that is open already.
+//! Upgrades an open stream to TLS 1.3.
 //!
-//! TLS itself only checks that each side has the key of what it presents. Whether the peer belongs to the cluster is
-//! decided afterwards, by [`Opening`](gristmill_core::session::Opening): a secret may stand in for a certificate, and a
-//! peer that is refused is told why.
+//! TLS itself only verifies that each side owns the key of the certificate that it presents.
+//! [`Opening`](gristmill_core::session::Opening) then decides whether the peer belongs to the cluster. This lets a
+//! secret replace a certificate, and lets a refused peer learn the reason.
 
 mod certificates;
 mod halves;
@@ -18,21 +18,21 @@ use tokio_rustls::rustls::Connection;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
+pub(crate) use self::certificates::CertificateReloader;
 pub use self::certificates::Certificates;
-pub(crate) use self::certificates::Renewed;
 use self::keys::Keys;
 pub use self::provider::crypto_provider;
 use crate::network::Stream;
 
-/// Bytes that a peer may send until the session stands: enough for a long chain of certificates.
-const HANDSHAKE: u64 = 32 * 1024;
+/// The maximum bytes that a peer may send during the TLS handshake: enough for a long certificate chain.
+const MAX_HANDSHAKE_BYTES: u64 = 32 * 1024;
 
-/// What all encrypted connections of a node have in common.
+/// The TLS configuration shared by all encrypted connections of a node.
 #[derive(Debug)]
 pub(crate) enum Tls {
-    /// A key that is made for the first connection.
+    /// An ephemeral key, generated for the first connection.
     Anonymous(OnceLock<Result<Keys, String>>),
-    Certified(Renewed),
+    Certified(CertificateReloader),
 }
 
 impl Tls {
@@ -50,9 +50,9 @@ impl Tls {
             }
         };
         let Stream { reader, writer, remote } = stream;
-        let reader = reader.take(HANDSHAKE);
+        let reader = reader.take(MAX_HANDSHAKE_BYTES);
         let (socket, session): (_, Connection) = if is_client {
-            // It is neither sent nor checked.
+            // The server name is neither sent nor checked.
             let name = ServerName::try_from("gristmill").map_err(io::Error::other)?;
             let (socket, session) =
                 TlsConnector::from(keys.client).connect(name, join(reader, writer)).await?.into_inner();

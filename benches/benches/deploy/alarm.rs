@@ -1,4 +1,5 @@
-//! Reminders. A client makes a file for each that it asks for, and the grain removes the file when it is reminded.
+//! Reminder load. A client creates a file for each reminder that it sets, and the grain removes it when the reminder
+//! fires.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,21 +9,21 @@ use std::time::{Duration, Instant};
 use gristmill::{Call, ClusterContext, Grain, GrainContext, GrainError, Kind, Reply};
 
 use crate::client::Report;
-use crate::{PATIENCE, now};
+use crate::{CALL_TIMEOUT, now};
 
 pub(crate) const FOLDER: &str = "reminders";
 
 const ALARMS: u64 = 50;
 
-/// Longer than the replacement of a member takes, so that many grains have moved by then.
-const AFTER: Duration = Duration::from_secs(3);
+/// Longer than it takes to replace a member, so that many grains have moved by then.
+const DELAY: Duration = Duration::from_secs(3);
 
 pub(crate) fn kind(directory: &Path) -> Kind {
     let folder = directory.join(FOLDER);
     Kind::new("alarm", move || Alarm(folder.clone()))
 }
 
-/// Asks for reminders until it is stopped.
+/// Sets reminders until it is stopped.
 pub(crate) async fn set(context: ClusterContext, directory: PathBuf, client: u64, stopped: Arc<AtomicBool>) -> Report {
     let mut report = Report::default();
     while !stopped.load(Ordering::Relaxed) {
@@ -40,12 +41,13 @@ pub(crate) async fn set(context: ClusterContext, directory: PathBuf, client: u64
     report
 }
 
-/// Waits for the last reminders, and counts those that never came. One that a member took at its end is 30 s late.
+/// Waits for the last reminders, and counts those that never fired. One that a stopping member had claimed is 30 s
+/// late.
 pub(crate) fn missed(directory: &Path) -> usize {
     let began = Instant::now();
     loop {
         let left = std::fs::read_dir(directory.join(FOLDER)).unwrap().count();
-        if left == 0 || began.elapsed() > PATIENCE {
+        if left == 0 || began.elapsed() > CALL_TIMEOUT {
             return left;
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -57,9 +59,9 @@ struct Alarm(PathBuf);
 impl Grain for Alarm {
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
         if call.is::<String>() {
-            context.remind(&call.decode::<String>()?, AFTER).await?;
+            context.remind(&call.decode::<String>()?, DELAY).await?;
         } else {
-            // A reminder may come twice.
+            // A reminder may fire twice.
             drop(std::fs::remove_file(self.0.join(call.name())));
         }
         Reply::message(&())

@@ -1,4 +1,4 @@
-//! A client, which calls grains, asks for reminders, publishes on a topic and listens to it.
+//! A client that calls grains, sets reminders, and publishes and subscribes to a topic.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -11,10 +11,10 @@ use gristmill_benches::{say, setting};
 use prost::Message;
 
 use crate::member::Counted;
-use crate::{GRAINS, KEYED, PATIENCE, alarm, config, end_of_input, now, version};
+use crate::{CALL_TIMEOUT, GRAINS, KEYED, alarm, config, end_of_input, now, version};
 
-/// Answers that a caller keeps, at most.
-const KEPT: usize = 8_192;
+/// The maximum number of replies that a caller samples.
+const MAX_SAMPLES: usize = 8_192;
 
 /// An answered call.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -25,55 +25,55 @@ pub(crate) struct Answer {
     pub(crate) activation: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) at: u64,
-    /// In milliseconds, as all times below.
+    /// In milliseconds, like all durations below.
     #[prost(double, tag = "4")]
     pub(crate) took: f64,
-    /// The part of it in which the grain did not drain.
+    /// The latency excluding the time in which the grain was draining.
     #[prost(double, tag = "5")]
     pub(crate) beyond_drain: f64,
 }
 
-/// A call whose connection ended before the answer, and that may have run.
+/// A call whose connection closed before the reply, and that may have run.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Unanswered {
     #[prost(string, tag = "1")]
     pub(crate) what: String,
     #[prost(uint64, tag = "2")]
     pub(crate) at: u64,
-    /// That of the client.
+    /// The protocol version of the client.
     #[prost(uint32, tag = "3")]
     pub(crate) protocol: u32,
 }
 
-/// What the callers of a client have seen.
+/// The observations of a client's callers.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Report {
-    /// In a long run, an even sample of them.
+    /// In a long run, a uniform sample.
     #[prost(message, repeated, tag = "1")]
     pub(crate) answers: Vec<Answer>,
     #[prost(string, repeated, tag = "2")]
     pub(crate) failed: Vec<String>,
     #[prost(message, repeated, tag = "7")]
     pub(crate) unanswered: Vec<Unanswered>,
-    /// Increments that were lost, or made twice.
+    /// Increments that were lost or duplicated.
     #[prost(uint64, tag = "3")]
     pub(crate) miscounted: u64,
     #[prost(uint64, tag = "4")]
     pub(crate) published: u64,
-    /// Published messages that came, of all clients.
+    /// Published messages received, from all clients.
     #[prost(uint64, tag = "5")]
     pub(crate) heard: u64,
-    /// Those of them that came twice, or after a later one.
+    /// Received messages that were duplicated or out of order.
     #[prost(uint64, tag = "6")]
     pub(crate) disordered: u64,
     #[prost(uint64, tag = "8")]
     pub(crate) answered: u64,
-    /// The greatest [`Answer::beyond_drain`] of all calls.
+    /// The maximum [`Answer::beyond_drain`] of all calls.
     #[prost(double, tag = "9")]
     pub(crate) longest: f64,
     #[prost(uint64, tag = "10")]
     pub(crate) reminders: u64,
-    /// Publications that were under way when the activation of their topic ended.
+    /// Publications that were in flight when their topic was deactivated.
     #[prost(uint64, tag = "11")]
     pub(crate) unsure: u64,
     /// Calls that were repeated with their idempotency key and got the same answer.
@@ -111,7 +111,7 @@ impl Report {
     fn note(&mut self, answer: Answer) {
         self.answered += 1;
         self.longest = self.longest.max(answer.beyond_drain);
-        if self.answers.len() < KEPT {
+        if self.answers.len() < MAX_SAMPLES {
             self.answers.push(answer);
         } else if let Some(kept) = self.answers.get_mut((answer.at % self.answered) as usize) {
             // Reservoir sampling; the clock serves as a random number.
@@ -120,9 +120,9 @@ impl Report {
     }
 }
 
-/// Calls these grains in turn until it is stopped, and then each once more.
+/// Calls these grains round-robin until it is stopped, and then each once more.
 async fn call(grains: Vec<(usize, GrainRef)>, pause: Duration, stopped: Arc<AtomicBool>) -> Report {
-    // Of each grain: its last answer, and the calls since then whose outcome is not known.
+    // For each grain: its last reply, and the number of calls since then with an unknown outcome.
     let (mut report, mut calls) = (Report::default(), vec![(0_u64, 0_u64); GRAINS]);
     loop {
         let is_last = stopped.load(Ordering::Relaxed);
@@ -164,7 +164,7 @@ const TOPIC: &str = "news";
 struct News {
     #[prost(uint64, tag = "1")]
     client: u64,
-    /// Counts the messages of the client.
+    /// The client's sequence number.
     #[prost(uint64, tag = "2")]
     number: u64,
 }
@@ -174,7 +174,7 @@ impl prost::Name for News {
     const NAME: &'static str = "News";
 }
 
-/// Publishes until it is stopped, and then until this client has heard a later message.
+/// Publishes until it is stopped, and then until this client has received a later message.
 async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, stopped: Arc<AtomicBool>) -> Report {
     let (mut report, mut last) = (Report::default(), None);
     while last.is_none_or(|(last, _)| heard.load(Ordering::Relaxed) <= last) {
@@ -188,13 +188,13 @@ async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, st
         if last.is_none() && stopped.load(Ordering::Relaxed) {
             last = Some((report.published, Instant::now()));
         }
-        assert!(last.is_none_or(|(_, at)| at.elapsed() < PATIENCE), "the topic is silent");
+        assert!(last.is_none_or(|(_, at)| at.elapsed() < CALL_TIMEOUT), "the topic delivers no messages");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     report
 }
 
-/// Listens until the publisher of this client has heard enough of its own messages.
+/// Receives messages until this client's publisher has seen enough of its own.
 async fn listen(mut news: Subscription<News>, client: u64, own: Arc<AtomicU64>) -> Report {
     let (mut report, mut last) = (Report::default(), Vec::new());
     while Arc::strong_count(&own) > 1 {
@@ -211,7 +211,7 @@ async fn listen(mut news: Subscription<News>, client: u64, own: Arc<AtomicU64>) 
     report
 }
 
-/// One of `clients`, which share the callers and the grains. When its standard input ends, it writes its report.
+/// Runs one of `clients`, which share the callers and the grains. Writes its report when its standard input closes.
 pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers: usize, seeds: &[&str]) {
     let pause = Duration::from_secs(callers as u64).checked_div(setting("RATE", 4_000) as u32).unwrap_or_default();
     let config = config(seeds).build().unwrap();

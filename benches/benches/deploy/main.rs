@@ -1,21 +1,21 @@
-//! What callers notice when members come and go: a rolling restart of five members, and a sixth one that joins.
+//! The impact of membership changes on callers: a rolling restart of five members, and the join of a sixth.
 //!
-//! Members and clients are processes with a secret. 64 callers share 1,000 grains, some of which save each change in a
-//! storage, while the clients publish on a topic and ask for reminders. Rolling restarts use PostgreSQL where it is
-//! installed, and then send stored calls, too; all else uses redb. It fails if a grain ran twice at the same time, a
-//! call failed, an increment, a reminder or a stored call was lost, a stored call or a message came twice, or a message
-//! too late. The times depend on the machine and are only printed.
+//! Members and clients are processes with a cluster secret. 64 callers share 1,000 grains, some of which persist each
+//! change, while the clients publish to a topic and set reminders. Rolling restarts use PostgreSQL where it is
+//! installed, and then also send durable calls; everything else uses redb. The run fails if a grain had two activations
+//! at once, a call failed, an increment, a reminder or a durable call was lost, a durable call or a message was
+//! duplicated, or a message arrived out of order. Latencies depend on the machine and are only printed.
 //!
-//! `LOOP_MS` (300000) is how long members are replaced in each of two orders, `REPS` (10) how often the sixth one
-//! joins, `RATE` (4000) how many calls all callers make in a second at most; 0 is no limit. `DRAIN_MS` (2000) is how
-//! long the slowest grains take to end.
+//! `LOOP_MS` (300000) is how long members are replaced in each of two orders. `REPS` (10) is how often the sixth member
+//! joins. `RATE` (4000) limits the total calls per second; 0 means no limit. `DRAIN_MS` (2000) is how long the slowest
+//! grains take to deactivate.
 //!
-//! `PROGRAMS` names builds of this program, separated by commas. Each has a client, and replaces all members of the one
-//! before, until the first one is back. `.ci/update` uses this for a rolling upgrade from a released version, and the
-//! rollback. Unless one build is 0.1.0, the clients also use idempotency keys, collections and indexes, and no call may
-//! fail. Two faults of 0.1.0 are counted separately: a call may get no answer as a member closes, if the member or the
-//! client is old, and its topics move without the last receipts. Released versions compile this program, too, so code
-//! that needs more than 0.1.0 belongs in [`version`].
+//! `PROGRAMS` is a comma-separated list of builds of this program. Each has a client and replaces all members of the
+//! previous build, until the first one is back. `.ci/update` uses this for a rolling upgrade from a released version,
+//! and the rollback. Unless one build is 0.1.0, the clients also use idempotency keys, collections and indexes, and no
+//! call may fail. Two bugs of 0.1.0 are counted separately: a call may get no reply while a member shuts down, if the
+//! member or the client is old, and its topics move without sending the last receipts. Released versions compile this
+//! program, too, so code that needs more than 0.1.0 belongs in [`version`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
@@ -35,7 +35,7 @@ use gristmill_benches::{OtherProcess, argument, run, say, setting, wanted};
 use prost::Message;
 
 use crate::client::{Answer, Report, Unanswered};
-// With `Folder`, which the server of the tests expects here.
+// Includes `Folder`, which the PostgreSQL test server expects at the crate root.
 use crate::version::*;
 
 const MEMBERS: usize = 5;
@@ -44,19 +44,19 @@ const CALLERS: usize = 64;
 const CLUSTER: &str = "bench";
 /// The protocol of 0.1.0.
 const OLD: u32 = 4;
-/// The file with the address of PostgreSQL, if that is the storage.
+/// The file with the URL of PostgreSQL, if that is the storage backend.
 const DATABASE: &str = "database";
 /// The file whose presence makes clients pay with idempotency keys.
 const KEYED: &str = "keyed";
-/// On a busy machine a call may take long, which is no failure.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Generous, because a slow call on a busy machine is not a failure.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest time that a grain takes to save its state.
 fn longest_drain() -> Duration {
     Duration::from_millis(setting("DRAIN_MS", 2_000))
 }
 
-/// Microseconds by a clock that all processes of the machine share.
+/// Returns microseconds on a clock that all processes of the machine share.
 fn now() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as u64
 }
@@ -65,7 +65,7 @@ fn config(seeds: &[&str]) -> ClusterConfigBuilder {
     ClusterConfig::builder(CLUSTER)
         .secret("known to all nodes of this benchmark")
         .seeds(seeds.iter().copied())
-        .request_timeout(PATIENCE)
+        .request_timeout(CALL_TIMEOUT)
 }
 
 async fn end_of_input() {
@@ -89,12 +89,12 @@ struct Members {
     processes: VecDeque<OtherProcess>,
     /// The protocol of each member that [`start`](Self::start) has started.
     started: Vec<u32>,
-    /// When each of them had ended.
+    /// The time at which each of them exited.
     ended: Vec<u64>,
 }
 
 impl Members {
-    /// Each program replaces all members of the one before.
+    /// Starts a member. Each program replaces all members of the previous one.
     fn start(&mut self, listen: &str) {
         let program = &self.programs[self.started.len() / MEMBERS % self.programs.len()];
         let protocol = protocol(program);
@@ -109,13 +109,15 @@ impl Members {
         self.ended.push(now());
     }
 
-    /// The protocols of the client and of the member that ended nearest to this failure, if one did within 2 s.
+    /// Returns the protocols of the client and of the member that exited closest to this failure, if one did within 2
+    /// s.
     fn between(&self, call: &Unanswered) -> Option<(u32, u32)> {
         let nearest = self.ended.iter().map(|at| at.abs_diff(call.at)).zip(&self.started).min();
         nearest.filter(|(distance, _)| *distance < 2_000_000).map(|(_, member)| (call.protocol, *member))
     }
 
-    /// Replaces all members by one of this build, which takes up the stored calls that wait. Counts what went wrong.
+    /// Replaces all members with one of this build, which processes the pending durable calls. Returns the number of
+    /// errors.
     fn audit(&mut self, case: &str, url: &str) -> u64 {
         let last = OtherProcess::start(&self.argument(&["last member"]));
         std::thread::scope(|scope| {
@@ -127,7 +129,7 @@ impl Members {
         run(async move { audit(&case, &directory, &url, &last.said).await })
     }
 
-    /// The folder comes first, and the members that run last.
+    /// Builds a command line: the folder, then `middle`, then the running members.
     fn argument(&self, middle: &[&str]) -> String {
         let seeds = self.processes.iter().map(|member| member.said.as_str());
         let directory = self.directory.to_str().unwrap();
@@ -136,7 +138,7 @@ impl Members {
     }
 }
 
-/// Calls the grains of a new cluster while `change` replaces members or adds some, and checks what must hold.
+/// Calls the grains of a new cluster while `change` replaces or adds members, and checks the invariants.
 fn calls_during<T>(
     case: &str,
     callers: usize,
@@ -189,10 +191,10 @@ fn calls_during<T>(
     row(case, "failed calls", report.failed.len(), "0");
     row(case, "lost increments", report.miscounted, "0");
     row(case, "messages published", report.published, "");
-    row(case, "messages heard", report.heard, report.published * programs.len() as u64);
-    row(case, "messages heard twice or out of order", report.disordered, "0");
-    // An old member ends a topic without the receipts that are due. A client cannot tell whose topic it was, and has
-    // one publication under way when a member joins or leaves.
+    row(case, "messages received", report.heard, report.published * programs.len() as u64);
+    row(case, "messages received twice or out of order", report.disordered, "0");
+    // An old member deactivates a topic without sending the pending receipts. A client does not know which member
+    // hosted the topic, and has one publication in flight when a member joins or leaves.
     let may_be_unsure = 2 * old * programs.len();
     row(case, "publications without a receipt when their topic moved", report.unsure, may_be_unsure);
     row(case, "calls repeated with their idempotency key", report.repeated, "");
@@ -203,7 +205,7 @@ fn calls_during<T>(
     assert_eq!((missed, wrong_payments), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
     assert!(!is_keyed || report.repeated > 0, "{case}: no call was repeated with its idempotency key");
-    // One closing member can leave a call of each caller.
+    // Each member that shuts down can leave one call per caller unanswered.
     assert!(report.unanswered.len() <= CALLERS.max(report.answered as usize / 1_000), "{case}: too many got no answer");
     assert!(report.unsure <= may_be_unsure as u64, "{case}: publications got no receipt");
     (report, changed)
@@ -251,13 +253,13 @@ fn rolling_restart(case: &str, stop_first: bool) {
         format_args!("{:.1} ms", quantile(&mut beyond, 0.999)),
         "",
     );
-    row(case, "the longest", format_args!("{:.0} ms", report.longest), "1000 ms");
+    row(case, "maximum", format_args!("{:.0} ms", report.longest), "1000 ms");
 }
 
 /// Compares the calls in the second before a sixth member joins with those in the second after.
 fn join(case: &str) {
     const SECOND: Duration = Duration::from_secs(1);
-    // Each grain has a caller of its own, so that those that drain hold up no calls to others.
+    // Each grain has its own caller, so that draining grains do not delay calls to others.
     let (mut report, joined) = calls_during(
         case,
         GRAINS,
@@ -301,7 +303,7 @@ fn join(case: &str) {
     row(case, "p99 of calls to grains that stay, after / before", format_args!("{p99:.2}"), "1.2");
     row(case, "grains that moved", waits.len(), "");
     row(case, "their median wait, without the drain", format_args!("{:.1} ms", quantile(&mut waits, 0.5)), "");
-    row(case, "the longest", format_args!("{:.0} ms", quantile(&mut waits, 1.0)), "100 ms");
+    row(case, "maximum", format_args!("{:.0} ms", quantile(&mut waits, 1.0)), "100 ms");
 }
 
 fn main() {
@@ -324,7 +326,7 @@ fn main() {
             }
         });
     }
-    println!("| case | what | found | target |\n| --- | --- | --- | --- |");
+    println!("| case | metric | result | target |\n| --- | --- | --- | --- |");
     for (case, stop_first) in [("rolling restart, start first", false), ("rolling restart, stop first", true)] {
         if wanted(case) {
             rolling_restart(case, stop_first);

@@ -14,8 +14,8 @@ use gristmill_benches::say;
 
 use crate::{DATABASE, alarm, config, end_of_input, longest_drain, now, version};
 
-/// Every so many grains, one saves each increment in the storage that the members share; the others save their sum at
-/// their end.
+/// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
+/// deactivate.
 const STORED_ONE_IN: usize = 10;
 
 /// The answer of a grain to a call.
@@ -23,10 +23,10 @@ const STORED_ONE_IN: usize = 10;
 pub(crate) struct Counted {
     #[prost(uint64, tag = "1")]
     pub(crate) calls: u64,
-    /// Grows with each activation of the grain.
+    /// Increases with each activation of the grain.
     #[prost(uint64, tag = "2")]
     pub(crate) activation: u64,
-    /// When the activation before this one began to drain, and when it had ended.
+    /// The times at which the previous activation started and finished draining.
     #[prost(uint64, repeated, tag = "3")]
     pub(crate) drained: Vec<u64>,
 }
@@ -36,12 +36,12 @@ impl prost::Name for Counted {
     const NAME: &'static str = "Counted";
 }
 
-/// Counts its calls. Its file has a line for each beginning and each end of an activation, in the order in which they
-/// happened; that of an end has the sum.
+/// Counts its calls. Its file has a line for each activation and each deactivation, in chronological order; a
+/// deactivation line includes the sum.
 struct Counter {
     directory: PathBuf,
     answer: Counted,
-    /// Of a grain that saves each increment.
+    /// Only set for a grain that persists each increment.
     stored: Option<State<u64>>,
 }
 
@@ -54,11 +54,11 @@ impl Counter {
 }
 
 pub(crate) fn append(file: &Path, line: impl Display) {
-    // One write for the whole line: those of two processes do not mix.
+    // Write the line in one call, so that the lines of two processes do not interleave.
     File::options().append(true).create(true).open(file).unwrap().write_all(format!("{line}\n").as_bytes()).unwrap();
 }
 
-/// How often a grain began although its activation before had not ended.
+/// Counts the activations that started before the previous activation of the same grain had stopped.
 pub(crate) fn overlaps(directory: &Path) -> usize {
     let overlaps = std::fs::read_dir(directory).unwrap().map(|file| {
         let history = std::fs::read_to_string(file.unwrap().path()).unwrap();
@@ -109,7 +109,7 @@ impl Grain for Counter {
     }
 }
 
-/// Leaves when its standard input ends. The folder has one for the grains, and the storage or its address.
+/// Runs a member until its standard input closes. `directory` contains the grains' folder, and the database or its URL.
 pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&str]) {
     let grains = directory.join("grains");
     let kind =

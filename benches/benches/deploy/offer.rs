@@ -1,19 +1,19 @@
-//! Asks a member what it speaks, by the first two frames of the handshake in `proto/remote.proto`.
+//! Probes a member's protocol version with the first two frames of the handshake in `proto/remote.proto`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use prost::Message;
 
-use crate::{CLUSTER, PATIENCE};
+use crate::{CALL_TIMEOUT, CLUSTER};
 
-/// The newest protocol of the member, and whether it goes on with TLS.
+/// Returns the newest protocol of the member, and whether it continues with TLS.
 pub(crate) fn offer(address: &str) -> (u32, bool) {
     let (cluster_name, member_id) = (CLUSTER.to_owned(), "1".repeat(32));
     let request = Request { cluster_name, member_id, min_version: 4, max_version: u32::MAX, nonce: vec![1; 16] };
     let frame = Frame { request: Some(request), challenge: None }.encode_to_vec();
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CALL_TIMEOUT)).unwrap();
     stream.write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat()).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();

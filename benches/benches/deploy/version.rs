@@ -28,7 +28,7 @@ pub(crate) use self::folder::Folder;
 use self::postgres::Server;
 use crate::client::Report;
 use crate::member::append;
-use crate::{PATIENCE, config, end_of_input, row};
+use crate::{CALL_TIMEOUT, config, end_of_input, row};
 
 /// The newest protocol that this build must offer.
 pub(crate) const PROTOCOL: u32 = 5;
@@ -46,7 +46,7 @@ const BY_PAYMENTS: Index<PayerClient, Ledger, u64> = Index::new("payments", |led
 
 /// A PostgreSQL server and its address, where it is installed.
 pub(crate) async fn database() -> Option<(Server, String)> {
-    // The pool of an old member grows with the number of processors.
+    // The connection pool of an old member grows with the number of CPUs.
     let server = Server::start_with("deploy-postgres", "max_connections=1000").await?;
     let url = server.create("deploy", "SET synchronous_commit = off").await;
     Some((server, url))
@@ -116,12 +116,13 @@ async fn read_back(
     Ok(())
 }
 
-/// Prints what has become of the payments, and returns how many went wrong. No old member runs, and nobody pays.
+/// Prints the results of the payments, and returns the number of errors. Requires that all old members and payers have
+/// stopped.
 pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -> u64 {
     // Reads the storage, because a call would wake a grain that the sweeper has missed.
     let (storage, began) = (PostgresStorage::connect(url).await.unwrap(), Instant::now());
     let mut waiting = usize::MAX;
-    while waiting > 0 && began.elapsed() < PATIENCE {
+    while waiting > 0 && began.elapsed() < CALL_TIMEOUT {
         sleep(Duration::from_millis(100)).await;
         // Inboxes, dead letters and schedules. Empty rows are attempt markers.
         let rows = storage.scan(b"Q"..b"T", Order::Ascending, 1_000).await.unwrap();
@@ -151,7 +152,7 @@ pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -
     let (paid, failed): (Vec<_>, Vec<_>) = payments.lines().partition(|line| *line == PAID);
     row(case, "payments", sent, paid.len());
     row(case, "failed payments", failed.len(), "0");
-    row(case, "durable calls left in the storage", waiting, "0");
+    row(case, "durable calls left in storage", waiting, "0");
     row(case, "lost durable or scheduled calls", lost, "0");
     row(case, "duplicated durable or scheduled calls", doubled, "0");
     row(case, "missing or extra rows", wrong_rows, "0");
@@ -232,7 +233,7 @@ impl Payer for Sender {
     }
 }
 
-/// The numbers of the payments that have come. One that is tried again may come after later ones.
+/// The numbers of the received payments. A retried payment may arrive after later ones.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Received {
     #[prost(uint64, tag = "1")]

@@ -4,15 +4,15 @@ use gristmill::{GrainContext, GrainError, Turn};
 
 macro_rules! from_parts {
     ($name:ident, $kind:literal, #[$option:meta] $method:ident($message:ty, $context:ty) -> $output:ty, $error:ty) => {
-        /// Declared from parts.
+        /// A trait assembled from macro fragments.
         #[gristmill::grain(kind = $kind)]
         pub trait $name {
-            /// The whole return type is a part.
+            /// The entire return type is a fragment.
             #[$option]
             async fn $method(&mut self, message: $message, context: $context) -> $output;
-            /// Its parameters are parts.
+            /// The type parameters of `Result` are fragments.
             async fn read(&self) -> Result<$message, $error>;
-            /// It has none.
+            /// A method without a return type.
             #[call(one_way)]
             async fn set(&mut self, message: $message);
         }
@@ -29,7 +29,7 @@ macro_rules! from_item {
 from_parts!(Sum, "sum", #[call(idempotent)] add(i64, &GrainContext) -> Result<i64, GrainError>, GrainError);
 
 from_item! {
-    /// Passed as a whole.
+    /// A trait passed as one fragment.
     pub trait Log {
         /// Its message has a name that the generated code uses, too.
         async fn append(&mut self, call: String, turn: &Turn) -> Result<(), GrainError>;

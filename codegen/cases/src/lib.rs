@@ -1,4 +1,4 @@
-//! Hard cases for generated code. That this passes rustc, clippy, rustdoc and its doctests is most of the test.
+//! Edge cases for generated code. The main test is that this crate passes rustc, clippy, rustdoc and its doctests.
 
 pub mod declared;
 

@@ -1,5 +1,5 @@
-//! The gateway against gRPC's `statuscodes.md` and `PROTOCOL-HTTP2.md`, and W3C Trace Context. Requests go to the
-//! routes as they are on the wire, so that they can be malformed. Time is paused.
+//! Conformance with gRPC's `statuscodes.md` and `PROTOCOL-HTTP2.md`, and with W3C Trace Context. Raw HTTP requests go
+//! directly to the routes, so that they can be malformed. Time is paused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl Probe for Prober {
     }
 
     async fn crash(&mut self) -> Result<(), GrainError> {
-        panic!("the test asks for it")
+        panic!("deliberate panic")
     }
 
     async fn hang(&mut self) -> Result<(), GrainError> {

@@ -13,14 +13,14 @@ const ACCOUNT: &str = r#"
 "#;
 
 #[test]
-fn generated_code_is_what_the_file_shows() {
+fn generated_code_matches_the_golden_file() {
     let expanded = expand(TokenStream::new(), ACCOUNT.parse().unwrap()).unwrap();
     let expanded = prettyplease::unparse(&syn::parse2(expanded).unwrap());
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/grain/account.rs.txt");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(file, &expanded).unwrap();
     }
-    assert_eq!(expanded, std::fs::read_to_string(file).unwrap(), "BLESS=1 writes the file anew");
+    assert_eq!(expanded, std::fs::read_to_string(file).unwrap(), "run with BLESS=1 to update the file");
 }
 
 #[test]
@@ -69,23 +69,23 @@ fn errors_point_at_the_mistake() {
         trait_with("async fn kind(&self) -> Result<i64, GrainError>;"),
     ];
     let expected = [
-        "struct: #[grain] stands before a trait, whose methods are the calls",
-        "kind: the name of the kind is a string, as in #[grain(\"account\")]",
-        "<T>: a kind of grain has no parameters",
-        "const LIMIT: u32;: the trait of a grain has calls only, which are async methods",
-        "fn: a call is an `async fn`",
-        "get: a call takes `&mut self` or `&self`",
-        "get: a call takes `&mut self` or `&self`",
-        "{ Ok(1) }: a call has its body in the implementation of the trait",
-        "b: i64: a call takes one message: put these into one",
-        "(a, b): the message needs a name",
-        "i64: a call returns `Result<T, GrainError>`",
-        "Result<i64, String>: a call returns `Result<T, GrainError>`",
-        "get: a call returns `Result<T, GrainError>`, unless it is `#[call(one_way)]`",
-        "Result<i64, GrainError>: a one-way call returns nothing: its callers do not wait",
-        "once: a call can be `idempotent` or `one_way`",
-        "one_way: a call can be `idempotent` or `one_way`, not both",
-        "kind: every grain has a `kind`: use another name",
+        "struct: #[grain] can only be applied to a trait",
+        "kind: the kind name must be a string literal, as in #[grain(\"account\")]",
+        "<T>: a grain trait cannot have generic parameters",
+        "const LIMIT: u32;: a grain trait can only contain async methods",
+        "fn: a grain method must be an `async fn`",
+        "get: a grain method must take `&mut self` or `&self`",
+        "get: a grain method must take `&mut self` or `&self`",
+        "{ Ok(1) }: a grain method cannot have a default body: move it to the `impl`",
+        "b: i64: a grain method takes at most one message: combine the parameters in a struct",
+        "(a, b): the message parameter must be an identifier, not a pattern",
+        "i64: a grain method must return `Result<T, GrainError>`",
+        "Result<i64, String>: a grain method must return `Result<T, GrainError>`",
+        "get: a grain method must return `Result<T, GrainError>`, unless it is `#[call(one_way)]`",
+        "Result<i64, GrainError>: a one-way method cannot have a return type: its callers do not wait",
+        "once: expected `idempotent` or `one_way`",
+        "one_way: a method cannot be both `idempotent` and `one_way`",
+        "kind: `kind` is reserved by #[grain]: rename the method",
     ];
     assert_eq!(errors, expected.map(String::from));
 }

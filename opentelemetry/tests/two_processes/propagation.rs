@@ -1,4 +1,4 @@
-//! Where a trace context travels, and where a trace ends. A client calls a member in this process; time is paused.
+//! Trace context propagation and trace boundaries. A client calls a member in this process; time is paused.
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
@@ -27,9 +27,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[gristmill::grain]
 trait Job {
-    /// Causes its next run, in the way that the name of the grain says, until no runs are left.
+    /// Triggers its next run, by the mechanism in the grain's name, until no runs are left.
     async fn run(&mut self, left: u32, turn: &Turn) -> Result<(), GrainError>;
-    /// Calls sinks in each way.
+    /// Calls sinks with each kind of call.
     async fn spread(&mut self, turn: &Turn) -> Result<(), GrainError>;
     async fn refuse(&mut self) -> Result<(), GrainError>;
     async fn tick(&mut self) -> Result<(), GrainError>;
@@ -136,7 +136,7 @@ impl Setup {
     }
 }
 
-/// Waits for the spans of the first runs of the jobs whose names begin like this.
+/// Waits for the spans of the first `count` runs of the jobs whose names start with `name`.
 async fn runs(name: &str, count: usize) -> Vec<SpanData> {
     let is_run = |span: &SpanData| {
         let has_name =

@@ -1,7 +1,8 @@
-//! The places for handshakes that are under way.
+//! Limits the number of concurrent handshakes.
 //!
-//! When all are taken, a newcomer waits until one ends or has stood still, and further ones wait in the listener. So a
-//! crowd of peers does not push each other out, and silent strangers keep their places only for a moment.
+//! When all slots are taken, a new connection waits until a handshake completes or stalls, and further ones wait in the
+//! listen backlog. Peers that connect in a burst therefore do not evict each other, and idle sockets hold a slot only
+//! briefly.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -11,68 +12,68 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::sync::lock;
 
-/// How long a peer may take to send its first frame, which needs no round trip and no computing.
-const FIRST_FRAME: Duration = Duration::from_millis(250);
+/// The time allowed for the peer's first frame, which needs no round trip and no computation.
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How long it may take for each further step.
-const STEP: Duration = Duration::from_secs(1);
+/// The time allowed for each further step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Handshakes {
     free: Arc<Semaphore>,
-    taken: Vec<Weak<Place>>,
+    taken: Vec<Weak<HandshakeSlot>>,
 }
 
-pub(super) struct Place {
-    /// From when it has to give way.
+pub(super) struct HandshakeSlot {
+    /// The time from which the handshake may be evicted.
     stalls: Mutex<Instant>,
-    pushed_out: Notify,
+    evicted: Notify,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Handshakes {
-    pub(super) fn new(places: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(places)), taken: Vec::new() }
+    pub(super) fn new(slots: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(slots)), taken: Vec::new() }
     }
 
-    /// Waits for a place, which is free again when it is dropped.
-    pub(super) async fn enter(&mut self) -> Arc<Place> {
+    /// Waits for a slot. Dropping the slot releases it.
+    pub(super) async fn enter(&mut self) -> Arc<HandshakeSlot> {
         let permit = loop {
             if let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() {
                 break Some(permit);
             }
             // The semaphore is never closed.
-            if let Ok(permit) = timeout_at(self.make_room(), Arc::clone(&self.free).acquire_owned()).await {
+            if let Ok(permit) = timeout_at(self.evict_stalled(), Arc::clone(&self.free).acquire_owned()).await {
                 break permit.ok();
             }
         };
-        let stalls = Mutex::new(Instant::now() + FIRST_FRAME);
-        let place = Arc::new(Place { stalls, pushed_out: Notify::new(), _permit: permit });
-        self.taken.retain(|place| place.strong_count() > 0);
-        self.taken.push(Arc::downgrade(&place));
-        place
+        let stalls = Mutex::new(Instant::now() + FIRST_FRAME_TIMEOUT);
+        let slot = Arc::new(HandshakeSlot { stalls, evicted: Notify::new(), _permit: permit });
+        self.taken.retain(|slot| slot.strong_count() > 0);
+        self.taken.push(Arc::downgrade(&slot));
+        slot
     }
 
-    /// Pushes out the handshake that has stalled first, if one has. Returns when to look again.
-    fn make_room(&self) -> Instant {
+    /// Evicts the handshake that stalled first, if any. Returns the time of the next check.
+    fn evict_stalled(&self) -> Instant {
         let now = Instant::now();
-        let Some(first) = self.taken.iter().filter_map(Weak::upgrade).min_by_key(|place| *lock(&place.stalls)) else {
+        let Some(first) = self.taken.iter().filter_map(Weak::upgrade).min_by_key(|slot| *lock(&slot.stalls)) else {
             return now;
         };
         let stalls = *lock(&first.stalls);
         if stalls > now {
             return stalls;
         }
-        first.pushed_out.notify_one();
-        now + STEP
+        first.evicted.notify_one();
+        now + STEP_TIMEOUT
     }
 }
 
-impl Place {
+impl HandshakeSlot {
     pub(super) fn advance(&self) {
-        *lock(&self.stalls) = Instant::now() + STEP;
+        *lock(&self.stalls) = Instant::now() + STEP_TIMEOUT;
     }
 
-    pub(super) async fn pushed_out(&self) {
-        self.pushed_out.notified().await;
+    pub(super) async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 }

@@ -1,7 +1,7 @@
-//! A map for the ids of calls, which count up and mostly end soon.
+//! A map keyed by call id, optimized for sequential ids and short-lived entries.
 //!
-//! Neighbouring ids lie side by side in a ring, so that a batch of calls touches few cache lines. An entry that is
-//! still there when the ring comes round moves to a hash map.
+//! Consecutive ids are adjacent in a ring buffer, so a batch of calls touches few cache lines. An entry that is still
+//! present when the ring wraps around moves to a hash map.
 
 use std::iter::repeat_with;
 use std::mem::replace;
@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 
 pub(super) struct ById<T> {
     len: usize,
-    /// Its length is zero or a power of two.
+    /// The length is zero or a power of two.
     ring: Box<[Option<(u64, T)>]>,
     displaced: FxHashMap<u64, T>,
 }
@@ -26,7 +26,7 @@ impl<T> ById<T> {
         self.len
     }
 
-    /// The id must not be there yet.
+    /// The id must not be in the map.
     #[inline]
     pub(super) fn insert(&mut self, id: u64, value: T) {
         self.len += 1;
@@ -38,7 +38,7 @@ impl<T> ById<T> {
 
     #[inline]
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut T> {
-        match place(&mut self.ring, id)? {
+        match slot(&mut self.ring, id)? {
             Some((there, value)) if *there == id => Some(value),
             _ => self.displaced.get_mut(&id),
         }
@@ -46,7 +46,7 @@ impl<T> ById<T> {
 
     #[inline]
     pub(super) fn remove(&mut self, id: u64) -> Option<T> {
-        let value = match place(&mut self.ring, id)?.take_if(|(there, _)| *there == id) {
+        let value = match slot(&mut self.ring, id)?.take_if(|(there, _)| *there == id) {
             Some((_, value)) => value,
             None => self.displaced.remove(&id)?,
         };
@@ -54,16 +54,16 @@ impl<T> ById<T> {
         Some(value)
     }
 
-    pub(super) fn remove_if(&mut self, holds: impl Fn(u64, &T) -> bool) -> Vec<(u64, T)> {
-        let recent = self.ring.iter_mut().filter_map(|place| place.take_if(|(id, value)| holds(*id, value)));
-        let removed: Vec<_> = self.displaced.extract_if(|id, value| holds(*id, value)).chain(recent).collect();
+    pub(super) fn remove_if(&mut self, predicate: impl Fn(u64, &T) -> bool) -> Vec<(u64, T)> {
+        let recent = self.ring.iter_mut().filter_map(|slot| slot.take_if(|(id, value)| predicate(*id, value)));
+        let removed: Vec<_> = self.displaced.extract_if(|id, value| predicate(*id, value)).chain(recent).collect();
         self.len -= removed.len();
         removed
     }
 
     #[inline]
     fn put(&mut self, entry: (u64, T)) {
-        if let Some((id, value)) = place(&mut self.ring, entry.0).and_then(|place| place.replace(entry)) {
+        if let Some((id, value)) = slot(&mut self.ring, entry.0).and_then(|slot| slot.replace(entry)) {
             self.displaced.insert(id, value);
         }
     }
@@ -75,9 +75,9 @@ impl<T> ById<T> {
     }
 }
 
-/// None in an empty ring.
+/// Returns the slot for `id`, or `None` if the ring is empty.
 #[inline]
-fn place<P>(ring: &mut [P], id: u64) -> Option<&mut P> {
+fn slot<P>(ring: &mut [P], id: u64) -> Option<&mut P> {
     ring.get_mut(id as usize & ring.len().wrapping_sub(1))
 }
 
@@ -91,10 +91,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_as_a_map(steps in prop::collection::vec((0..20_u8, 0..8_u64, 0..8_u64), 0..300)) {
+        fn behaves_like_a_map(steps in prop::collection::vec((0..20_u8, 0..8_u64, 0..8_u64), 0..300)) {
             let (mut table, mut map) = (ById::default(), BTreeMap::new());
-            for (value, (step, round, place)) in steps.into_iter().enumerate() {
-                let id = 32 * round + place;
+            for (value, (step, round, slot)) in steps.into_iter().enumerate() {
+                let id = 32 * round + slot;
                 prop_assert_eq!(table.get_mut(id), map.get_mut(&id));
                 if step == 0 {
                     let removed = BTreeMap::from_iter(table.remove_if(|other, _| other >= id));

@@ -5,51 +5,51 @@ use std::task::{Context, Poll, Waker};
 use crate::Outcome;
 use crate::sync::lock;
 
-/// What ends a call.
-pub(super) enum Answer {
+/// The result of a call.
+pub(super) enum CallResult {
     Received(Outcome),
-    /// The deadline has passed, before or after all of the call was sent.
+    /// The deadline has passed, before or after the call was completely sent.
     Expired {
         sent: bool,
     },
-    /// The peer has not got it, or has not read it.
+    /// The peer did not receive the call, or did not read it.
     NotSent,
     Lost,
 }
 
-/// Where a caller waits for its answer. It is smaller than a oneshot channel, since the answer takes the place of the
-/// waker. Dropping it wakes no task: each call whose caller waits has to be [answered](Self::answer).
+/// A one-shot slot for the result of a call. It is smaller than a oneshot channel, because the result replaces the
+/// waker. Dropping it wakes no task, so every call that is awaited must be [answered](Self::answer).
 #[derive(Clone, Default)]
-pub(super) struct Caller(Arc<Mutex<State>>);
+pub(super) struct Caller(Arc<Mutex<CallerState>>);
 
 #[derive(Default)]
-enum State {
+enum CallerState {
     #[default]
     Empty,
     Waiting(Waker),
-    Answered(Answer),
+    Answered(CallResult),
 }
 
 impl Caller {
     #[inline(always)]
-    pub(super) fn answer(self, answer: Answer) {
-        let before = replace(&mut *lock(&self.0), State::Answered(answer));
-        // Before the wake-up, so that the calling task frees the memory and can use it for its next call.
+    pub(super) fn answer(self, answer: CallResult) {
+        let before = replace(&mut *lock(&self.0), CallerState::Answered(answer));
+        // Drop before waking, so that the calling task frees the allocation and can reuse it for its next call.
         drop(self);
-        if let State::Waiting(waker) = before {
+        if let CallerState::Waiting(waker) = before {
             waker.wake();
         }
     }
 
     #[inline(always)]
-    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<Answer> {
+    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<CallResult> {
         let state = &mut *lock(&self.0);
-        if matches!(state, State::Answered(_))
-            && let State::Answered(answer) = take(state)
+        if matches!(state, CallerState::Answered(_))
+            && let CallerState::Answered(answer) = take(state)
         {
             return Poll::Ready(answer);
         }
-        *state = State::Waiting(context.waker().clone());
+        *state = CallerState::Waiting(context.waker().clone());
         Poll::Pending
     }
 }

@@ -1,10 +1,10 @@
-//! The calls of this side, and its half of the window.
+//! Outbound calls, and the sender's side of the flow control window.
 //!
-//! 1. A call takes a place in the window when it is queued. Without a free one it waits.
-//! 2. The peer's answer gives the place back. The peer answers each call exactly once.
-//! 3. A call that expires or is given up keeps its place until the peer has answered its cancellation. So cancellations
-//!    are bounded, too.
-//! 4. A long call that is taken back before its last part gives its place back at once: the peer never learns of it.
+//! 1. A call takes a slot in the window when it is queued. If none is free, it waits.
+//! 2. The peer's reply releases the slot. The peer answers each call exactly once.
+//! 3. A call that expires or is dropped keeps its slot until the peer has answered the cancellation. This bounds
+//!    cancellations, too.
+//! 4. A large call that is withdrawn before its last part releases its slot immediately: the peer never handles it.
 
 use tokio::time::Instant;
 
@@ -14,17 +14,17 @@ use super::caller::Caller;
 #[derive(Default)]
 pub(super) struct Calls {
     last_id: u64,
-    /// Those whose caller waits.
+    /// Calls whose caller is still waiting.
     waiting: ById<Call>,
-    /// Places of the window that are taken.
+    /// The number of occupied slots in the window.
     unanswered: usize,
 }
 
 pub(super) struct Call {
     pub(super) deadline: Instant,
     pub(super) caller: Caller,
-    pub(super) is_long: bool,
-    /// The batch that carries it, or its last part; none until then.
+    pub(super) is_large: bool,
+    /// The number of the batch that contains the call or its last part, once that is known.
     pub(super) batch: Option<u64>,
 }
 
@@ -37,7 +37,7 @@ impl Calls {
         self.waiting.len()
     }
 
-    /// Returns its id.
+    /// Registers a call and returns its id.
     #[inline]
     pub(super) fn begin(&mut self, call: Call) -> u64 {
         self.last_id += 1;
@@ -46,28 +46,28 @@ impl Calls {
         self.last_id
     }
 
-    /// The last part of a long call is in this batch.
+    /// Records the batch that contains the last part of a large call.
     pub(super) fn sent(&mut self, id: u64, batch: u64) {
         if let Some(call) = self.waiting.get_mut(id) {
             call.batch = Some(batch);
         }
     }
 
-    /// Gives the place of a call back. Returns its caller, if that still waits.
+    /// Releases the slot of a call. Returns its caller, if it is still waiting.
     #[inline]
     pub(super) fn end(&mut self, id: u64) -> Option<Caller> {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.give_up(id)
+        self.abandon(id)
     }
 
-    /// Takes the caller out. The call keeps its place.
+    /// Removes the caller. The call keeps its slot.
     #[inline]
-    pub(super) fn give_up(&mut self, id: u64) -> Option<Caller> {
+    pub(super) fn abandon(&mut self, id: u64) -> Option<Caller> {
         self.waiting.remove(id).map(|call| call.caller)
     }
 
-    /// As [`give_up`](Self::give_up), for all of which this holds.
-    pub(super) fn give_up_if(&mut self, holds: impl Fn(u64, &Call) -> bool) -> Vec<(u64, Caller)> {
-        self.waiting.remove_if(holds).into_iter().map(|(id, call)| (id, call.caller)).collect()
+    /// Like [`abandon`](Self::abandon), for every call that matches the predicate.
+    pub(super) fn abandon_if(&mut self, predicate: impl Fn(u64, &Call) -> bool) -> Vec<(u64, Caller)> {
+        self.waiting.remove_if(predicate).into_iter().map(|(id, call)| (id, call.caller)).collect()
     }
 }

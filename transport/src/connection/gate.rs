@@ -1,8 +1,8 @@
 use tokio::sync::{Notify, Semaphore};
 
-/// Where requests wait for room, first come, first served.
+/// A FIFO queue of requests that wait for capacity.
 pub(super) struct Gate {
-    /// Held by the first that waits.
+    /// Held by the first waiter.
     turn: Semaphore,
     room: Notify,
 }
@@ -12,15 +12,15 @@ impl Gate {
         Self { turn: Semaphore::new(1), room: Notify::new() }
     }
 
-    /// Whether nothing waits.
+    /// Returns whether no request is waiting.
     #[inline]
     pub(super) fn is_free(&self) -> bool {
         self.turn.available_permits() > 0
     }
 
-    /// Tries `send` until there is room.
+    /// Retries `send` until there is capacity.
     pub(super) async fn wait<T>(&self, mut send: impl FnMut() -> Option<T>) -> T {
-        // It is never closed.
+        // The semaphore is never closed.
         let _turn = self.turn.acquire().await;
         loop {
             match send() {
@@ -30,7 +30,7 @@ impl Gate {
         }
     }
 
-    /// Lets the first try again.
+    /// Wakes the first waiter to retry.
     pub(super) fn open(&self) {
         if !self.is_free() {
             self.room.notify_one();

@@ -3,62 +3,60 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Parts that may always be under way.
-const LEAST: usize = 2;
+/// The lower bound of the congestion window, in parts.
+const MIN_WINDOW: usize = 2;
 
-/// No connection is so long that it needs more. As much as the largest frame.
-const MOST: usize = 256;
+/// The upper bound, which covers the largest frame. No network path needs more.
+const MAX_WINDOW: usize = 256;
 
-/// How much longer a part may take than the fastest one, at least, before fewer are sent. Short frames wait about as
-/// long.
-const PATIENCE: Duration = Duration::from_millis(1);
+/// The queueing delay that is always tolerated before the window shrinks. Small frames are delayed by about as much.
+const TARGET_DELAY: Duration = Duration::from_millis(1);
 
-/// How many parts of long frames are under way, and may be. They fill the sockets and the network, and each short frame
-/// waits behind them. So there are only as many as keep the connection busy: one more for each that arrives almost as
-/// soon as the fastest, and one less for each that takes longer.
+/// Delay-based congestion control for the parts of large frames. Parts in flight fill the socket buffers and the
+/// network, and small frames queue behind them. The window is therefore just large enough to keep the connection busy:
+/// it grows by one for each part whose round-trip time is close to the minimum, and shrinks by one otherwise.
 ///
 /// Source: Brakmo and Peterson, "TCP Vegas" (IEEE JSAC 13.8, 1995).
-pub(super) struct Pace {
-    /// When each part was sent that the peer has not read yet.
-    under_way: VecDeque<Instant>,
+pub(super) struct Pacer {
+    /// The send time of each unacknowledged part.
+    in_flight: VecDeque<Instant>,
     limit: usize,
-    /// The shortest time that a part took. It is measured anew at the lower limit, since the path may have become
-    /// slower.
-    shortest: Duration,
-    /// When the peer last read a part.
-    heard: Option<Instant>,
+    /// The minimum round-trip time. It is reset at the lower bound, because the path may have become slower.
+    min_rtt: Duration,
+    /// The time of the last acknowledgement.
+    last_ack: Option<Instant>,
 }
 
-impl Default for Pace {
+impl Default for Pacer {
     fn default() -> Self {
-        Self { under_way: VecDeque::new(), limit: LEAST, shortest: Duration::MAX, heard: None }
+        Self { in_flight: VecDeque::new(), limit: MIN_WINDOW, min_rtt: Duration::MAX, last_ack: None }
     }
 }
 
-impl Pace {
+impl Pacer {
     pub(super) fn has_room(&self) -> bool {
-        self.under_way.len() < self.limit
+        self.in_flight.len() < self.limit
     }
 
-    /// Since when the peer has read none of the parts that are under way.
+    /// Returns the time since which the parts in flight have made no progress.
     pub(super) fn waits_since(&self) -> Option<Instant> {
-        self.under_way.front().map(|sent| self.heard.map_or(*sent, |heard| heard.max(*sent)))
+        self.in_flight.front().map(|sent| self.last_ack.map_or(*sent, |last_ack| last_ack.max(*sent)))
     }
 
     pub(super) fn sent(&mut self, now: Instant) {
-        self.under_way.push_back(now);
+        self.in_flight.push_back(now);
     }
 
-    /// The peer has read the next parts.
-    pub(super) fn arrived(&mut self, parts: usize, now: Instant) {
-        for sent in self.under_way.drain(..parts.min(self.under_way.len())) {
+    /// Handles the acknowledgement of the next `parts` parts.
+    pub(super) fn acknowledged(&mut self, parts: usize, now: Instant) {
+        for sent in self.in_flight.drain(..parts.min(self.in_flight.len())) {
             let took = now.saturating_duration_since(sent);
-            self.shortest = if self.limit == LEAST { took } else { self.shortest.min(took) };
-            self.limit = match took - self.shortest <= PATIENCE.max(self.shortest / 8) {
-                true => MOST.min(self.limit + 1),
-                false => LEAST.max(self.limit - 1),
+            self.min_rtt = if self.limit == MIN_WINDOW { took } else { self.min_rtt.min(took) };
+            self.limit = match took - self.min_rtt <= TARGET_DELAY.max(self.min_rtt / 8) {
+                true => MAX_WINDOW.min(self.limit + 1),
+                false => MIN_WINDOW.max(self.limit - 1),
             };
-            self.heard = Some(now);
+            self.last_ack = Some(now);
         }
     }
 }
@@ -67,36 +65,36 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// Sends parts over a path that takes `latency`, and carries one part in each `interval`. Returns how long the last
-    /// one took.
-    fn send(pace: &mut Pace, latency: Duration, interval: Duration) -> Duration {
-        let mut now = pace.heard.unwrap_or_else(Instant::now);
+    /// Sends parts over a path with the given `latency` that carries one part per `interval`. Returns the round-trip
+    /// time of the last part.
+    fn send(pacer: &mut Pacer, latency: Duration, interval: Duration) -> Duration {
+        let mut now = pacer.last_ack.unwrap_or_else(Instant::now);
         let (mut free, mut took) = (now, Duration::ZERO);
-        let mut arrivals: VecDeque<_> = pace.under_way.iter().map(|sent| (*sent, now + latency)).collect();
+        let mut arrivals: VecDeque<_> = pacer.in_flight.iter().map(|sent| (*sent, now + latency)).collect();
         for _ in 0..5_000 {
-            while pace.has_room() {
-                pace.sent(now);
+            while pacer.has_room() {
+                pacer.sent(now);
                 free = free.max(now) + interval;
                 arrivals.push_back((now, free + latency));
             }
             let (sent, arrival) = arrivals.pop_front().unwrap();
             (now, took) = (arrival, arrival - sent);
-            pace.arrived(1, now);
+            pacer.acknowledged(1, now);
         }
         took
     }
 
     #[test]
-    fn parts_keep_the_path_busy_and_do_not_queue_up() {
+    fn pacing_keeps_the_path_busy_without_queueing() {
         let [gigabit, far, farther, slow] = [(100, 520), (50_000, 520), (80_000, 520), (100, 52_000)]
             .map(|(latency, interval)| (Duration::from_micros(latency), Duration::from_micros(interval)));
         for paths in [&[gigabit][..], &[far, farther, gigabit, far], &[slow, gigabit]] {
-            let mut pace = Pace::default();
+            let mut pacer = Pacer::default();
             for (latency, interval) in paths.iter().copied() {
-                let took = send(&mut pace, latency, interval);
-                let (parts, busy) = (pace.under_way.len() as u128, latency.as_micros() / interval.as_micros());
+                let took = send(&mut pacer, latency, interval);
+                let (parts, busy) = (pacer.in_flight.len() as u128, latency.as_micros() / interval.as_micros());
                 assert!(parts >= busy / 2, "{parts} parts use less than half of a path of {latency:?}");
-                let most = latency + 3 * interval + 2 * PATIENCE.max(latency / 8);
+                let most = latency + 3 * interval + 2 * TARGET_DELAY.max(latency / 8);
                 assert!(took <= most, "a part took {took:?} on a path of {latency:?}");
             }
         }

@@ -1,7 +1,8 @@
-//! What waits to be written.
+//! The send queue.
 //!
-//! Senders encode short frames into one batch, which the writer takes whole. Long ones wait beside it, and each batch
-//! gets as many of their parts as the [`Pace`] allows. Bytes count against their bound until they are written.
+//! Senders encode small frames into one batch, which the writer takes all at once. Large frames wait in a separate
+//! queue, and each batch gets as many of their parts as [`Pacer`] allows. Bytes count against the limits until they are
+//! written.
 
 use std::collections::VecDeque;
 use std::mem::{swap, take};
@@ -9,29 +10,30 @@ use std::mem::{swap, take};
 use bytes::Buf as _;
 use tokio::time::Instant;
 
-use super::pace::Pace;
+use super::pace::Pacer;
 use crate::Outcome;
 use crate::frame::{
-    Frame, FrameError, Long, PART_SIZE, PREFIX, encode, encode_reply, long_reply, put_drop_parts, put_part, reply_len,
+    Frame, FrameError, LargeBody, PART_SIZE, PREFIX, encode, encode_reply, large_reply, put_drop_parts, put_part,
+    reply_len,
 };
 
-/// A larger buffer is cut to this size after its write.
-const KEEP_UP_TO: usize = 1024 * 1024;
+/// A larger buffer shrinks to this size after it is written.
+const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 
-// Each frame writes the batch, and only reads the rest.
+// The field order matters: queueing a frame writes `batch` and only reads the rest.
 #[derive(Default)]
 #[repr(C)]
 pub(super) struct SendQueue {
     batch: Batch,
     frame_limit: usize,
-    /// The number of `batch`: how many the writer has taken.
+    /// The sequence number of `batch`, which equals the number of batches that the writer has taken.
     number: u64,
-    /// Of the batch that is being written.
-    in_writing: Load,
-    long: VecDeque<LongFrame>,
-    /// None once the connection closes: confirmations are not read any more.
-    pace: Option<Pace>,
-    /// Parts of the peer that were read, of which it was not told yet.
+    /// The size of the batch that is being written.
+    being_written: QueuedBytes,
+    large: VecDeque<LargeFrame>,
+    /// `None` once the connection is closing, because acknowledgements are no longer read.
+    pacer: Option<Pacer>,
+    /// The number of received parts that have not been acknowledged yet.
     parts_read: u32,
 }
 
@@ -39,35 +41,35 @@ pub(super) struct SendQueue {
 struct Batch {
     bytes: Vec<u8>,
     frames: usize,
-    load: Load,
+    load: QueuedBytes,
 }
 
-/// Bytes that wait.
+/// Queued bytes.
 #[derive(Default, Clone, Copy)]
-pub(super) struct Load {
+pub(super) struct QueuedBytes {
     pub(super) requests: usize,
-    pub(super) answers: usize,
+    pub(super) replies: usize,
 }
 
-/// What a long frame belongs to, by its id.
+/// Identifies a large frame by its direction and call id.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Of {
+pub(super) enum FrameId {
     Call(u64),
-    Answer(u64),
+    CallResult(u64),
 }
 
-struct LongFrame {
-    of: Of,
-    rest: Long,
+struct LargeFrame {
+    frame_id: FrameId,
+    rest: LargeBody,
     has_begun: bool,
 }
 
 impl SendQueue {
     pub(super) fn new(frame_limit: usize) -> Self {
-        Self { frame_limit, pace: Some(Pace::default()), ..Self::default() }
+        Self { frame_limit, pacer: Some(Pacer::default()), ..Self::default() }
     }
 
-    /// The number of the batch that is being filled.
+    /// Returns the sequence number of the batch that is being filled.
     pub(super) const fn batch(&self) -> u64 {
         self.number
     }
@@ -76,116 +78,119 @@ impl SendQueue {
         self.batch.frames
     }
 
-    /// Whether there is nothing to write now.
+    /// Returns whether there is nothing to write now.
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
         self.batch.frames == 0 && self.parts_read == 0 && !self.may_send_part()
     }
 
-    pub(super) const fn short(&self) -> Load {
-        let (queued, written) = (self.batch.load, self.in_writing);
-        Load { requests: queued.requests + written.requests, answers: queued.answers + written.answers }
+    pub(super) const fn small(&self) -> QueuedBytes {
+        let (queued, written) = (self.batch.load, self.being_written);
+        QueuedBytes { requests: queued.requests + written.requests, replies: queued.replies + written.replies }
     }
 
-    pub(super) fn long(&self) -> Load {
-        let mut load = Load::default();
-        for LongFrame { of, rest, .. } in &self.long {
-            *if matches!(of, Of::Call(_)) { &mut load.requests } else { &mut load.answers } += rest.remaining();
+    pub(super) fn large(&self) -> QueuedBytes {
+        let mut load = QueuedBytes::default();
+        for LargeFrame { frame_id, rest, .. } in &self.large {
+            *if matches!(frame_id, FrameId::Call(_)) { &mut load.requests } else { &mut load.replies } +=
+                rest.remaining();
         }
         load
     }
 
-    /// Since when long frames wait for the peer to read.
+    /// Returns the time since which large frames have been waiting for an acknowledgement.
     pub(super) fn waits_since(&self) -> Option<Instant> {
-        self.long.front().and(self.pace.as_ref()?.waits_since())
+        self.large.front().and(self.pacer.as_ref()?.waits_since())
     }
 
-    /// The buffer to which one frame is to be appended, which counts as so many bytes of requests.
+    /// Returns the buffer to append one frame to, and charges `counts_as` bytes to the request limit.
     pub(super) const fn append(&mut self, counts_as: usize) -> &mut Vec<u8> {
         self.batch.load.requests += counts_as;
         self.batch.frames += 1;
         &mut self.batch.bytes
     }
 
-    /// Adds a frame of the connection itself. These are shorter than the least frame limit.
-    pub(super) fn push_own(&mut self, frame: &Frame) {
+    /// Queues a control frame. These are smaller than the minimum frame limit.
+    pub(super) fn push_control(&mut self, frame: &Frame) {
         drop(self.push(frame));
     }
 
     #[inline]
-    pub(super) fn push_answer(&mut self, id: u64, outcome: &Outcome) {
+    pub(super) fn push_reply(&mut self, id: u64, outcome: &Outcome) {
         match outcome {
             Outcome::Response { message, data } if reply_len(message, data) <= self.frame_limit.min(PART_SIZE) => {
-                self.batch.load.answers += PREFIX + reply_len(message, data);
+                self.batch.load.replies += PREFIX + reply_len(message, data);
                 encode_reply(id, message, data, self.append(0));
             }
-            other => self.push_other_answer(id, &other.clone().into_frame(id)),
+            other => self.push_other_reply(id, &other.clone().into_frame(id)),
         }
     }
 
-    fn push_other_answer(&mut self, id: u64, frame: &Frame) {
-        if let Some(rest) = long_reply(frame, self.frame_limit) {
-            return self.push_long(Of::Answer(id), rest);
+    fn push_other_reply(&mut self, id: u64, frame: &Frame) {
+        if let Some(rest) = large_reply(frame, self.frame_limit) {
+            return self.push_large(FrameId::CallResult(id), rest);
         }
         let bytes = self.push(frame).or_else(|error| self.push(&Outcome::reply_too_large(error).into_frame(id)));
-        self.batch.load.answers += bytes.unwrap_or_default();
+        self.batch.load.replies += bytes.unwrap_or_default();
     }
 
-    pub(super) fn push_long(&mut self, of: Of, rest: Long) {
-        self.long.push_back(LongFrame { of, rest, has_begun: false });
+    pub(super) fn push_large(&mut self, frame_id: FrameId, rest: LargeBody) {
+        self.large.push_back(LargeFrame { frame_id, rest, has_begun: false });
     }
 
-    /// Takes back a long frame that was not sent to its end.
-    pub(super) fn take_back(&mut self, of: Of) -> bool {
-        let Some(at) = self.long.iter().position(|long| long.of == of) else { return false };
-        if self.long.remove(at).is_some_and(|long| long.has_begun) {
+    /// Withdraws a large frame that has not been completely sent.
+    pub(super) fn withdraw(&mut self, frame_id: FrameId) -> bool {
+        let Some(at) = self.large.iter().position(|large| large.frame_id == frame_id) else { return false };
+        if self.large.remove(at).is_some_and(|large| large.has_begun) {
             put_drop_parts(self.append(0));
         }
         true
     }
 
-    /// Tells the peer that so many more parts of its long frames were read.
-    pub(super) const fn confirm(&mut self, parts: u32) {
+    /// Queues an acknowledgement for `parts` more received parts.
+    pub(super) const fn acknowledge(&mut self, parts: u32) {
         self.parts_read += parts;
     }
 
-    /// The peer has read so many parts.
-    pub(super) fn confirmed(&mut self, parts: u32, now: Instant) {
-        if let Some(pace) = &mut self.pace {
-            pace.arrived(parts as usize, now);
+    /// Handles the peer's acknowledgement of `parts` parts.
+    pub(super) fn acknowledged(&mut self, parts: u32, now: Instant) {
+        if let Some(pacer) = &mut self.pacer {
+            pacer.acknowledged(parts as usize, now);
         }
     }
 
-    /// Takes the batch in exchange for a buffer. `sent` is told of each long call whose last part is in it.
+    /// Swaps the batch with `buffer`. Calls `sent` for each large call whose last part is in the batch.
     pub(super) fn take(&mut self, buffer: &mut Vec<u8>, mut sent: impl FnMut(u64, u64)) {
-        // Long frames get at least half of what is sent.
+        // Large frames get at least half of the bandwidth.
         let bytes = 2 * self.batch.bytes.len();
         while self.may_send_part() && self.batch.bytes.len() <= bytes {
-            if let Some(Of::Call(id)) = self.push_part() {
+            if let Some(FrameId::Call(id)) = self.push_part() {
                 sent(id, self.number);
             }
         }
         if self.parts_read > 0 {
             let parts = Frame::PartsRead(take(&mut self.parts_read));
-            self.push_own(&parts);
+            self.push_control(&parts);
         }
         swap(&mut self.batch.bytes, buffer);
-        (self.in_writing, self.batch.frames) = (take(&mut self.batch.load), 0);
+        (self.being_written, self.batch.frames) = (take(&mut self.batch.load), 0);
         self.number += 1;
     }
 
-    /// The batch that was taken is written, and its buffer is ready for the next.
+    /// Marks the last batch as written, and clears its buffer for reuse.
     pub(super) fn written(&mut self, buffer: &mut Vec<u8>) {
-        self.in_writing = Load::default();
+        self.being_written = QueuedBytes::default();
         buffer.clear();
-        buffer.shrink_to(KEEP_UP_TO);
+        buffer.shrink_to(MAX_RETAINED_BYTES);
     }
 
-    /// Takes back the long calls, and lets the long answers go without a pause.
+    /// Withdraws the large calls, and turns off pacing for the large replies.
     pub(super) fn finish(&mut self) {
-        self.pace = None;
-        while let Some(call) = self.long.iter().map(|long| long.of).find(|of| matches!(of, Of::Call(_))) {
-            self.take_back(call);
+        self.pacer = None;
+        while let Some(call) =
+            self.large.iter().map(|large| large.frame_id).find(|frame_id| matches!(frame_id, FrameId::Call(_)))
+        {
+            self.withdraw(call);
         }
     }
 
@@ -196,16 +201,16 @@ impl SendQueue {
     }
 
     fn may_send_part(&self) -> bool {
-        !self.long.is_empty() && self.pace.as_ref().is_none_or(Pace::has_room)
+        !self.large.is_empty() && self.pacer.as_ref().is_none_or(Pacer::has_room)
     }
 
-    /// Returns the frame of which it was the last part.
-    fn push_part(&mut self) -> Option<Of> {
-        let long = self.long.front_mut()?;
-        long.has_begun = true;
-        if let Some(pace) = &mut self.pace {
-            pace.sent(Instant::now());
+    /// Queues the next part. Returns the frame's id if this was its last part.
+    fn push_part(&mut self) -> Option<FrameId> {
+        let large = self.large.front_mut()?;
+        large.has_begun = true;
+        if let Some(pacer) = &mut self.pacer {
+            pacer.sent(Instant::now());
         }
-        put_part(&mut long.rest, &mut self.batch.bytes).then(|| self.long.pop_front())?.map(|long| long.of)
+        put_part(&mut large.rest, &mut self.batch.bytes).then(|| self.large.pop_front())?.map(|large| large.frame_id)
     }
 }

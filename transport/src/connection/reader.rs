@@ -6,19 +6,19 @@ use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::arrived::{Arrived, Incoming};
-use super::caller::Answer;
+use super::arrived::{InboundBatch, InboundRequest};
+use super::caller::CallResult;
 use super::{CloseReason, Shared};
 use crate::frame::{Decoder, Frame};
 use crate::{Connection, Handler, IncomingRequest, Request, Responder};
 
-/// Frames that are handled together, at most: the first does not wait for long.
-const TOGETHER: usize = 32;
+/// The maximum number of frames in a batch, which bounds the delay of the first one.
+const MAX_BATCH_FRAMES: usize = 32;
 
-/// Room for one read.
-const READ: usize = 64 * 1024;
+/// The buffer space reserved for each read.
+const READ_SIZE: usize = 64 * 1024;
 
-/// Reads until the connection ends, and returns why it did.
+/// Reads until the connection closes, and returns the reason.
 pub(super) async fn read(
     shared: Arc<Shared>,
     mut reader: Box<dyn AsyncRead + Send + Unpin>,
@@ -29,11 +29,11 @@ pub(super) async fn read(
     let reason = serve(&shared, &mut *reader, &mut decoder, &*handler).await;
     shared.close_after(reason, decoder.last_read());
     let reason = shared.reason();
-    if reason.is_orderly() {
-        // Closing a socket with unread bytes resets the connection, and what was written last is lost.
+    if reason.is_graceful() {
+        // Closing a socket with unread data resets the connection, which loses the data written last.
         loop {
             decoder.buffer().clear();
-            decoder.buffer().reserve(READ);
+            decoder.buffer().reserve(READ_SIZE);
             if matches!(reader.read_buf(decoder.buffer()).await, Ok(0) | Err(_)) {
                 break;
             }
@@ -48,14 +48,14 @@ async fn serve(
     decoder: &mut Decoder,
     handler: &dyn Handler,
 ) -> CloseReason {
-    let mut arrived = Arrived::default();
+    let mut batch = InboundBatch::default();
     while !shared.is_closed() {
-        let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut arrived)));
+        let dispatched = catch_unwind(AssertUnwindSafe(|| dispatch(shared, decoder, handler, &mut batch)));
         shared.traffic.dispatched(decoder.parts_read());
         if let Err(reason) = dispatched.unwrap_or(Err(CloseReason::HandlerPanicked)) {
             return reason;
         }
-        decoder.buffer().reserve(READ);
+        decoder.buffer().reserve(READ_SIZE);
         match reader.read_buf(decoder.buffer()).await {
             Ok(0) => return CloseReason::EndOfStream,
             Ok(_) => {}
@@ -65,66 +65,66 @@ async fn serve(
     shared.reason()
 }
 
-/// Handles all frames that have come, several at a time, so that the lock is seldom taken.
+/// Handles all received frames in batches, to take the lock less often.
 fn dispatch(
     shared: &Arc<Shared>,
     decoder: &mut Decoder,
     handler: &dyn Handler,
-    arrived: &mut Arrived,
+    batch: &mut InboundBatch,
 ) -> Result<(), CloseReason> {
     let received = Instant::now();
     loop {
-        let is_decoded = decoder.next_into(arrived);
-        let is_full = arrived.answers.len() + arrived.requests.len() >= TOGETHER;
-        if matches!(is_decoded, Ok(true)) && !is_full && arrived.other.is_none() {
+        let is_decoded = decoder.next_into(batch);
+        let is_full = batch.replies.len() + batch.requests.len() >= MAX_BATCH_FRAMES;
+        if matches!(is_decoded, Ok(true)) && !is_full && batch.other.is_none() {
             continue;
         }
-        deliver(shared, handler, arrived, received);
+        deliver(shared, handler, batch, received);
         if !is_decoded? {
             return Ok(());
         }
-        if let Some(frame) = arrived.other.take() {
-            handle_own(shared, frame, received)?;
+        if let Some(frame) = batch.other.take() {
+            handle_control(shared, frame, received)?;
         }
     }
 }
 
-/// Handles a frame of the connection itself.
-fn handle_own(shared: &Shared, frame: Frame, received: Instant) -> Result<(), CloseReason> {
+/// Handles a control frame.
+fn handle_control(shared: &Shared, frame: Frame, received: Instant) -> Result<(), CloseReason> {
     match frame {
         Frame::Other(MessageType::CancelRequest(cancel)) => shared.traffic.cancel(cancel.request_id),
         Frame::Other(MessageType::DisconnectRequest(disconnect)) => return Err(CloseReason::ByPeer(disconnect.reason)),
-        // The dialing side checks last.
+        // The initiator performs the last check of the handshake.
         Frame::Other(MessageType::ConnectResponse(refusal)) if refusal.refusal != 0 => {
-            tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refuses this node");
+            tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refused this node");
             return Err(CloseReason::ByPeer(refusal.detail));
         }
-        Frame::PartsRead(parts) => shared.traffic.parts_arrived(parts, received),
+        Frame::PartsRead(parts) => shared.traffic.parts_acknowledged(parts, received),
         Frame::Unknown => {}
         _ => return Err(CloseReason::OutOfTurn),
     }
     Ok(())
 }
 
-fn deliver(shared: &Arc<Shared>, handler: &dyn Handler, arrived: &mut Arrived, received: Instant) {
-    if arrived.answers.is_empty() && arrived.requests.is_empty() {
+fn deliver(shared: &Arc<Shared>, handler: &dyn Handler, batch: &mut InboundBatch, received: Instant) {
+    if batch.replies.is_empty() && batch.requests.is_empty() {
         return;
     }
-    shared.traffic.receive(arrived);
-    for (_, outcome, caller) in arrived.answers.drain(..) {
+    shared.traffic.receive(batch);
+    for (_, outcome, caller) in batch.replies.drain(..) {
         if let Some(caller) = caller {
-            caller.answer(Answer::Received(outcome));
+            caller.answer(CallResult::Received(outcome));
         }
     }
-    for Incoming { id, milliseconds, request, grain } in arrived.requests.drain(..) {
+    for InboundRequest { id, milliseconds, request, grain } in batch.requests.drain(..) {
         let timeout = (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()));
         let responder = if id == 0 { Responder::one_way() } else { Responder::new(Arc::clone(shared), id) };
         let Request { target, message, data, context } = request;
         let request = IncomingRequest { target, message, data, context, received, timeout, responder };
-        match arrived.grains.get(grain) {
+        match batch.grains.get(grain) {
             Some(grain) if id == 0 && !grain.is_empty() => handler.tell(&shared.peer, request, grain),
             _ => handler.request(&shared.peer, request),
         }
     }
-    arrived.grains.clear();
+    batch.grains.clear();
 }

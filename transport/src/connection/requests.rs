@@ -1,9 +1,9 @@
-//! The calls of the peer, and the other half of the window.
+//! Inbound calls, and the receiver's side of the flow control window.
 //!
-//! 1. A request is open from when it is read until it is answered or cancelled. Only the first sends an answer.
-//! 2. A peer that keeps to its window never has more open. One more is refused.
-//! 3. Once the connection closes, no request is read any more. The peer is told which was the last, and so knows that
-//!    later ones did not run.
+//! 1. A request is open from when it is read until it is answered or cancelled. Only the first of these sends a reply.
+//! 2. A peer that respects the window never has more requests open than it allows. Excess requests are refused.
+//! 3. Once the connection is closing, no more requests are read. The peer receives the id of the last one, and so knows
+//!    that later ones did not run.
 
 use super::by_id::ById;
 use crate::frame::LastRead;
@@ -12,15 +12,16 @@ use crate::frame::LastRead;
 pub(super) struct Requests {
     open: ById<()>,
     last_read: LastRead,
-    /// The reader hands requests to the handler, which may answer them at once. The last frame waits for that.
+    /// Set while the reader passes requests to the handler, which may answer them immediately. The disconnect frame
+    /// waits until this is cleared.
     pub(super) is_dispatching: bool,
 }
 
 impl Requests {
     /// Opens a request if fewer than `room` are open.
     #[inline]
-    pub(super) fn admit(&mut self, id: u64, is_long: bool, room: usize) -> bool {
-        *if is_long { &mut self.last_read.long } else { &mut self.last_read.short } = id;
+    pub(super) fn admit(&mut self, id: u64, is_large: bool, room: usize) -> bool {
+        *if is_large { &mut self.last_read.large } else { &mut self.last_read.small } = id;
         self.is_dispatching = true;
         let is_admitted = self.open.len() < room && !self.is_open(id);
         if is_admitted {
@@ -29,7 +30,7 @@ impl Requests {
         is_admitted
     }
 
-    /// Returns whether it was open, and so has to be answered now.
+    /// Closes a request. Returns whether it was open, in which case it must be answered now.
     #[inline]
     pub(super) fn end(&mut self, id: u64) -> bool {
         self.open.remove(id).is_some()

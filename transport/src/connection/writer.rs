@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::traffic::Traffic;
 use super::{CloseReason, Shared};
 
-/// Writes what is queued until the connection ends, and returns why it did.
+/// Writes queued frames until the connection closes, and returns the reason.
 pub(super) async fn write(shared: &Shared, mut writer: Box<dyn AsyncWrite + Send + Unpin>) -> CloseReason {
     let stall_timeout = shared.local.config().stall_timeout;
     let written = write_batches(&shared.traffic, &mut *writer, stall_timeout).await;
@@ -27,7 +27,7 @@ async fn write_batches(
     Ok(())
 }
 
-/// The timeout holds for each part of a write: a slow peer is not a dead one.
+/// The timeout applies to each partial write, so that a slow peer is not treated as stalled.
 async fn write_all(
     writer: &mut (dyn AsyncWrite + Send + Unpin),
     mut bytes: &[u8],

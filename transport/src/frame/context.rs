@@ -1,4 +1,4 @@
-//! The context of a request as bytes.
+//! The wire format of a request context.
 //!
 //! [`RequestContext`] is public and exhaustive, so it cannot get a field for the W3C `tracestate`. In memory that
 //! follows the `traceparent`, after a line feed, which neither of them can contain. On the wire it is field 4, so that
@@ -38,7 +38,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<RequestContext, DecodeError> {
     Ok(RequestContext { traceparent, callers })
 }
 
-/// None if the context has no `tracestate`.
+/// Returns `None` if the context has no `tracestate`.
 fn split(context: &RequestContext) -> Option<WireContext> {
     let (parent, state) = context.traceparent.split_once('\n').filter(|(_, state)| !state.is_empty())?;
     Some(WireContext { traceparent: parent.into(), callers: context.callers.clone(), tracestate: state.into() })

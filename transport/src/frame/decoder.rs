@@ -12,10 +12,10 @@ use super::{
 use crate::request::{Request, Target};
 
 /// Frames up to this size are copied out of the read buffer, into blocks of this size, so that a small payload does not
-/// keep all of the buffer.
-const COPY_UP_TO: usize = 4 * 1024;
+/// keep the entire buffer alive.
+const MAX_COPIED_BYTES: usize = 4 * 1024;
 
-/// Takes frames out of the bytes that were read.
+/// An incremental frame decoder.
 ///
 /// ```
 /// use gristmill_messages::remote::{CancelRequest, frame::MessageType};
@@ -32,36 +32,36 @@ const COPY_UP_TO: usize = 4 * 1024;
 pub struct Decoder {
     buffer: BytesMut,
     copies: BytesMut,
-    /// Of a long frame.
+    /// The parts of a large frame received so far.
     parts: BytesMut,
-    /// Parts since they were last asked for.
+    /// The number of parts received since the last call of `parts_read`.
     parts_read: u32,
     last_message: SmolStr,
-    /// The last request that a peer has read which closes the connection.
+    /// The last requests that the peer read before it closed the connection.
     last_read: Option<LastRead>,
     limit: usize,
 }
 
 impl Decoder {
-    /// Refuses frames of more than `limit` bytes, the prefix not counted.
+    /// Creates a decoder that rejects frames of more than `limit` bytes, excluding the prefix.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         let (buffer, copies, parts) = (BytesMut::new(), BytesMut::new(), BytesMut::new());
         Self { buffer, copies, parts, parts_read: 0, last_message: SmolStr::default(), last_read: None, limit }
     }
 
-    /// Changes the limit for the frames to come.
+    /// Changes the limit for subsequent frames.
     pub fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// The buffer to append to.
+    /// Returns the buffer to append received bytes to.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// How many parts of long frames were read since this was last called. The sender waits for that number, see
-    /// [`Frame::PartsRead`].
+    /// Returns the number of parts of large frames read since the last call. The sender waits for their
+    /// acknowledgement; see [`Frame::PartsRead`].
     pub fn parts_read(&mut self) -> u32 {
         std::mem::take(&mut self.parts_read)
     }
@@ -70,22 +70,22 @@ impl Decoder {
         self.last_read
     }
 
-    /// Forgets all that it has read. Returns whether no bytes were left.
+    /// Resets the decoder. Returns whether no bytes were left.
     pub(crate) fn restart(&mut self) -> bool {
         std::mem::replace(self, Self::new(self.limit)).buffer.is_empty()
     }
 
-    /// The next complete frame, or `None` when more bytes are needed.
+    /// Returns the next complete frame, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// Frames after an error cannot be told apart: close the connection.
+    /// The frame is malformed or too large. Frame boundaries are lost after an error, so close the connection.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         let mut decoded = Decoded::default();
         self.next_into(&mut decoded)?;
         Ok(decoded.frame)
     }
 
-    /// As [`next_frame`](Self::next_frame). False when more bytes are needed.
+    /// Like [`next_frame`](Self::next_frame), but passes the frame to `sink`. Returns `false` if more bytes are needed.
     #[inline]
     pub(crate) fn next_into(&mut self, sink: &mut impl Sink) -> Result<bool, FrameError> {
         loop {
@@ -103,13 +103,13 @@ impl Decoder {
                 Some(&LAST_READ) => {
                     let mut ids = body.get(1..).unwrap_or_default();
                     let mut id = || ids.try_get_u64().map_err(malformed);
-                    self.last_read = Some(LastRead { short: id()?, long: id()? });
+                    self.last_read = Some(LastRead { small: id()?, large: id()? });
                     self.buffer.advance(PREFIX + length);
                     continue;
                 }
-                _ if length <= COPY_UP_TO => {
+                _ if length <= MAX_COPIED_BYTES => {
                     if self.copies.capacity() < length {
-                        self.copies = BytesMut::with_capacity(COPY_UP_TO);
+                        self.copies = BytesMut::with_capacity(MAX_COPIED_BYTES);
                     }
                     let decoded =
                         decode(body, &mut self.last_message, |data| Payload::copy_to(&mut self.copies, data), sink);
@@ -125,7 +125,7 @@ impl Decoder {
         }
     }
 
-    /// Takes the part of a long frame that comes next, and returns the whole with the last one.
+    /// Buffers the next part of a large frame. Returns the reassembled frame after its last part.
     fn take_part(&mut self, length: usize) -> Result<Option<Bytes>, FrameError> {
         self.buffer.advance(PREFIX);
         let part = self.buffer.split_to(length);
@@ -146,10 +146,10 @@ impl Decoder {
     }
 }
 
-/// Takes a decoded frame. A reader keeps requests and replies as they come: returned as a [`Frame`], each would be
-/// copied several times.
+/// Receives decoded frames. This lets the reader store requests and replies directly; returned as a [`Frame`], each
+/// would be copied several times.
 pub(crate) trait Sink {
-    /// `grain` is the encoded name that a one-way request may have, or empty.
+    /// `grain` is the encoded grain identity of a one-way request, or empty.
     fn request(&mut self, id: u64, milliseconds: u32, request: Request, grain: &[u8]);
     fn reply(&mut self, id: u64, message: SmolStr, data: Payload);
     fn other(&mut self, frame: Frame);
@@ -177,7 +177,7 @@ impl Sink for Decoded {
     }
 }
 
-/// `payload` makes the rest of the body into the message.
+/// `payload` converts the rest of the body into the message.
 #[inline(always)]
 fn decode(
     mut body: &[u8],
@@ -231,10 +231,10 @@ fn malformed(error: impl ToString) -> FrameError {
 #[inline]
 fn part<'a>(body: &mut &'a [u8], length: u32) -> Result<&'a [u8], FrameError> {
     let part = usize::try_from(length).ok().and_then(|length| body.split_off(..length));
-    part.ok_or_else(|| malformed("a part is longer than the frame"))
+    part.ok_or_else(|| malformed("a field is longer than the frame"))
 }
 
-/// Most messages have the name of the `last` one, which needs no check and no memory.
+/// Most messages have the same name as the `last` one, which saves validation and allocation.
 #[inline]
 fn read_name(bytes: &[u8], last: &mut SmolStr) -> Result<(), FrameError> {
     if bytes != last.as_bytes() {
@@ -243,7 +243,7 @@ fn read_name(bytes: &[u8], last: &mut SmolStr) -> Result<(), FrameError> {
     Ok(())
 }
 
-/// Takes the name of the grain out of a context that begins with it.
+/// Splits the grain identity off the start of a context, if it is present.
 #[inline]
 fn grain<'a>(context: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
     if context.first() != Some(&GRAIN) {

@@ -71,7 +71,7 @@ fn the_frame_limit_is_exact() {
 
 #[test]
 fn an_unknown_message_is_an_unknown_frame() {
-    // Nothing at all, and field 15,000 of the frame.
+    // An empty frame, and one with field 15,000.
     for frame in [&[0, 0, 0, 0][..], &[0, 0, 0, 5, 0xc2, 0xa9, 0x07, 1, 0]] {
         assert_eq!(decoder(frame).next_frame(), Ok(Some(Frame::Unknown)));
     }
@@ -79,14 +79,14 @@ fn an_unknown_message_is_an_unknown_frame() {
 
 #[test]
 fn junk_is_malformed() {
-    // The last two are a request that is cut off, and a reply whose name is longer than the frame.
+    // The last two are a truncated request, and a reply whose name is longer than the frame.
     let cut: [&[u8]; 2] = [&[0, 0, 0, 3, 1, 0, 0], &[0, 0, 0, 14, 2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 9, b'a']];
     for frame in [&[0, 0, 0, 1, 0xff][..], &[0, 0, 0, 3, 0xba, 0x06, 9], b"\0\0\0\x04GET ", cut[0], cut[1]] {
         assert!(matches!(decoder(frame).next_frame(), Err(FrameError::Malformed(_))), "{frame:?}");
     }
 }
 
-/// Changing these bytes is a new protocol version.
+/// Changing these bytes requires a new protocol version.
 #[test]
 fn golden_bytes_of_requests_and_replies() {
     let reply = Frame::Reply { id: 300, message: "shop.Bought".into(), data: vec![0xca, 0xfe].into() };
@@ -107,7 +107,7 @@ fn golden_bytes_of_requests_and_replies() {
     }
 }
 
-/// Members of the release before this read the context as it is, and must go on to understand it.
+/// Older members decode the context as a plain `RequestContext`, which must keep working.
 #[test]
 fn golden_bytes_of_a_named_grain() {
     let Frame::Request { request, .. } = request(0, 7, vec![0xca, 0xfe], 0) else { panic!() };
@@ -154,8 +154,8 @@ fn only_large_payloads_share_the_read_buffer() {
 #[test]
 fn parts_are_bounded_together() {
     let mut bytes = Vec::new();
-    let mut long = long_request(1, 0, &request_of(vec![7; 3 * PART_SIZE]));
-    while !put_part(&mut long, &mut bytes) {}
+    let mut large = large_request(1, 0, &request_of(vec![7; 3 * PART_SIZE]));
+    while !put_part(&mut large, &mut bytes) {}
     let whole = 3 * PART_SIZE + 38;
     let decode = |limit| {
         let mut decoder = Decoder::new(limit);
@@ -179,8 +179,8 @@ fn rejection(details: usize) -> Frame {
 
 fn any_frame() -> impl Strategy<Value = Frame> {
     let data = || {
-        let [short, long] = [0..64, 4000..9000].map(|size| proptest::collection::vec(any::<u8>(), size));
-        prop_oneof![short, long]
+        let [small, large] = [0..64, 4000..9000].map(|size| proptest::collection::vec(any::<u8>(), size));
+        prop_oneof![small, large]
     };
     let reply = |(id, data): (u64, Vec<u8>)| Frame::Reply { id, message: "".into(), data: data.into() };
     prop_oneof![

@@ -12,16 +12,17 @@ use tokio::sync::mpsc;
 use super::{BoxFuture, Listener, Network, Stream};
 use crate::sync::lock;
 
-/// Bytes in flight in each direction of a connection, at most: as many as a small socket buffer holds.
+/// The maximum bytes in flight in each direction of a connection, similar to a small socket buffer.
 const CAPACITY: usize = 64 * 1024;
 
-/// Connections that wait to be accepted, at most.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: usize = 1024;
 
-/// A network in memory, for tests: its hosts can crash, and the links between them can be cut. A clone shares it.
+/// An in-memory network for tests, which can crash hosts and cut the links between them. Clones share the same network.
 ///
-/// A cut behaves like a lost cable: bytes stay in flight until it is healed, and connecting waits. A crash resets the
-/// connections of a host and frees its addresses, like the end of a process; the host may listen again at once.
+/// A cut behaves like an unplugged cable: bytes stay in flight and connection attempts wait until it is healed. A crash
+/// resets the connections of a host and frees its addresses, like a process exit; the host may listen again
+/// immediately.
 ///
 /// ```
 /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -44,10 +45,10 @@ pub struct MemoryNetwork(Arc<Mutex<Hub>>);
 struct Hub {
     listeners: BTreeMap<String, mpsc::Sender<Stream>>,
     last_port: u64,
-    /// From, to.
+    /// The cut links, as (source, destination).
     cuts: BTreeSet<(String, String)>,
     directions: Vec<Weak<Direction>>,
-    /// Connects that wait for a cut to heal.
+    /// Wakes connection attempts that wait for a cut to heal.
     healing: Vec<Waker>,
 }
 
@@ -56,7 +57,7 @@ struct Hub {
 struct Direction {
     from: String,
     to: String,
-    /// With the reader to be woken by a change.
+    /// The condition, and the waker of the reader to notify when it changes.
     condition: Mutex<(Condition, Option<Waker>)>,
 }
 
@@ -80,7 +81,7 @@ impl MemoryNetwork {
         MemoryHost { network: self.clone(), name: name.into() }
     }
 
-    /// Holds back what host `from` sends to host `to`; the other direction is not affected.
+    /// Holds back the data from host `from` to host `to`. The other direction is not affected.
     pub fn cut(&self, from: &str, to: &str) {
         let mut hub = lock(&self.0);
         hub.cuts.insert((from.into(), to.into()));
@@ -101,12 +102,12 @@ impl MemoryNetwork {
         hub.healing.drain(..).for_each(Waker::wake);
     }
 
-    /// Resets all connections. The hosts go on listening.
+    /// Resets all connections. The hosts keep listening.
     pub fn reset(&self) {
         lock(&self.0).set(|_| true, Condition::Reset);
     }
 
-    /// Ends all connections of `host`, and its listeners.
+    /// Resets all connections of `host`, and closes its listeners.
     pub fn crash(&self, host: &str) {
         let mut hub = lock(&self.0);
         hub.listeners.retain(|address, _| host_of(address) != host);

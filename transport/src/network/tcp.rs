@@ -8,18 +8,18 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use super::{BoxFuture, Listener, Network, Stream};
 
-/// How long sent data may stay unacknowledged (Linux), and after how long an idle peer is probed.
-const SILENCE: Duration = Duration::from_secs(5);
+/// How long sent data may stay unacknowledged (Linux), and the idle time before a keep-alive probe.
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connections that wait to be accepted, at most.
+/// The maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
 
-/// TCP without Nagle's algorithm, on which vanished peers are noticed.
+/// TCP with Nagle's algorithm disabled and with fast detection of dead peers.
 ///
-/// By default a system notices a vanished peer after a quarter of an hour. Here unacknowledged data fails a connection
-/// after 5 s (`TCP_USER_TIMEOUT`, Linux), and an idle connection is probed after as long (keep-alive). The first six
-/// retransmissions come at even intervals (`TCP_THIN_LINEAR_TIMEOUTS`, Linux): with exponential ones, a loss of 20 %
-/// fails connections to healthy peers within these 5 s.
+/// By default, the kernel detects a dead peer after about 15 minutes. Here, unacknowledged data fails a connection
+/// after 5 s (`TCP_USER_TIMEOUT`, Linux), and an idle connection is probed after the same time (keep-alive). The first
+/// six retransmissions use a constant interval (`TCP_THIN_LINEAR_TIMEOUTS`, Linux): with exponential backoff, 20 %
+/// packet loss fails connections to healthy peers within these 5 s.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNetwork {
     _private: (),
@@ -36,7 +36,7 @@ impl TcpNetwork {
 impl Network for TcpNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+            let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name resolves to no address");
             for address in lookup_host(address).await? {
                 match bind(address) {
                     Ok(listener) => return Ok(Box::new(listener) as Box<dyn Listener>),
@@ -55,7 +55,7 @@ impl Network for TcpNetwork {
         Box::pin(async move {
             let found: BTreeSet<_> = lookup_host(address).await?.collect();
             match found.is_empty() {
-                true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
+                true => Err(io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address")),
                 false => Ok(found.into_iter().map(|address| address.to_string().into()).collect()),
             }
         })
@@ -73,12 +73,12 @@ impl Listener for Tcp {
         Box::pin(async move {
             loop {
                 match self.listener.accept().await {
-                    // A peer that is gone is no failure of the listener.
+                    // A peer that has already disconnected is not a listener error.
                     Ok((stream, _)) => match split(stream) {
                         Ok(stream) => return Ok(stream),
-                        Err(error) => tracing::debug!(%error, "the accepted peer is gone"),
+                        Err(error) => tracing::debug!(%error, "the accepted peer has already disconnected"),
                     },
-                    Err(error) if is_of_one_connection(&error) => {}
+                    Err(error) if is_connection_error(&error) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -90,7 +90,7 @@ impl Listener for Tcp {
     }
 }
 
-fn is_of_one_connection(error: &io::Error) -> bool {
+fn is_connection_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
@@ -101,7 +101,8 @@ fn bind(address: std::net::SocketAddr) -> io::Result<Tcp> {
     #[cfg(not(windows))]
     socket.set_reuseaddr(true)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
-        // Whatever the system's default is, `[::]` means all interfaces. A host without IPv4 has nothing to add.
+        // Make `[::]` dual-stack regardless of the system default. On a host without IPv4 this may fail, which is
+        // harmless.
         drop(SockRef::from(&socket).set_only_v6(false));
     }
     socket.bind(address)?;
@@ -113,10 +114,10 @@ fn bind(address: std::net::SocketAddr) -> io::Result<Tcp> {
 fn split(stream: TcpStream) -> io::Result<Stream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(SILENCE).with_interval(SILENCE))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(DEAD_PEER_TIMEOUT).with_interval(DEAD_PEER_TIMEOUT))?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
     {
-        socket.set_tcp_user_timeout(Some(SILENCE))?;
+        socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))?;
         socket.set_tcp_thin_linear_timeouts(true)?;
     }
     let remote = stream.peer_addr()?.to_string();

@@ -1,5 +1,5 @@
-//! The two directions of a TLS session. Unlike the halves of a split `tokio_rustls` stream, neither holds the session
-//! during a system call, and one read takes many records.
+//! The read and write halves of a TLS session. Unlike the halves of a split `tokio_rustls` stream, neither holds the
+//! session lock during a system call, and one read decrypts many records.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::pin::{Pin, pin};
@@ -12,11 +12,11 @@ use tokio_rustls::rustls::Connection;
 
 use crate::sync::lock;
 
-/// Bytes that are encrypted at once, at most.
-const AT_ONCE: usize = 256 * 1024;
+/// The maximum bytes encrypted per write.
+const MAX_WRITE_BYTES: usize = 256 * 1024;
 
-/// Bytes in a record of TLS, at most.
-const RECORD: usize = 16 * 1024;
+/// The maximum plaintext size of a TLS record.
+const MAX_RECORD_BYTES: usize = 16 * 1024;
 
 type Session = Arc<Mutex<Connection>>;
 
@@ -29,7 +29,7 @@ pub(super) struct Decrypting<R> {
 pub(super) struct Encrypting<W> {
     socket: W,
     session: Session,
-    /// What the socket has not taken yet.
+    /// Ciphertext that has not been written to the socket yet.
     records: BytesMut,
 }
 
@@ -38,11 +38,11 @@ impl<R> Decrypting<R> {
         Self { socket, session, records: BytesMut::new() }
     }
 
-    /// Returns whether the read is done: it has brought something, or the peer has ended the session.
+    /// Returns whether the read is complete: it produced data, or the peer closed the session.
     fn fill(&mut self, out: &mut ReadBuf<'_>) -> io::Result<bool> {
         let room = out.remaining();
         while out.remaining() > 0 {
-            // For one record at a time, so that the writer does not wait for long.
+            // Lock for one record at a time, so that the writer is not blocked for long.
             let mut session = lock(&self.session);
             let mut reader = session.reader();
             match reader.fill_buf() {
@@ -69,8 +69,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for Decrypting<R> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while !this.fill(out)? {
-            this.records.reserve(out.remaining().min(AT_ONCE));
-            // Frames have a length, and the last one says so: a stream that is cut needs no error of TLS.
+            this.records.reserve(out.remaining().min(MAX_WRITE_BYTES));
+            // Frames are length-prefixed and end with a disconnect frame, so truncation needs no TLS error.
             if ready!(pin!(this.socket.read_buf(&mut this.records)).poll(context))? == 0 {
                 break;
             }
@@ -107,9 +107,9 @@ impl<W: AsyncWrite + Unpin> Encrypting<W> {
 impl<W: AsyncWrite + Unpin> AsyncWrite for Encrypting<W> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, plain: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_send(context))?;
-        let plain = plain.get(..AT_ONCE).unwrap_or(plain);
-        // One by one, so that rustls uses the same memory for each, and the reader does not wait for long.
-        for record in plain.chunks(RECORD) {
+        let plain = plain.get(..MAX_WRITE_BYTES).unwrap_or(plain);
+        // Encrypt one record at a time, so that rustls reuses its memory and the reader is not blocked for long.
+        for record in plain.chunks(MAX_RECORD_BYTES) {
             self.seal(|session| session.writer().write_all(record))??;
         }
         Poll::Ready(Ok(plain.len()))

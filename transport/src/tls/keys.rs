@@ -1,4 +1,4 @@
-//! The settings of rustls for one key.
+//! The rustls configuration for one key.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
 use super::crypto_provider;
 
 pub(super) static CRYPTO: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    // What each implementation of TLS 1.3 has, and processors compute fastest.
+    // Use only the suite that every TLS 1.3 implementation supports and that CPUs compute fastest.
     let mut provider = crypto_provider();
     provider.cipher_suites.retain(|suite| suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider.kx_groups.retain(|group| group.name() == NamedGroup::X25519);
@@ -30,13 +30,13 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// `is_mutual`: the certificate is presented as a client, too, and clients are asked for theirs.
+    /// With `is_mutual`, the certificate is also presented as a client certificate, and clients are asked for theirs.
     pub(super) fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
         is_mutual: bool,
     ) -> Result<Self, Error> {
-        let verifier = Arc::new(HasItsKey { asks_clients: is_mutual });
+        let verifier = Arc::new(KeyPossessionVerifier { asks_clients: is_mutual });
         let client = ClientConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
         let client = client.dangerous().with_custom_certificate_verifier(Arc::clone(&verifier) as _);
         let mut client = match is_mutual {
@@ -45,7 +45,7 @@ impl Keys {
         };
         let server = ServerConfig::builder_with_provider(Arc::clone(&CRYPTO)).with_protocol_versions(&[&TLS13])?;
         let mut server = server.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
-        // Connections last for days, and each is checked anew.
+        // No session resumption: connections last for days, and each one is verified in full.
         (client.resumption, client.enable_sni, server.send_tls13_tickets) = (Resumption::disabled(), false, 0);
         Ok(Self { client: Arc::new(client), server: Arc::new(server) })
     }
@@ -55,10 +55,10 @@ impl Keys {
         const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
         const VERSION_AND_SERIAL: &[u8] = b"\xa0\x03\x02\x01\x02\x02\x01\x01";
         const TIME: &[u8] = b"\x17\x0d700101000000Z";
-        // Each has fewer than 128 bytes, so one byte is its length.
+        // Each sequence is shorter than 128 bytes, so its length fits in one byte.
         let sequence = |parts: &[&[u8]]| [vec![0x30, parts.concat().len() as u8], parts.concat()].concat();
         let mut seed = [0; 32];
-        CRYPTO.secure_random.fill(&mut seed).map_err(|_| "the system gives no random bytes")?;
+        CRYPTO.secure_random.fill(&mut seed).map_err(|_| "the system random number generator failed")?;
         let key = PrivateKeyDer::Pkcs8(sequence(&[b"\x02\x01\x00", ED25519, b"\x04\x22\x04\x20", &seed]).into());
         let signer = CRYPTO.key_provider.load_private_key(key.clone_key()).map_err(|error| error.to_string())?;
         let (public, no_name) = (signer.public_key().ok_or("the key has no public part")?, sequence(&[]));
@@ -68,13 +68,13 @@ impl Keys {
     }
 }
 
-/// Checks only that the peer has the key of its certificate: see the [module above](super).
+/// Only verifies that the peer owns the key of its certificate; see the [parent module](super).
 #[derive(Debug)]
-struct HasItsKey {
+struct KeyPossessionVerifier {
     asks_clients: bool,
 }
 
-/// What both verifiers have in common.
+/// The methods shared by the client and server verifiers.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -101,7 +101,7 @@ macro_rules! signatures {
     };
 }
 
-impl ServerCertVerifier for HasItsKey {
+impl ServerCertVerifier for KeyPossessionVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -116,7 +116,7 @@ impl ServerCertVerifier for HasItsKey {
     signatures!();
 }
 
-impl ClientCertVerifier for HasItsKey {
+impl ClientCertVerifier for KeyPossessionVerifier {
     fn offer_client_auth(&self) -> bool {
         self.asks_clients
     }

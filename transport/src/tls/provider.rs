@@ -18,7 +18,7 @@ use rustls::{CipherSuite, CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSu
 use self::digest::{SHA256, SHA384};
 use self::record::{AES_128_GCM, AES_256_GCM, CHACHA20_POLY1305};
 
-/// The cryptography of all TLS connections of Gristmill. It is never installed as the default of the process.
+/// Returns the crypto provider for all TLS connections of Gristmill. It is never installed as the process default.
 #[must_use]
 pub fn crypto_provider() -> CryptoProvider {
     CryptoProvider {

@@ -60,7 +60,7 @@ pub(crate) async fn concurrent_calls_get_their_own_answers(net: Net) {
             let to_bob = to_bob.clone();
             tokio::spawn(async move {
                 for n in 0..20_u32 {
-                    // Sizes on both sides of what is copied and what is shared.
+                    // Sizes below and above the threshold between copied and shared payloads.
                     let data = [caller.to_be_bytes(), n.to_be_bytes()].concat().repeat(1 + (n as usize % 4) * 300);
                     let outcome = to_bob.call(request("echo", data.clone()), soon()).await.unwrap();
                     assert!(matches!(outcome, Outcome::Response { data: answer, .. } if *answer == *data));
@@ -127,7 +127,7 @@ pub(crate) async fn every_outcome_reaches_the_caller(net: Net) {
 }
 
 // proves VA-3.3, for the connection
-pub(crate) async fn dropped_calls_free_their_places(net: Net) {
+pub(crate) async fn dropped_calls_release_their_window_slots(net: Net) {
     let bob = Bob::start(&net, TransportConfig { window: 2, ..TransportConfig::test() }).await;
     let (to_bob, _alice) = bob.dial().await;
     let to_alice = bob.watch.connected().await;
@@ -137,7 +137,7 @@ pub(crate) async fn dropped_calls_free_their_places(net: Net) {
         kept.extend([bob.watch.held().await, bob.watch.held().await]);
         assert_eq!((to_bob.pending_calls(), to_alice.open_requests()), (2, 2));
         calls.iter().for_each(JoinHandle::abort);
-        eventually("the peer is told", || kept.iter().all(|held| held.responder.is_cancelled())).await;
+        eventually("the peer sees the cancellation", || kept.iter().all(|held| held.responder.is_cancelled())).await;
         assert_eq!((to_bob.pending_calls(), to_alice.open_requests()), (0, 0));
     }
     assert_echoes(&to_bob).await;
@@ -152,7 +152,7 @@ pub(crate) async fn an_expired_call_is_cancelled(net: Net) {
     let error = in_time(to_bob.call(request("hold", ""), within(30))).await.unwrap_err();
     assert_eq!((error, to_bob.pending_calls()), (CallError::Expired { sent: true }, 0));
     let held = bob.watch.held().await;
-    eventually("the peer is told", || held.responder.is_cancelled()).await;
+    eventually("the peer sees the cancellation", || held.responder.is_cancelled()).await;
 }
 
 pub(crate) async fn a_passed_deadline_sends_nothing(net: Net) {
@@ -172,7 +172,7 @@ pub(crate) async fn a_dropped_responder_answers(net: Net) {
     assert!(matches!(&outcome, Outcome::UnknownOutcome { detail } if detail.contains("dropped")), "{outcome:?}");
 }
 
-pub(crate) async fn closing_ends_calls_and_tells_both_handlers(net: Net) {
+pub(crate) async fn close_fails_calls_and_notifies_both_handlers(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (to_bob, alice) = bob.dial().await;
     let to_alice = bob.watch.connected().await;
@@ -191,7 +191,7 @@ pub(crate) async fn closing_ends_calls_and_tells_both_handlers(net: Net) {
 
 pub(crate) async fn queued_requests_arrive_after_a_close(net: Net) {
     const FRAMES: usize = 300;
-    let bob = Bob::start(&net, TransportConfig { linger: PATIENCE, ..TransportConfig::test() }).await;
+    let bob = Bob::start(&net, TransportConfig { linger: TIMEOUT, ..TransportConfig::test() }).await;
     let (mut raw, to_alice) = bob.raw().await;
     for _ in 0..FRAMES {
         to_alice.notify(request("tell", vec![7; 10_000]), soon()).await.unwrap();
@@ -223,7 +223,7 @@ pub(crate) async fn calls_on_a_closed_connection_are_not_sent(net: Net) {
     assert_eq!(to_bob.notify(request("tell", ""), soon()).await.unwrap_err(), error);
 }
 
-pub(crate) async fn a_peer_that_hangs_up_ends_the_connection(net: Net) {
+pub(crate) async fn peer_hangup_closes_the_connection(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (mut raw, to_alice) = bob.raw().await;
     let call = call(&to_alice, request("hold", ""), soon());
@@ -235,11 +235,11 @@ pub(crate) async fn a_peer_that_hangs_up_ends_the_connection(net: Net) {
     assert!(matches!(reason, CloseReason::EndOfStream | CloseReason::Network(_)), "{reason:?}");
 }
 
-pub(crate) async fn a_panicking_handler_ends_only_its_connection(net: Net) {
+pub(crate) async fn handler_panic_closes_only_its_connection(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (to_bob, _alice) = bob.dial().await;
     let error = in_time(to_bob.call(request("panic", ""), soon())).await;
-    // The responder that the panic dropped may answer before the connection ends.
+    // The panic drops the responder, whose reply may arrive before the connection closes.
     assert!(matches!(error, Ok(Outcome::UnknownOutcome { .. }) | Err(CallError::ConnectionLost { .. })), "{error:?}");
     assert_eq!(bob.watch.disconnected().await, CloseReason::HandlerPanicked);
     in_time(to_bob.closed()).await;
@@ -269,7 +269,7 @@ impl Handler for Nested {
     }
 }
 
-pub(crate) async fn calls_back_pass_a_full_window(net: Net) {
+pub(crate) async fn nested_calls_complete_with_a_full_window(net: Net) {
     const CALLS: usize = 300;
     let config = TransportConfig { window: 4, queue_frames: 8, queue_bytes: 64 * 1024, ..TransportConfig::test() };
     let (alice, bob) = (Arc::new(Nested::default()), Arc::new(Nested::default()));

@@ -1,4 +1,4 @@
-//! The faults of the network in memory.
+//! Fault injection with the in-memory network.
 
 use std::time::Duration;
 
@@ -16,20 +16,20 @@ async fn start() -> (MemoryNetwork, Bob, Connection, Watch) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_over_a_cut_expire() {
+async fn calls_over_a_cut_link_expire() {
     for (from, to) in [("alice", "bob"), ("bob", "alice")] {
         let (network, bob, to_bob, _alice) = start().await;
         network.cut(from, to);
         let error = to_bob.call(request("tell", "1"), within(1000)).await.unwrap_err();
         assert_eq!(error, CallError::Expired { sent: true });
         network.heal();
-        assert_eq!(bob.watch.request().await.1, "1", "it arrives all the same");
+        assert_eq!(bob.watch.request().await.1, "1", "the expired call still arrives");
         assert_echoes(&to_bob).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn connecting_over_a_cut_times_out() {
+async fn connecting_across_a_partition_times_out() {
     let (network, bob, _to_bob, _alice) = start().await;
     network.partition("alice", "bob");
     let result = bob.dial_as(&local(ALICE, &bob.config)).await.0;
@@ -46,7 +46,7 @@ async fn connecting_over_a_cut_times_out() {
 async fn calls_queued_at_a_crash_are_not_sent() {
     let (network, _bob, to_bob, _alice) = start().await;
     network.cut("alice", "bob");
-    // Paused time passes once no task can run. The second call fills what is in flight, and is not sent whole.
+    // Paused time advances once no task can run. The second call fills the network buffer and is only partly sent.
     let calls = [vec![], vec![0; 1 << 20], vec![]].map(|data| request("tell", data));
     let mut sent = Vec::new();
     for request in calls {

@@ -13,7 +13,7 @@ use gristmill_transport::*;
 
 use crate::harness::*;
 
-pub(crate) async fn both_sides_know_each_other(net: Net) {
+pub(crate) async fn handshake_identifies_both_peers(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let address = Some(Address::new("alice:7"));
     let alice = Local::new(LocalPeer { address: address.clone(), ..peer(ALICE) }, TransportConfig::test()).unwrap();
@@ -85,7 +85,7 @@ impl Handler for Quarantine {
     }
 }
 
-pub(crate) async fn a_refused_peer_is_told_the_reason(net: Net) {
+pub(crate) async fn refused_peer_receives_the_reason(net: Net) {
     let config = TransportConfig::test();
     let acceptor = Acceptor::start(net.listen("bob").await, local(BOB, &config), Arc::new(Quarantine));
     let (network, address) = (net.host("alice"), acceptor.address().to_string());
@@ -103,7 +103,7 @@ pub(crate) async fn connections_over_the_limit_are_refused(net: Net) {
     assert!(!second.as_ref().unwrap_err().is_permanent());
     assert_eq!(refused_by_peer(second), RefusalKind::Overloaded);
     first.close("make room");
-    // The place is free a moment after the end of the connection.
+    // The permit is released shortly after the connection closes.
     in_time(async { while bob.dial_as(&local(ALICE, &bob.config)).await.0.is_err() {} }).await;
 }
 
@@ -149,16 +149,16 @@ pub(crate) async fn a_silent_acceptor_times_out(net: Net) {
 }
 
 pub(crate) async fn unfinished_handshakes_are_bounded(net: Net) {
-    let config = TransportConfig { max_handshakes: 2, handshake_timeout: PATIENCE * 2, ..TransportConfig::test() };
+    let config = TransportConfig { max_handshakes: 2, handshake_timeout: TIMEOUT * 2, ..TransportConfig::test() };
     let bob = Bob::start(&net, config).await;
     let mut silent = [bob.connect_raw().await, bob.connect_raw().await, bob.connect_raw().await];
-    assert_eq!(silent[0].frame().await, None, "the oldest gives way");
+    assert_eq!(silent[0].frame().await, None, "the oldest handshake is evicted");
     let (connection, _alice) = bob.dial().await;
     assert_echoes(&connection).await;
     assert_eq!(silent[1].frame().await, None);
 }
 
-pub(crate) async fn shutdown_frees_the_address_and_ends_connections(net: Net) {
+pub(crate) async fn shutdown_frees_the_address_and_closes_connections(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (connection, _alice) = bob.dial().await;
     let mut unfinished = bob.connect_raw().await;
@@ -177,7 +177,7 @@ pub(crate) async fn an_address_in_use_is_refused(net: Net) {
     assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
 }
 
-/// Fails before each connection, as when the process has too many files open.
+/// Fails once before each connection, as if the process were out of file descriptors.
 #[derive(Debug)]
 struct Failing(Box<dyn Listener>, bool);
 
@@ -192,7 +192,7 @@ impl Listener for Failing {
     }
 }
 
-pub(crate) async fn accepting_goes_on_after_a_failure(net: Net) {
+pub(crate) async fn accepting_continues_after_a_failure(net: Net) {
     let failing = Box::new(Failing(net.listen("bob").await, false));
     let bob = Bob::listening(&net, TransportConfig::test(), failing);
     bob.assert_serves().await;

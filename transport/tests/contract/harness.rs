@@ -1,4 +1,4 @@
-//! Two nodes on either network, and a peer that writes frames by hand.
+//! Two nodes on either network, and a raw peer that writes frames directly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 pub(crate) const ALICE: MemberId = MemberId::new(0xa);
 pub(crate) const BOB: MemberId = MemberId::new(0xb);
 
-/// Only a test that fails waits so long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+/// A generous timeout that only a failing test reaches.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
 pub(crate) enum Net {
@@ -43,7 +43,7 @@ impl Net {
 }
 
 pub(crate) fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 pub(crate) fn within(milliseconds: u64) -> Instant {
@@ -51,7 +51,7 @@ pub(crate) fn within(milliseconds: u64) -> Instant {
 }
 
 pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, future).await.expect("it takes too long")
+    timeout(TIMEOUT, future).await.expect("timed out")
 }
 
 pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
@@ -60,7 +60,7 @@ pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    assert!(timeout(PATIENCE, waiting).await.is_ok(), "never happened: {what}");
+    assert!(timeout(TIMEOUT, waiting).await.is_ok(), "timed out waiting until: {what}");
 }
 
 pub(crate) fn request(message: &str, data: impl Into<Bytes>) -> Request {
@@ -72,7 +72,7 @@ pub(crate) fn request(message: &str, data: impl Into<Bytes>) -> Request {
     }
 }
 
-/// A call in a task of its own.
+/// Spawns a call in its own task.
 pub(crate) fn call(
     connection: &Connection,
     request: Request,
@@ -90,7 +90,7 @@ enum Seen {
     Disconnected(CloseReason),
 }
 
-/// Does what the name of a message says, and tells the test.
+/// A handler that acts on the name of each message, and reports its events to the test.
 pub(crate) struct Script(mpsc::UnboundedSender<Seen>);
 
 impl Handler for Script {
@@ -98,7 +98,7 @@ impl Handler for Script {
         let name = request.message.to_string();
         match name.as_str() {
             "hold" => return drop(self.0.send(Seen::Held(request))),
-            "panic" => panic!("as the test wants"),
+            "panic" => panic!("deliberate panic"),
             _ => {}
         }
         let IncomingRequest { message, data, responder, .. } = request;
@@ -129,7 +129,7 @@ impl Handler for Script {
     }
 }
 
-/// What a test sees of a node.
+/// The events of a node, as the test observes them.
 pub(crate) struct Watch(Mutex<mpsc::UnboundedReceiver<Seen>>);
 
 impl Watch {
@@ -227,7 +227,7 @@ impl Bob {
     /// A raw peer after its handshake, and Bob's connection to it.
     pub(crate) async fn raw(&self) -> (Raw, Connection) {
         let mut raw = self.connect_raw().await;
-        raw.shake_hands().await;
+        raw.handshake().await;
         (raw, self.watch.connected().await)
     }
 }
@@ -237,7 +237,7 @@ pub(crate) async fn assert_echoes(connection: &Connection) {
     assert!(matches!(&outcome, Outcome::Response { data, .. } if **data == *b"ping"), "{outcome:?}");
 }
 
-/// A peer of protocol 4 that writes what the test wants.
+/// A protocol 4 peer whose frames the test controls.
 pub(crate) struct Raw(pub(crate) Stream, Decoder);
 
 impl Raw {
@@ -251,12 +251,12 @@ impl Raw {
         self.write(&bytes).await;
     }
 
-    /// Reads a part of the next frame: the peer is writing it.
+    /// Reads part of the next frame, which proves that the peer has started writing it.
     pub(crate) async fn part_of_a_frame(&mut self) {
         assert!(in_time(self.0.reader.read_buf(self.1.buffer())).await.unwrap() > 0);
     }
 
-    /// The next frame without its length, not decoded. `None` at the end of the stream.
+    /// Returns the next frame undecoded and without its length prefix, or `None` at the end of the stream.
     pub(crate) async fn bytes_of_a_frame(&mut self) -> Option<Bytes> {
         loop {
             let buffer = self.1.buffer();
@@ -289,8 +289,8 @@ impl Raw {
         }
     }
 
-    /// The last frames: the ids of the calls that are refused unread, and the reason.
-    pub(crate) async fn farewell(&mut self) -> (Vec<u64>, String) {
+    /// Reads the last frames. Returns the ids of the calls that were refused unread, and the close reason.
+    pub(crate) async fn last_frames(&mut self) -> (Vec<u64>, String) {
         let mut refused = Vec::new();
         loop {
             match self.frame().await {
@@ -298,13 +298,15 @@ impl Raw {
                     request_id,
                     outcome: Some(response::Outcome::NotDelivered(_)),
                 }))) => refused.push(request_id),
-                Some(Frame::Other(MessageType::DisconnectRequest(farewell))) => return (refused, farewell.reason),
+                Some(Frame::Other(MessageType::DisconnectRequest(last_frames))) => {
+                    return (refused, last_frames.reason);
+                }
                 other => panic!("{other:?}"),
             }
         }
     }
 
-    async fn shake_hands(&mut self) {
+    async fn handshake(&mut self) {
         let mut handshake = Handshake::initiator(peer(ALICE), Lane::Data, None, Nonce::new([7; 16]));
         let mut out = Outbox::new();
         let mut input = Input::Start;

@@ -43,7 +43,7 @@ pub(crate) async fn answers_over_a_limit_are_rejected(net: Net) {
     }
 }
 
-pub(crate) async fn a_broken_frame_ends_the_connection(net: Net) {
+pub(crate) async fn invalid_frame_closes_the_connection(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let mut out_of_turn = bytes::BytesMut::new();
     frame::encode(&MessageType::ConnectProof(ConnectProof::default()).into(), 100, &mut out_of_turn).unwrap();
@@ -57,7 +57,7 @@ pub(crate) async fn a_broken_frame_ends_the_connection(net: Net) {
             other => *other == CloseReason::OutOfTurn,
         };
         assert!(expected, "{reason:?} after {bytes:?}");
-        assert_eq!(raw.farewell().await.1, reason.to_string());
+        assert_eq!(raw.last_frames().await.1, reason.to_string());
         assert_eq!(raw.frame().await, None);
     }
     bob.assert_serves().await;
@@ -67,7 +67,7 @@ fn ask(id: u64, message: &str) -> Frame {
     Frame::Request { id, milliseconds: 0, request: request(message, "") }
 }
 
-/// The id of an answer, and what a request without a reply got.
+/// Returns the id of the next reply, and its outcome unless it succeeded.
 async fn answer(raw: &mut Raw) -> (u64, Option<Wire>) {
     match raw.frame().await {
         Some(Frame::Reply { id, .. }) => (id, None),
@@ -111,7 +111,7 @@ pub(crate) async fn a_peer_that_stops_reading_is_disconnected(net: Net) {
     let bob = Bob::start(&net, TransportConfig { stall_timeout, ..TransportConfig::test() }).await;
     let (_raw, to_stalled) = bob.raw().await;
     let (to_bob, _alice) = bob.dial().await;
-    // More than the sockets and the queue hold: the last ones wait for room.
+    // Send more than the socket buffers and the queue hold, so that the last requests wait for capacity.
     let flood = tokio::spawn({
         let to_stalled = to_stalled.clone();
         async move {
@@ -138,7 +138,7 @@ pub(crate) async fn calls_beyond_the_window_wait(net: Net) {
     let first = [hold(soon()), hold(soon())];
     let held = [bob.watch.held().await, bob.watch.held().await];
     assert_eq!(in_time(hold(within(30))).await.unwrap().unwrap_err(), CallError::Overloaded);
-    // One-way requests need no place in the window.
+    // One-way requests need no slot in the window.
     to_bob.notify(request("tell", ""), soon()).await.unwrap();
     assert_eq!(bob.watch.request().await.0, "tell");
     let third = hold(soon());
@@ -168,9 +168,9 @@ pub(crate) async fn requests_beyond_the_window_are_refused(net: Net) {
 pub(crate) async fn unread_answers_refuse_further_requests(net: Net) {
     const REQUESTS: u64 = 200;
     let config = TransportConfig { queue_frames: 100, queue_bytes: 100_000, ..TransportConfig::test() };
-    let bob = Bob::start(&net, TransportConfig { stall_timeout: PATIENCE, ..config }).await;
+    let bob = Bob::start(&net, TransportConfig { stall_timeout: TIMEOUT, ..config }).await;
     let (mut raw, _to_alice) = bob.raw().await;
-    // More than the sockets hold.
+    // Send more than the socket buffers hold.
     for request_id in 1..=REQUESTS {
         let request = request("echo", vec![7; 100_000]);
         raw.send(Frame::Request { id: request_id, milliseconds: 0, request }).await;
@@ -186,8 +186,8 @@ pub(crate) async fn unread_answers_refuse_further_requests(net: Net) {
     assert!((1..REQUESTS).contains(&refused), "{refused}");
 }
 
-pub(crate) async fn one_way_requests_wait_for_room(net: Net) {
-    let config = TransportConfig { queue_frames: 4, stall_timeout: PATIENCE, ..TransportConfig::test() };
+pub(crate) async fn one_way_requests_wait_for_capacity(net: Net) {
+    let config = TransportConfig { queue_frames: 4, stall_timeout: TIMEOUT, ..TransportConfig::test() };
     let bob = Bob::start(&net, config).await;
     let (mut raw, to_alice) = bob.raw().await;
     let mut sent = 0;
@@ -198,7 +198,7 @@ pub(crate) async fn one_way_requests_wait_for_room(net: Net) {
         }
     };
     assert_eq!(error, CallError::Overloaded);
-    // Once the peer reads, the queued requests arrive, and there is room again.
+    // Once the peer reads, the queued requests arrive and free capacity.
     let more = to_alice.notify(request("more", ""), soon());
     let reading = async {
         for _ in 0..sent {
@@ -210,14 +210,14 @@ pub(crate) async fn one_way_requests_wait_for_room(net: Net) {
     assert!(matches!(raw.frame().await, Some(Frame::Request { request, .. }) if request.message == "more"));
 }
 
-pub(crate) async fn each_write_makes_room_for_one_way_requests(net: Net) {
+pub(crate) async fn each_write_frees_capacity_for_one_way_requests(net: Net) {
     let config = TransportConfig { queue_frames: 1, queue_bytes: 64 << 20, ..TransportConfig::test() };
-    let bob = Bob::start(&net, TransportConfig { stall_timeout: PATIENCE, ..config }).await;
+    let bob = Bob::start(&net, TransportConfig { stall_timeout: TIMEOUT, ..config }).await;
     let (mut raw, to_alice) = bob.raw().await;
     to_alice.notify(request("first", vec![0; 15 << 20]), soon()).await.unwrap();
     let second = tokio::spawn(async move { to_alice.notify(request("second", ""), soon()).await });
     raw.part_of_a_frame().await;
-    // The writer goes on with these answers at once. The peer does not read them.
+    // The writer continues with these replies immediately. The peer does not read them.
     for id in 1..=100 {
         raw.send(Frame::Request { id, milliseconds: 0, request: request("echo", vec![7; 300_000]) }).await;
         bob.watch.request().await;

@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::harness::*;
 
-const CONFIG: TransportConfig = TransportConfig { handshake_timeout: PATIENCE, ..TransportConfig::test() };
+const CONFIG: TransportConfig = TransportConfig { handshake_timeout: TIMEOUT, ..TransportConfig::test() };
 
 thread_local! {
     /// Each of these tests has one thread.
@@ -51,7 +51,7 @@ fn shop() -> Certificates {
     Certificates::new(file(""), "shop.internal")
 }
 
-/// Without a secret.
+/// Returns a node with certificates and no secret.
 fn certified(member: gristmill_messages::MemberId, certificates: Certificates) -> Result<Local, InvalidConfig> {
     let mut security = Security::default();
     security.certificates = Some(certificates);
@@ -64,7 +64,8 @@ async fn start(local: Local) -> Bob {
     Bob::with(&net, local, net.listen("bob").await)
 }
 
-/// Dials Bob through a relay, which shows `alter` each piece that Alice sends. With `false` the piece is the last.
+/// Dials Bob through a relay that passes each chunk from Alice to `alter`. If that returns `false`, the relay closes
+/// after the chunk.
 async fn relayed(
     bob: &Bob,
     pause: Duration,
@@ -75,9 +76,9 @@ async fn relayed(
     tokio::spawn(async move {
         let mut near = listener.accept().await.unwrap();
         let forth = async {
-            let (mut piece, mut goes_on) = (Vec::with_capacity(1 << 16), true);
-            while goes_on && near.reader.read_buf(&mut piece).await? > 0 {
-                goes_on = alter(&mut piece);
+            let (mut piece, mut continues) = (Vec::with_capacity(1 << 16), true);
+            while continues && near.reader.read_buf(&mut piece).await? > 0 {
+                continues = alter(&mut piece);
                 far.writer.write_all(&piece).await?;
                 piece.clear();
                 sleep(pause).await;
@@ -92,7 +93,7 @@ async fn relayed(
     dial(&*bob.net.host("alice"), address.as_str(), Lane::Data, None, &local(ALICE, &CONFIG), script().0).await
 }
 
-/// What Alice sends for a handshake and a call.
+/// Records the chunks that Alice sends for a handshake and a call.
 async fn recorded(bob: &Bob) -> Vec<Vec<u8>> {
     let pieces = Arc::new(Mutex::new(Vec::new()));
     let recorder = Arc::clone(&pieces);
@@ -127,7 +128,7 @@ async fn a_recording_is_neither_readable_nor_replayable() {
 }
 
 #[tokio::test]
-async fn lowered_versions_are_refused() {
+async fn protocol_downgrade_is_refused() {
     let mut strict = Security::default();
     strict.requires_encryption = true;
     for (security, why) in [(Security::default(), "a frame was altered"), (strict, "which does not encrypt")] {
@@ -144,8 +145,8 @@ async fn lowered_versions_are_refused() {
 }
 
 #[tokio::test]
-async fn a_cut_or_altered_session_delivers_nothing() {
-    for (cuts, why) in [(true, "the peer hung up"), (false, "its bytes were altered")] {
+async fn truncated_or_altered_session_delivers_nothing() {
+    for (cuts, why) in [(true, "the peer hung up"), (false, "its data was altered")] {
         let bob = start(local(BOB, &CONFIG)).await;
         let harm = move |piece: &mut Vec<u8>| {
             let is_call = piece.len() > 2_000;
@@ -172,19 +173,19 @@ async fn a_peer_that_stops_halfway_is_dropped() {
     eve.write(&pieces[1][..20]).await;
     bob.assert_serves().await;
     assert_eq!(eve.frame().await, None);
-    is_logged("the handshake took too long").await;
+    is_logged("the handshake timed out").await;
 }
 
 #[tokio::test]
-async fn frames_that_are_skipped_have_a_bound() {
-    let bob = start(local(BOB, &TransportConfig { handshake_timeout: 2 * PATIENCE, ..CONFIG })).await;
+async fn skipped_handshake_frames_are_bounded() {
+    let bob = start(local(BOB, &TransportConfig { handshake_timeout: 2 * TIMEOUT, ..CONFIG })).await;
     let mut eve = bob.connect_raw().await;
     eve.write(&[0, 0, 0, 1, 5].repeat(2_000)).await;
     assert_eq!(eve.frame().await, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crowd_pushes_out_no_advancing_handshake() {
+async fn connection_burst_evicts_no_progressing_handshake() {
     let bob = Arc::new(start(local(BOB, &TransportConfig { max_handshakes: 4, ..CONFIG })).await);
     let slow = |bob: Arc<Bob>| async move { relayed(&bob, Duration::from_millis(600), |_| true).await.unwrap() };
     (0..30).map(|_| slow(Arc::clone(&bob))).collect::<JoinSet<_>>().join_all().await;
@@ -198,7 +199,7 @@ async fn only_certificates_of_the_cluster_are_accepted() {
     let other =
         |name| certified(ALICE, shop().authority(file("both.crt")).also_name("mail.internal").certificate(file(name)));
     for (eve, why) in [
-        (other("foreign.crt").unwrap(), "certificate is of another authority"),
+        (other("foreign.crt").unwrap(), "certificate is signed by an untrusted CA"),
         (other("mail.crt").unwrap(), "not for shop.internal"),
         (local(ALICE, &CONFIG), "certificate is missing"),
     ] {
@@ -210,7 +211,7 @@ async fn only_certificates_of_the_cluster_are_accepted() {
     assert_echoes(&connection).await;
 }
 
-/// By hand, since a node does not start with one.
+/// Performs the handshake manually, because a node does not start with an expired certificate.
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
     let bob = start(certified(BOB, shop()).unwrap()).await;
@@ -245,8 +246,8 @@ async fn an_expired_certificate_is_refused() {
 fn files_that_peers_would_refuse_are_named() {
     for (certificates, why) in [
         (shop().certificate(file("expired.crt")), "expired.crt: the certificate has expired"),
-        (shop().certificate(file("ca.crt")), "tls.key: it cannot be used with the certificate"),
-        (shop().key(file("ca.crt")), "ca.crt: it has no private key"),
+        (shop().certificate(file("ca.crt")), "tls.key: the key cannot be used with the certificate"),
+        (shop().key(file("ca.crt")), "ca.crt: the file contains no unencrypted PEM private key"),
         (shop().authority(file("none.crt")), "none.crt: "),
     ] {
         let error = certified(BOB, certificates).unwrap_err();
@@ -255,7 +256,7 @@ fn files_that_peers_would_refuse_are_named() {
 }
 
 #[tokio::test]
-async fn certificates_are_renewed_while_connections_stay() {
+async fn certificates_reload_without_closing_connections() {
     let own = std::env::temp_dir().join(format!("gristmill-renewed-{}.crt", std::process::id()));
     std::fs::copy(file("foreign.crt"), &own).unwrap();
     let both = shop().authority(file("both.crt"));
@@ -266,16 +267,16 @@ async fn certificates_are_renewed_while_connections_stay() {
     assert!(bob.dial_as(&strict).await.0.is_err());
 
     std::fs::write(&own, "-----BEGIN").unwrap();
-    let goes_on = async {
+    let continues = async {
         while bob.dial_as(&lenient).await.0.is_ok() {
             sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::select! {
-        () = goes_on => panic!("a file that is half written was used"),
-        () = is_logged("no new certificates can be used") => {}
+        () = continues => panic!("a partially written file was used"),
+        () = is_logged("cannot reload the certificates") => {}
     }
-    assert!(renewed.certificate_problem().unwrap().ends_with("no certificate in PEM; the former files stay in use"));
+    assert!(renewed.certificate_problem().unwrap().ends_with("no PEM certificate; the previous files remain in use"));
     std::fs::copy(file("tls.crt"), &own).unwrap();
     in_time(async {
         while bob.dial_as(&strict).await.0.is_err() {
@@ -297,7 +298,7 @@ async fn calls_unread_at_a_close_are_unsent() {
     let Net::Memory(network) = &bob.net else { panic!() };
     network.cut("alice", "bob");
     let unread = call(&connection, request("hold", ""), soon());
-    // The time is paused, so this ends when the call is written.
+    // Time is paused, so this returns once the call is written.
     sleep(Duration::from_millis(1)).await;
     accepted.close("it leaves");
     assert!(matches!(read.await.unwrap(), Err(CallError::ConnectionLost { .. })));
@@ -307,7 +308,7 @@ async fn calls_unread_at_a_close_are_unsent() {
 #[tokio::test]
 async fn unread_calls_of_protocol_4_are_refused() {
     let bob = start(local(BOB, &CONFIG)).await;
-    // A short call may pass a long one.
+    // A small call may overtake a large one.
     for read in [[(1, 1), (2, 100_000)], [(2, 1), (1, 100_000)]] {
         let ((mut raw, accepted), mut held) = (bob.raw().await, Vec::new());
         for (id, bytes) in read {
@@ -316,6 +317,6 @@ async fn unread_calls_of_protocol_4_are_refused() {
         }
         accepted.close("it leaves");
         raw.send(Frame::Request { id: 3, milliseconds: 60_000, request: request("echo", "") }).await;
-        assert!(raw.farewell().await.0.into_iter().eq((3..1_027).rev()), "none that may have run");
+        assert!(raw.last_frames().await.0.into_iter().eq((3..1_027).rev()), "only unread calls are refused");
     }
 }

@@ -17,9 +17,9 @@ const MAX_PLAINTEXT_LEN: usize = 1 << 14;
 
 pub(super) struct Cipher {
     aead: &'static aead::Algorithm,
-    /// The bytes at the end of the nonce that each record of TLS 1.2 carries.
+    /// The length of the explicit nonce that each TLS 1.2 record carries.
     explicit_len: usize,
-    /// The records that one key may protect (RFC 8446, section 5.5).
+    /// The maximum number of records per key (RFC 8446, section 5.5).
     pub(super) max_records: u64,
 }
 

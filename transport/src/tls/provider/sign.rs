@@ -1,4 +1,4 @@
-//! Private keys and signatures. webpki verifies those of peers.
+//! Private keys and signing. webpki verifies the signatures of peers.
 
 use std::sync::Arc;
 

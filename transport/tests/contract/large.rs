@@ -7,37 +7,37 @@ use gristmill_transport::*;
 
 use crate::harness::*;
 
-/// Many parts, which no socket takes at once.
-const LONG: usize = 15 << 20;
+/// Many parts, more than any socket buffer holds.
+const LARGE: usize = 15 << 20;
 
-fn long() -> Vec<u8> {
-    (0..LONG).map(|index| (index / 1_000) as u8).collect()
+fn large() -> Vec<u8> {
+    (0..LARGE).map(|index| (index / 1_000) as u8).collect()
 }
 
 fn answer(data: Vec<u8>) -> Outcome {
     Outcome::Response { message: "".into(), data: data.into() }
 }
 
-pub(crate) async fn short_messages_pass_long_ones(net: Net) {
-    let bob = Bob::start(&net, TransportConfig { stall_timeout: PATIENCE, ..TransportConfig::test() }).await;
-    // It reads only when the test wants.
+pub(crate) async fn small_messages_overtake_large_ones(net: Net) {
+    let bob = Bob::start(&net, TransportConfig { stall_timeout: TIMEOUT, ..TransportConfig::test() }).await;
+    // The raw peer reads only when the test says so.
     let (mut raw, to_alice) = bob.raw().await;
-    let _waiting = call(&to_alice, request("hold", long()), soon());
+    let _waiting = call(&to_alice, request("hold", large()), soon());
     raw.part_of_a_frame().await;
     let _short = call(&to_alice, request("hold", "short"), soon());
     eventually("both are sent", || to_alice.pending_calls() == 2).await;
-    for expected in [b"short".to_vec(), long()] {
+    for expected in [b"short".to_vec(), large()] {
         let Some(Frame::Request { request, .. }) = raw.frame().await else { panic!("no request") };
         assert!(*request.data == *expected);
     }
 
-    // The same with answers.
+    // The same for replies.
     let mut held = Vec::new();
     for id in [1, 2] {
         raw.send(Frame::Request { id, milliseconds: 0, request: request("hold", "") }).await;
         held.push(bob.watch.held().await.responder);
     }
-    held.remove(0).respond(answer(long()));
+    held.remove(0).respond(answer(large()));
     raw.part_of_a_frame().await;
     held.remove(0).respond(answer(b"short".to_vec()));
     for expected in [2, 1] {
@@ -46,27 +46,27 @@ pub(crate) async fn short_messages_pass_long_ones(net: Net) {
     }
 }
 
-pub(crate) async fn few_parts_are_under_way(net: Net) {
+pub(crate) async fn unacknowledged_parts_are_limited(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (mut raw, to_alice) = bob.raw().await;
-    let _long = call(&to_alice, request("hold", long()), soon());
-    // The first ones are not confirmed, so that no other follows.
+    let _long = call(&to_alice, request("hold", large()), soon());
+    // The first two parts are not acknowledged, so no further part follows.
     for _ in 0..2 {
         assert_eq!(raw.bytes_of_a_frame().await.unwrap()[0], 3, "a part");
     }
     let _short = call(&to_alice, request("hold", "short"), soon());
-    assert_eq!(raw.bytes_of_a_frame().await.unwrap()[0], 1, "a whole request");
+    assert_eq!(raw.bytes_of_a_frame().await.unwrap()[0], 1, "an unsplit request");
     raw.send(Frame::PartsRead(1)).await;
     assert_eq!(raw.bytes_of_a_frame().await.unwrap()[0], 3, "a part");
 }
 
-pub(crate) async fn long_calls_can_be_dropped_while_they_are_sent(net: Net) {
-    let bob = Bob::start(&net, TransportConfig { stall_timeout: PATIENCE, ..TransportConfig::test() }).await;
+pub(crate) async fn large_calls_can_be_dropped_while_being_sent(net: Net) {
+    let bob = Bob::start(&net, TransportConfig { stall_timeout: TIMEOUT, ..TransportConfig::test() }).await;
     let (mut raw, to_alice) = bob.raw().await;
     for _ in 0..3 {
-        // One has begun, the other one not.
+        // One call is partly sent, and the other has not started.
         let dropped =
-            [call(&to_alice, request("hold", long()), soon()), call(&to_alice, request("hold", long()), soon())];
+            [call(&to_alice, request("hold", large()), soon()), call(&to_alice, request("hold", large()), soon())];
         raw.part_of_a_frame().await;
         eventually("both are sent", || to_alice.pending_calls() > 0).await;
         dropped.iter().for_each(tokio::task::JoinHandle::abort);
@@ -79,47 +79,49 @@ pub(crate) async fn long_calls_can_be_dropped_while_they_are_sent(net: Net) {
     }
 }
 
-pub(crate) async fn long_answers_end_with_their_caller(net: Net) {
+pub(crate) async fn cancellation_withdraws_a_large_reply(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
     let (mut raw, _to_alice) = bob.raw().await;
     raw.send(Frame::Request { id: 1, milliseconds: 0, request: request("hold", "") }).await;
-    bob.watch.held().await.responder.respond(answer(long()));
+    bob.watch.held().await.responder.respond(answer(large()));
     raw.part_of_a_frame().await;
     raw.send(MessageType::CancelRequest(CancelRequest { request_id: 1 })).await;
-    let Some(Frame::Other(MessageType::Response(response))) = raw.frame().await else { panic!("not taken back") };
+    let Some(Frame::Other(MessageType::Response(response))) = raw.frame().await else {
+        panic!("the reply was not withdrawn")
+    };
     assert_eq!(response.request_id, 1);
 }
 
-pub(crate) async fn a_long_call_that_is_late_was_not_sent(net: Net) {
+pub(crate) async fn expired_large_call_is_reported_as_not_sent(net: Net) {
     let bob = Bob::start(&net, TransportConfig::test()).await;
-    // It confirms nothing, so that the last part is never sent.
+    // The raw peer acknowledges nothing, so the last part is never sent.
     let (_raw, to_alice) = bob.raw().await;
-    let late = in_time(call(&to_alice, request("hold", long()), within(50))).await.unwrap();
+    let late = in_time(call(&to_alice, request("hold", large()), within(50))).await.unwrap();
     assert_eq!(late.unwrap_err(), CallError::Expired { sent: false });
 }
 
-pub(crate) async fn a_peer_that_confirms_no_part_is_disconnected(net: Net) {
+pub(crate) async fn peer_that_acknowledges_no_part_is_disconnected(net: Net) {
     let config = TransportConfig { stall_timeout: Duration::from_millis(100), ..TransportConfig::test() };
     let bob = Bob::start(&net, config).await;
     let (mut raw, to_alice) = bob.raw().await;
-    let waiting = call(&to_alice, request("hold", long()), soon());
+    let waiting = call(&to_alice, request("hold", large()), soon());
     while raw.bytes_of_a_frame().await.is_some() {}
     let reason = CloseReason::Stalled(Duration::from_millis(100));
     assert_eq!(to_alice.closed().await, reason);
     assert_eq!(waiting.await.unwrap().unwrap_err(), CallError::NotSent { reason });
 }
 
-pub(crate) async fn long_answers_are_sent_before_a_close(net: Net) {
-    let config = TransportConfig { stall_timeout: PATIENCE, linger: PATIENCE, ..TransportConfig::test() };
+pub(crate) async fn large_replies_are_flushed_on_close(net: Net) {
+    let config = TransportConfig { stall_timeout: TIMEOUT, linger: TIMEOUT, ..TransportConfig::test() };
     let bob = Bob::start(&net, config).await;
     let (mut raw, to_alice) = bob.raw().await;
     raw.send(Frame::Request { id: 1, milliseconds: 0, request: request("hold", "") }).await;
-    bob.watch.held().await.responder.respond(answer(long()));
-    let called = call(&to_alice, request("hold", long()), soon());
-    eventually("it waits", || to_alice.pending_calls() == 1).await;
+    bob.watch.held().await.responder.respond(answer(large()));
+    let called = call(&to_alice, request("hold", large()), soon());
+    eventually("the call is pending", || to_alice.pending_calls() == 1).await;
     to_alice.close("done");
-    assert!(matches!(called.await.unwrap(), Err(CallError::NotSent { .. })), "it can be called again");
+    assert!(matches!(called.await.unwrap(), Err(CallError::NotSent { .. })), "a retry is safe");
     let Some(Frame::Reply { data, .. }) = raw.frame().await else { panic!("no answer") };
-    assert_eq!(*data, *long());
-    assert!(raw.farewell().await.1.ends_with("done"));
+    assert_eq!(*data, *large());
+    assert!(raw.last_frames().await.1.ends_with("done"));
 }
