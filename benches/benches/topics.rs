@@ -38,7 +38,7 @@ impl prost::Name for Subscribe {
     const NAME: &'static str = "Subscribe";
 }
 
-/// Subscribes in its process. A `Number` request returns the count of received messages, and can reset it.
+/// Subscribes in its process, which resets the count of received messages. A `Number` request returns that count.
 #[derive(Default)]
 struct Subscriber;
 

@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::handshakes::{HandshakeSlot, Handshakes};
 use crate::config::Local;
-use crate::dial::{nonce, run_handshake};
+use crate::connection::Connection;
+use crate::connection::handler::Handler;
+use crate::dial::{ConnectError, nonce, run_handshake};
 use crate::network::{Listener, Stream};
 use crate::sync::lock;
-use crate::{ConnectError, Connection, Handler};
 
 /// The backoff after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);

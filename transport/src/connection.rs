@@ -21,15 +21,11 @@
 //!   calls over several hops can still fill both windows, and then fail at their deadlines.
 //! - An unresponsive peer is only detected while data is sent to it. Membership probes provide that traffic.
 
-mod arrived;
 mod by_id;
-mod caller;
-mod calls;
-mod gate;
-mod pace;
-mod queue;
+pub(crate) mod handler;
+mod inbound;
+mod outbound;
 mod reader;
-mod requests;
 mod traffic;
 mod writer;
 
@@ -49,8 +45,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::config::Local;
 use crate::frame::{Decoder, FrameError, LastRead, name_len};
 use crate::network::Stream;
-use crate::{Handler, Outcome, Request};
-use caller::{CallResult, Caller};
+use crate::outcome::Outcome;
+use crate::request::Request;
+use handler::Handler;
+use outbound::{CallResult, Caller};
 use traffic::{Disconnect, QueueError, Traffic};
 
 /// The reason why a connection closed.

@@ -11,9 +11,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::config::Local;
+use crate::connection::Connection;
+use crate::connection::handler::Handler;
 use crate::frame::{Decoder, Frame, encode};
 use crate::network::{Network, Stream};
-use crate::{Connection, Handler};
 
 /// The buffer space reserved for each read during a handshake.
 const READ_SIZE: usize = 1024;

@@ -61,13 +61,14 @@ mod tls;
 
 pub use acceptor::Acceptor;
 pub use config::{InvalidConfig, Local, Security, TransportConfig};
+pub use connection::handler::{Handler, IncomingRequest, Responder};
 pub use connection::{CallError, CloseReason, Connection, PendingCall};
 pub use dial::{ConnectError, dial};
 pub use gristmill_core::session::{LocalPeer, Peer, Refusal, RefusalKind, Secret};
 pub use gristmill_messages::remote::Lane;
 pub use network::{Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwork};
 pub use outcome::Outcome;
-pub use request::{Handler, IncomingRequest, Request, Responder, Target};
+pub use request::{Request, Target};
 pub use tls::Certificates;
 // Used by the PostgreSQL connections of `gristmill`. Not a stable API.
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use gristmill::{Call, ClusterContext, Grain, GrainContext, GrainError, Kind, Reply};
 
 use crate::client::Report;
-use crate::{CALL_TIMEOUT, now};
+use crate::{TIMEOUT, now};
 
 pub(crate) const FOLDER: &str = "reminders";
 
@@ -47,7 +47,7 @@ pub(crate) fn missed(directory: &Path) -> usize {
     let began = Instant::now();
     loop {
         let left = std::fs::read_dir(directory.join(FOLDER)).unwrap().count();
-        if left == 0 || began.elapsed() > CALL_TIMEOUT {
+        if left == 0 || began.elapsed() > TIMEOUT {
             return left;
         }
         std::thread::sleep(Duration::from_millis(100));

@@ -11,7 +11,7 @@ use gristmill_benches::{say, setting};
 use prost::Message;
 
 use crate::member::Counted;
-use crate::{CALL_TIMEOUT, GRAINS, KEYED, alarm, config, end_of_input, now, version};
+use crate::{GRAINS, KEYED, TIMEOUT, alarm, config, end_of_input, now, version};
 
 /// The maximum number of replies that a caller samples.
 const MAX_SAMPLES: usize = 8_192;
@@ -188,7 +188,7 @@ async fn publish(context: ClusterContext, client: u64, heard: Arc<AtomicU64>, st
         if last.is_none() && stopped.load(Ordering::Relaxed) {
             last = Some((report.published, Instant::now()));
         }
-        assert!(last.is_none_or(|(_, at)| at.elapsed() < CALL_TIMEOUT), "the topic delivers no messages");
+        assert!(last.is_none_or(|(_, at)| at.elapsed() < TIMEOUT), "the topic delivers no messages");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     report

@@ -49,7 +49,7 @@ const DATABASE: &str = "database";
 /// The file whose presence makes clients pay with idempotency keys.
 const KEYED: &str = "keyed";
 /// Generous, because a slow call on a busy machine is not a failure.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The longest time that a grain takes to save its state.
 fn longest_drain() -> Duration {
@@ -65,7 +65,7 @@ fn config(seeds: &[&str]) -> ClusterConfigBuilder {
     ClusterConfig::builder(CLUSTER)
         .secret("known to all nodes of this benchmark")
         .seeds(seeds.iter().copied())
-        .request_timeout(CALL_TIMEOUT)
+        .request_timeout(TIMEOUT)
 }
 
 async fn end_of_input() {

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use prost::Message;
 
-use crate::{CALL_TIMEOUT, CLUSTER};
+use crate::{CLUSTER, TIMEOUT};
 
 /// Returns the newest protocol of the member, and whether it continues with TLS.
 pub(crate) fn offer(address: &str) -> (u32, bool) {
@@ -13,7 +13,7 @@ pub(crate) fn offer(address: &str) -> (u32, bool) {
     let request = Request { cluster_name, member_id, min_version: 4, max_version: u32::MAX, nonce: vec![1; 16] };
     let frame = Frame { request: Some(request), challenge: None }.encode_to_vec();
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(CALL_TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat()).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();

@@ -28,7 +28,7 @@ pub(crate) use self::folder::Folder;
 use self::postgres::Server;
 use crate::client::Report;
 use crate::member::append;
-use crate::{CALL_TIMEOUT, config, end_of_input, row};
+use crate::{TIMEOUT, config, end_of_input, row};
 
 /// The newest protocol that this build must offer.
 pub(crate) const PROTOCOL: u32 = 5;
@@ -122,7 +122,7 @@ pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -
     // Reads the storage, because a call would wake a grain that the sweeper has missed.
     let (storage, began) = (PostgresStorage::connect(url).await.unwrap(), Instant::now());
     let mut waiting = usize::MAX;
-    while waiting > 0 && began.elapsed() < CALL_TIMEOUT {
+    while waiting > 0 && began.elapsed() < TIMEOUT {
         sleep(Duration::from_millis(100)).await;
         // Inboxes, dead letters and schedules. Empty rows are attempt markers.
         let rows = storage.scan(b"Q"..b"T", Order::Ascending, 1_000).await.unwrap();

@@ -6,11 +6,12 @@ use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 
-use super::arrived::{InboundBatch, InboundRequest};
-use super::caller::CallResult;
-use super::{CloseReason, Shared};
+use super::handler::{Handler, IncomingRequest, Responder};
+use super::inbound::{InboundBatch, InboundRequest};
+use super::outbound::CallResult;
+use super::{CloseReason, Connection, Shared};
 use crate::frame::{Decoder, Frame};
-use crate::{Connection, Handler, IncomingRequest, Request, Responder};
+use crate::request::Request;
 
 /// The maximum number of frames in a batch, which bounds the delay of the first one.
 const MAX_BATCH_FRAMES: usize = 32;

@@ -11,16 +11,14 @@ use gristmill_messages::remote::{CancelRequest, DisconnectRequest};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::arrived::{InboundBatch, InboundRequest};
-use super::caller::{CallResult, Caller};
-use super::calls::{Call, Calls};
-use super::gate::Gate;
-use super::queue::{FrameId, SendQueue};
-use super::requests::Requests;
+use super::CloseReason;
+use super::inbound::{InboundBatch, InboundRequest, Requests};
+use super::outbound::{Call, CallResult, Caller, Calls, FrameId, Gate, SendQueue};
 use crate::config::TransportConfig;
 use crate::frame::{LastRead, PART_SIZE, encode_request, large_request, put_last_read};
+use crate::outcome::Outcome;
+use crate::request::Request;
 use crate::sync::lock;
-use crate::{CloseReason, Outcome, Request};
 
 /// With fewer frames than this, the writer first yields so that other senders can add to the batch.
 const MIN_WRITE_BATCH: usize = 64;
@@ -270,7 +268,7 @@ impl Traffic {
             if was_open {
                 self.cancelled.fetch_add(1, Ordering::Relaxed);
             }
-            if was_open || queue.withdraw(FrameId::CallResult(id)) {
+            if was_open || queue.withdraw(FrameId::Reply(id)) {
                 queue.push_reply(id, &Outcome::unknown("cancelled"));
             }
         });

@@ -5,22 +5,22 @@
 //! 3. Once the connection is closing, no more requests are read. The peer receives the id of the last one, and so knows
 //!    that later ones did not run.
 
-use super::by_id::ById;
+use crate::connection::by_id::ById;
 use crate::frame::LastRead;
 
 #[derive(Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     open: ById<()>,
     last_read: LastRead,
     /// Set while the reader passes requests to the handler, which may answer them immediately. The disconnect frame
     /// waits until this is cleared.
-    pub(super) is_dispatching: bool,
+    pub(crate) is_dispatching: bool,
 }
 
 impl Requests {
     /// Opens a request if fewer than `room` are open.
     #[inline]
-    pub(super) fn admit(&mut self, id: u64, is_large: bool, room: usize) -> bool {
+    pub(crate) fn admit(&mut self, id: u64, is_large: bool, room: usize) -> bool {
         *if is_large { &mut self.last_read.large } else { &mut self.last_read.small } = id;
         self.is_dispatching = true;
         let is_admitted = self.open.len() < room && !self.is_open(id);
@@ -32,24 +32,24 @@ impl Requests {
 
     /// Closes a request. Returns whether it was open, in which case it must be answered now.
     #[inline]
-    pub(super) fn end(&mut self, id: u64) -> bool {
+    pub(crate) fn end(&mut self, id: u64) -> bool {
         self.open.remove(id).is_some()
     }
 
-    pub(super) fn end_all(&mut self) {
+    pub(crate) fn end_all(&mut self) {
         self.open = ById::default();
     }
 
     #[inline]
-    pub(super) fn is_open(&mut self, id: u64) -> bool {
+    pub(crate) fn is_open(&mut self, id: u64) -> bool {
         self.open.get_mut(id).is_some()
     }
 
-    pub(super) const fn open(&self) -> usize {
+    pub(crate) const fn open(&self) -> usize {
         self.open.len()
     }
 
-    pub(super) const fn last_read(&self) -> LastRead {
+    pub(crate) const fn last_read(&self) -> LastRead {
         self.last_read
     }
 }

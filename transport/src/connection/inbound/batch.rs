@@ -4,31 +4,32 @@ use gristmill_messages::Payload;
 use gristmill_messages::remote::frame::MessageType;
 use smol_str::SmolStr;
 
-use super::caller::Caller;
+use crate::connection::outbound::Caller;
 use crate::frame::Frame;
 use crate::frame::decoder::Sink;
-use crate::{Outcome, Request};
+use crate::outcome::Outcome;
+use crate::request::Request;
 
 /// Decoded frames that are handled as one batch.
 #[derive(Default)]
-pub(super) struct InboundBatch {
+pub(crate) struct InboundBatch {
     /// Replies with their call ids. `Traffic::receive` fills in the callers that are still waiting.
-    pub(super) replies: Vec<(u64, Outcome, Option<Caller>)>,
-    pub(super) requests: Vec<InboundRequest>,
+    pub(crate) replies: Vec<(u64, Outcome, Option<Caller>)>,
+    pub(crate) requests: Vec<InboundRequest>,
     /// The encoded identities of the target grains, concatenated.
-    pub(super) grains: Vec<u8>,
+    pub(crate) grains: Vec<u8>,
     /// A control frame, which ends the batch.
-    pub(super) other: Option<Frame>,
+    pub(crate) other: Option<Frame>,
 }
 
 /// An inbound request.
-pub(super) struct InboundRequest {
-    pub(super) id: u64,
+pub(crate) struct InboundRequest {
+    pub(crate) id: u64,
     /// The time left until the caller's deadline.
-    pub(super) milliseconds: u32,
-    pub(super) request: Request,
+    pub(crate) milliseconds: u32,
+    pub(crate) request: Request,
     /// The range of the target grain's identity in [`InboundBatch::grains`]; empty if the request has none.
-    pub(super) grain: Range<usize>,
+    pub(crate) grain: Range<usize>,
 }
 
 impl Sink for InboundBatch {

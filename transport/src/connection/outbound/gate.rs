@@ -1,25 +1,25 @@
 use tokio::sync::{Notify, Semaphore};
 
 /// A FIFO queue of requests that wait for capacity.
-pub(super) struct Gate {
+pub(crate) struct Gate {
     /// Held by the first waiter.
     turn: Semaphore,
     room: Notify,
 }
 
 impl Gate {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { turn: Semaphore::new(1), room: Notify::new() }
     }
 
     /// Returns whether no request is waiting.
     #[inline]
-    pub(super) fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         self.turn.available_permits() > 0
     }
 
     /// Retries `send` until there is capacity.
-    pub(super) async fn wait<T>(&self, mut send: impl FnMut() -> Option<T>) -> T {
+    pub(crate) async fn wait<T>(&self, mut send: impl FnMut() -> Option<T>) -> T {
         // The semaphore is never closed.
         let _turn = self.turn.acquire().await;
         loop {
@@ -31,7 +31,7 @@ impl Gate {
     }
 
     /// Wakes the first waiter to retry.
-    pub(super) fn open(&self) {
+    pub(crate) fn open(&self) {
         if !self.is_free() {
             self.room.notify_one();
         }

@@ -8,11 +8,11 @@
 
 use tokio::time::Instant;
 
-use super::by_id::ById;
 use super::caller::Caller;
+use crate::connection::by_id::ById;
 
 #[derive(Default)]
-pub(super) struct Calls {
+pub(crate) struct Calls {
     last_id: u64,
     /// Calls whose caller is still waiting.
     waiting: ById<Call>,
@@ -20,26 +20,26 @@ pub(super) struct Calls {
     unanswered: usize,
 }
 
-pub(super) struct Call {
-    pub(super) deadline: Instant,
-    pub(super) caller: Caller,
-    pub(super) is_large: bool,
+pub(crate) struct Call {
+    pub(crate) deadline: Instant,
+    pub(crate) caller: Caller,
+    pub(crate) is_large: bool,
     /// The number of the batch that contains the call or its last part, once that is known.
-    pub(super) batch: Option<u64>,
+    pub(crate) batch: Option<u64>,
 }
 
 impl Calls {
-    pub(super) const fn has_room(&self, window: usize) -> bool {
+    pub(crate) const fn has_room(&self, window: usize) -> bool {
         self.unanswered < window
     }
 
-    pub(super) const fn waiting(&self) -> usize {
+    pub(crate) const fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
     /// Registers a call and returns its id.
     #[inline]
-    pub(super) fn begin(&mut self, call: Call) -> u64 {
+    pub(crate) fn begin(&mut self, call: Call) -> u64 {
         self.last_id += 1;
         self.unanswered += 1;
         self.waiting.insert(self.last_id, call);
@@ -47,7 +47,7 @@ impl Calls {
     }
 
     /// Records the batch that contains the last part of a large call.
-    pub(super) fn sent(&mut self, id: u64, batch: u64) {
+    pub(crate) fn sent(&mut self, id: u64, batch: u64) {
         if let Some(call) = self.waiting.get_mut(id) {
             call.batch = Some(batch);
         }
@@ -55,19 +55,19 @@ impl Calls {
 
     /// Releases the slot of a call. Returns its caller, if it is still waiting.
     #[inline]
-    pub(super) fn end(&mut self, id: u64) -> Option<Caller> {
+    pub(crate) fn end(&mut self, id: u64) -> Option<Caller> {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.abandon(id)
     }
 
     /// Removes the caller. The call keeps its slot.
     #[inline]
-    pub(super) fn abandon(&mut self, id: u64) -> Option<Caller> {
+    pub(crate) fn abandon(&mut self, id: u64) -> Option<Caller> {
         self.waiting.remove(id).map(|call| call.caller)
     }
 
     /// Like [`abandon`](Self::abandon), for every call that matches the predicate.
-    pub(super) fn abandon_if(&mut self, predicate: impl Fn(u64, &Call) -> bool) -> Vec<(u64, Caller)> {
+    pub(crate) fn abandon_if(&mut self, predicate: impl Fn(u64, &Call) -> bool) -> Vec<(u64, Caller)> {
         self.waiting.remove_if(predicate).into_iter().map(|(id, call)| (id, call.caller)).collect()
     }
 }

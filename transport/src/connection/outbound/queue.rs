@@ -10,12 +10,12 @@ use std::mem::{swap, take};
 use bytes::Buf as _;
 use tokio::time::Instant;
 
-use super::pace::Pacer;
-use crate::Outcome;
+use super::pacer::Pacer;
 use crate::frame::{
     Frame, FrameError, LargeBody, PART_SIZE, PREFIX, encode, encode_reply, large_reply, put_drop_parts, put_part,
     reply_len,
 };
+use crate::outcome::Outcome;
 
 /// A larger buffer shrinks to this size after it is written.
 const MAX_RETAINED_BYTES: usize = 1024 * 1024;
@@ -23,7 +23,7 @@ const MAX_RETAINED_BYTES: usize = 1024 * 1024;
 // The field order matters: queueing a frame writes `batch` and only reads the rest.
 #[derive(Default)]
 #[repr(C)]
-pub(super) struct SendQueue {
+pub(crate) struct SendQueue {
     batch: Batch,
     frame_limit: usize,
     /// The sequence number of `batch`, which equals the number of batches that the writer has taken.
@@ -46,16 +46,16 @@ struct Batch {
 
 /// Queued bytes.
 #[derive(Default, Clone, Copy)]
-pub(super) struct QueuedBytes {
-    pub(super) requests: usize,
-    pub(super) replies: usize,
+pub(crate) struct QueuedBytes {
+    pub(crate) requests: usize,
+    pub(crate) replies: usize,
 }
 
 /// Identifies a large frame by its direction and call id.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum FrameId {
+pub(crate) enum FrameId {
     Call(u64),
-    CallResult(u64),
+    Reply(u64),
 }
 
 struct LargeFrame {
@@ -65,31 +65,31 @@ struct LargeFrame {
 }
 
 impl SendQueue {
-    pub(super) fn new(frame_limit: usize) -> Self {
+    pub(crate) fn new(frame_limit: usize) -> Self {
         Self { frame_limit, pacer: Some(Pacer::default()), ..Self::default() }
     }
 
     /// Returns the sequence number of the batch that is being filled.
-    pub(super) const fn batch(&self) -> u64 {
+    pub(crate) const fn batch(&self) -> u64 {
         self.number
     }
 
-    pub(super) const fn frames(&self) -> usize {
+    pub(crate) const fn frames(&self) -> usize {
         self.batch.frames
     }
 
     /// Returns whether there is nothing to write now.
     #[inline]
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.batch.frames == 0 && self.parts_read == 0 && !self.may_send_part()
     }
 
-    pub(super) const fn small(&self) -> QueuedBytes {
+    pub(crate) const fn small(&self) -> QueuedBytes {
         let (queued, written) = (self.batch.load, self.being_written);
         QueuedBytes { requests: queued.requests + written.requests, replies: queued.replies + written.replies }
     }
 
-    pub(super) fn large(&self) -> QueuedBytes {
+    pub(crate) fn large(&self) -> QueuedBytes {
         let mut load = QueuedBytes::default();
         for LargeFrame { frame_id, rest, .. } in &self.large {
             *if matches!(frame_id, FrameId::Call(_)) { &mut load.requests } else { &mut load.replies } +=
@@ -99,24 +99,24 @@ impl SendQueue {
     }
 
     /// Returns the time since which large frames have been waiting for an acknowledgement.
-    pub(super) fn waits_since(&self) -> Option<Instant> {
+    pub(crate) fn waits_since(&self) -> Option<Instant> {
         self.large.front().and(self.pacer.as_ref()?.waits_since())
     }
 
     /// Returns the buffer to append one frame to, and charges `counts_as` bytes to the request limit.
-    pub(super) const fn append(&mut self, counts_as: usize) -> &mut Vec<u8> {
+    pub(crate) const fn append(&mut self, counts_as: usize) -> &mut Vec<u8> {
         self.batch.load.requests += counts_as;
         self.batch.frames += 1;
         &mut self.batch.bytes
     }
 
     /// Queues a control frame. These are smaller than the minimum frame limit.
-    pub(super) fn push_control(&mut self, frame: &Frame) {
+    pub(crate) fn push_control(&mut self, frame: &Frame) {
         drop(self.push(frame));
     }
 
     #[inline]
-    pub(super) fn push_reply(&mut self, id: u64, outcome: &Outcome) {
+    pub(crate) fn push_reply(&mut self, id: u64, outcome: &Outcome) {
         match outcome {
             Outcome::Response { message, data } if reply_len(message, data) <= self.frame_limit.min(PART_SIZE) => {
                 self.batch.load.replies += PREFIX + reply_len(message, data);
@@ -128,18 +128,18 @@ impl SendQueue {
 
     fn push_other_reply(&mut self, id: u64, frame: &Frame) {
         if let Some(rest) = large_reply(frame, self.frame_limit) {
-            return self.push_large(FrameId::CallResult(id), rest);
+            return self.push_large(FrameId::Reply(id), rest);
         }
         let bytes = self.push(frame).or_else(|error| self.push(&Outcome::reply_too_large(error).into_frame(id)));
         self.batch.load.replies += bytes.unwrap_or_default();
     }
 
-    pub(super) fn push_large(&mut self, frame_id: FrameId, rest: LargeBody) {
+    pub(crate) fn push_large(&mut self, frame_id: FrameId, rest: LargeBody) {
         self.large.push_back(LargeFrame { frame_id, rest, has_begun: false });
     }
 
     /// Withdraws a large frame that has not been completely sent.
-    pub(super) fn withdraw(&mut self, frame_id: FrameId) -> bool {
+    pub(crate) fn withdraw(&mut self, frame_id: FrameId) -> bool {
         let Some(at) = self.large.iter().position(|large| large.frame_id == frame_id) else { return false };
         if self.large.remove(at).is_some_and(|large| large.has_begun) {
             put_drop_parts(self.append(0));
@@ -148,19 +148,19 @@ impl SendQueue {
     }
 
     /// Queues an acknowledgement for `parts` more received parts.
-    pub(super) const fn acknowledge(&mut self, parts: u32) {
+    pub(crate) const fn acknowledge(&mut self, parts: u32) {
         self.parts_read += parts;
     }
 
     /// Handles the peer's acknowledgement of `parts` parts.
-    pub(super) fn acknowledged(&mut self, parts: u32, now: Instant) {
+    pub(crate) fn acknowledged(&mut self, parts: u32, now: Instant) {
         if let Some(pacer) = &mut self.pacer {
             pacer.acknowledged(parts as usize, now);
         }
     }
 
     /// Swaps the batch with `buffer`. Calls `sent` for each large call whose last part is in the batch.
-    pub(super) fn take(&mut self, buffer: &mut Vec<u8>, mut sent: impl FnMut(u64, u64)) {
+    pub(crate) fn take(&mut self, buffer: &mut Vec<u8>, mut sent: impl FnMut(u64, u64)) {
         // Large frames get at least half of the bandwidth.
         let bytes = 2 * self.batch.bytes.len();
         while self.may_send_part() && self.batch.bytes.len() <= bytes {
@@ -178,14 +178,14 @@ impl SendQueue {
     }
 
     /// Marks the last batch as written, and clears its buffer for reuse.
-    pub(super) fn written(&mut self, buffer: &mut Vec<u8>) {
+    pub(crate) fn written(&mut self, buffer: &mut Vec<u8>) {
         self.being_written = QueuedBytes::default();
         buffer.clear();
         buffer.shrink_to(MAX_RETAINED_BYTES);
     }
 
     /// Withdraws the large calls, and turns off pacing for the large replies.
-    pub(super) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.pacer = None;
         while let Some(call) =
             self.large.iter().map(|large| large.frame_id).find(|frame_id| matches!(frame_id, FrameId::Call(_)))

@@ -2,11 +2,11 @@ use std::mem::{replace, take};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
-use crate::Outcome;
+use crate::outcome::Outcome;
 use crate::sync::lock;
 
 /// The result of a call.
-pub(super) enum CallResult {
+pub(crate) enum CallResult {
     Received(Outcome),
     /// The deadline has passed, before or after the call was completely sent.
     Expired {
@@ -20,7 +20,7 @@ pub(super) enum CallResult {
 /// A one-shot slot for the result of a call. It is smaller than a oneshot channel, because the result replaces the
 /// waker. Dropping it wakes no task, so every call that is awaited must be [answered](Self::answer).
 #[derive(Clone, Default)]
-pub(super) struct Caller(Arc<Mutex<CallerState>>);
+pub(crate) struct Caller(Arc<Mutex<CallerState>>);
 
 #[derive(Default)]
 enum CallerState {
@@ -32,7 +32,7 @@ enum CallerState {
 
 impl Caller {
     #[inline(always)]
-    pub(super) fn answer(self, answer: CallResult) {
+    pub(crate) fn answer(self, answer: CallResult) {
         let before = replace(&mut *lock(&self.0), CallerState::Answered(answer));
         // Drop before waking, so that the calling task frees the allocation and can reuse it for its next call.
         drop(self);
@@ -42,7 +42,7 @@ impl Caller {
     }
 
     #[inline(always)]
-    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<CallResult> {
+    pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<CallResult> {
         let state = &mut *lock(&self.0);
         if matches!(state, CallerState::Answered(_))
             && let CallerState::Answered(answer) = take(state)
