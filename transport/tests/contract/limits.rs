@@ -137,7 +137,8 @@ pub(crate) async fn calls_beyond_the_window_wait(net: Net) {
     let hold = |deadline| call(&to_bob, request("hold", ""), deadline);
     let first = [hold(soon()), hold(soon())];
     let held = [bob.watch.held().await, bob.watch.held().await];
-    assert_eq!(in_time(hold(within(30))).await.unwrap().unwrap_err(), CallError::Overloaded);
+    // Not spawned: a task that starts after the deadline would fail with `Expired` instead.
+    assert_eq!(in_time(to_bob.call(request("hold", ""), within(30))).await.unwrap_err(), CallError::Overloaded);
     // One-way requests need no slot in the window.
     to_bob.notify(request("tell", ""), soon()).await.unwrap();
     assert_eq!(bob.watch.request().await.0, "tell");
