@@ -173,7 +173,7 @@ pub(crate) async fn a_dropped_responder_answers(net: Net) {
 }
 
 pub(crate) async fn close_fails_calls_and_notifies_both_handlers(net: Net) {
-    let bob = Bob::start(&net, TransportConfig::test()).await;
+    let bob = Bob::start(&net, TransportConfig { linger: TIMEOUT, ..TransportConfig::test() }).await;
     let (to_bob, alice) = bob.dial().await;
     let to_alice = bob.watch.connected().await;
     let call = call(&to_bob, request("hold", ""), soon());

@@ -159,7 +159,7 @@ pub(crate) async fn unfinished_handshakes_are_bounded(net: Net) {
 }
 
 pub(crate) async fn shutdown_frees_the_address_and_closes_connections(net: Net) {
-    let bob = Bob::start(&net, TransportConfig::test()).await;
+    let bob = Bob::start(&net, TransportConfig { linger: TIMEOUT, ..TransportConfig::test() }).await;
     let (connection, _alice) = bob.dial().await;
     let mut unfinished = bob.connect_raw().await;
     let Bob { acceptor, address, watch, .. } = bob;
