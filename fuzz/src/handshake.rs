@@ -45,9 +45,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seeds.push(seed);
     }
     let frame = |message| Frame { message_type: Some(message) };
-    let invented: Vec<_> = frames().into_iter().map(frame).collect();
-    let invented = [1, 1, 0, 0, 0].into_iter().zip(&invented).flat_map(|(to, frame)| step(FORGE, to, frame));
-    seeds.push([1, 1].into_iter().chain(invented).collect());
+    let forged: Vec<_> = frames().into_iter().map(frame).collect();
+    let forged = [1, 1, 0, 0, 0].into_iter().zip(&forged).flat_map(|(to, frame)| step(FORGE, to, frame));
+    seeds.push([1, 1].into_iter().chain(forged).collect());
     let lowered = frame(MessageType::ConnectRequest(ConnectRequest { max_version: 4, ..Default::default() }));
     seeds.push([vec![1, 1], step(FORWARD, 1, &lowered), step(FORWARD, 0, &()), step(FORWARD, 1, &())].concat());
     seeds
@@ -79,7 +79,7 @@ fn play(input: &[u8]) -> Vec<Side> {
             }
         };
         let input = match action % 7 {
-            FORWARD => received(sides[1 - to].under_way.pop_front()),
+            FORWARD => received(sides[1 - to].in_flight.pop_front()),
             REPLAY => received(sides[1 - to].sent.get(usize::from(number / 2 % 4)).cloned()),
             REFLECT => received(sides[to].sent.last().cloned()),
             FORGE => received(None),
@@ -103,7 +103,7 @@ struct Side {
     own: u8,
     other: u8,
     sent: Vec<MessageType>,
-    under_way: VecDeque<MessageType>,
+    in_flight: VecDeque<MessageType>,
     end: Option<Event>,
 }
 
@@ -122,7 +122,7 @@ impl Side {
             (0, _) => Machine::Old(Handshake::initiator(local, Lane::Data, expected, nonce)),
             _ => Machine::Old(Handshake::acceptor(local, nonce)),
         };
-        let mut side = Self { machine, index, own, other, sent: Vec::new(), under_way: VecDeque::new(), end: None };
+        let mut side = Self { machine, index, own, other, sent: Vec::new(), in_flight: VecDeque::new(), end: None };
         side.handle(Input::Start);
         side
     }
@@ -147,7 +147,7 @@ impl Side {
                         self.check_authenticated(None);
                     }
                     self.sent.push(frame.clone());
-                    self.under_way.push_back(frame);
+                    self.in_flight.push_back(frame);
                 }
             }
         }

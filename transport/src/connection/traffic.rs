@@ -368,9 +368,9 @@ impl Traffic {
         }
     }
 
-    /// Stops accepting requests and fails all pending calls. With a `disconnect`, the writer flushes the queue except for
-    /// large calls, and then sends the disconnect frame. Without one, the queue is dropped. `last_read` identifies the
-    /// last calls that the peer has read, if it reported them.
+    /// Stops accepting requests and fails all pending calls. With a `disconnect`, the writer flushes the queue except
+    /// for large calls, and then sends the disconnect frame. Without one, the queue is dropped. `last_read` identifies
+    /// the last calls that the peer has read, if it reported them.
     pub(super) fn close(&self, disconnect: Option<Disconnect>, last_read: Option<LastRead>) {
         let (unsent, lost) = self.change(|State { phase, queue, calls, requests }| {
             let dropped = disconnect.is_none().then_some(queue.batch());
