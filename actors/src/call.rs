@@ -1,4 +1,4 @@
-//! Layer 2: one call to a grain: the message on its way in, the answer on its way back, and the [`ActivationHandle`] that takes it.
+//! Layer 2: the types of a single call: its message, its reply or error, and the [`ActivationHandle`] that receives it.
 
 mod activation;
 mod error;
@@ -25,11 +25,12 @@ pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
 pub(crate) use self::running::{Deadline, Earlier, Origin, Running};
 use self::trace::w3c;
 
-/// A message that travels with its name, as in a topic: each type with [`prost::Message`] and [`prost::Name`].
+/// A protobuf message that is sent with its name, for example to a topic. Implemented for every type that implements
+/// [`prost::Message`] and [`prost::Name`].
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` needs a name, by which its receivers know it",
-    label = "not a message with a name",
-    note = "beside `#[derive(Clone, PartialEq, prost::Message)]`, write: \
+    message = "`{Self}` needs a name by which receivers can identify it",
+    label = "not a named message",
+    note = "in addition to `#[derive(Clone, PartialEq, prost::Message)]`, write: \
             impl prost::Name for {Self} {{ const NAME: &str = \"{Self}\"; const PACKAGE: &str = \"app\"; }}"
 )]
 pub trait NamedMessage: Message + Name {}
@@ -37,26 +38,26 @@ pub trait NamedMessage: Message + Name {}
 #[diagnostic::do_not_recommend]
 impl<M: Message + Name> NamedMessage for M {}
 
-/// One message to a grain: a prost message by its full name, not yet decoded.
+/// A message received by a grain: the full name of a protobuf message, and its encoded bytes.
 #[derive(Debug)]
 pub struct Call<'a>(&'a Envelope);
 
-/// A call that is not what the grain asked for.
+/// The error returned by [`Call::decode`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// It is another message. The caller sent what this grain does not know.
+    /// The caller sent a different message type.
     #[error("unexpected message {name}")]
     OtherMessage {
-        /// The full name of what came.
+        /// The full name of the received message.
         name: String,
     },
-    /// It is the message by name, but does not decode. The caller's fault.
+    /// The message has the expected name, but cannot be decoded.
     #[error("malformed {name}: {source}")]
     Malformed {
-        /// The full name.
+        /// The full name of the message.
         name: String,
-        /// What prost says.
+        /// The error from prost.
         source: prost::DecodeError,
     },
 }
@@ -66,22 +67,22 @@ impl<'a> Call<'a> {
         Self(envelope)
     }
 
-    /// The full name of the message.
+    /// Returns the full name of the message.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.0.message
     }
 
-    /// Whether the message is an `M`, by its full name.
+    /// Returns whether the message has the full name of `M`.
     #[must_use]
     pub fn is<M: Name>(&self) -> bool {
         self.0.message == full_name::<M>()
     }
 
-    /// The message as an `M`.
+    /// Decodes the message as an `M`.
     ///
     /// # Errors
-    /// It is another message, or it does not decode. Either becomes a [`GrainError`](GrainError) with `?`.
+    /// The message has another name or is malformed. `?` converts either error to a [`GrainError`].
     pub fn decode<M: Message + Name + Default>(&self) -> Result<M, DecodeError> {
         if !self.is::<M>() {
             return Err(DecodeError::OtherMessage { name: self.0.message.to_string() });
@@ -89,38 +90,39 @@ impl<'a> Call<'a> {
         self.decode_unnamed()
     }
 
-    /// The message, whatever its name is.
+    /// Decodes the message without checking its name.
     #[inline]
     pub(crate) fn decode_unnamed<M: Message + Default>(&self) -> Result<M, DecodeError> {
         self.0.data.decode().map_err(|source| DecodeError::Malformed { name: self.0.message.to_string(), source })
     }
 
-    /// The encoded message.
+    /// Returns the encoded message.
     #[must_use]
     pub fn data(&self) -> Bytes {
         (&self.0.data).into()
     }
 
-    /// The caller's W3C `traceparent`, as it was sent. None for a call that starts a trace, such as a scheduled one.
+    /// Returns the caller's W3C `traceparent` as it was sent, or `None` if the call starts a trace, as a scheduled call
+    /// does.
     #[must_use]
     pub fn traceparent(&self) -> Option<&str> {
         Some(w3c::split(self.0.origin.trace()).0).filter(|traceparent| !traceparent.is_empty())
     }
 
-    /// The W3C `tracestate` that came with the [`traceparent`](Self::traceparent).
+    /// Returns the W3C `tracestate` that came with the [`traceparent`](Self::traceparent).
     #[must_use]
     pub fn tracestate(&self) -> Option<&str> {
         Some(w3c::split(self.0.origin.trace()).1).filter(|tracestate| !tracestate.is_empty())
     }
 
-    /// How long the caller still waits; none for a one-way message.
+    /// Returns the time until the caller's deadline, or `None` for a one-way message.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.0.origin.deadline.map(|deadline| deadline.end.saturating_duration_since(Instant::now()))
     }
 }
 
-/// A grain's answer: a prost message.
+/// A grain's reply: an encoded protobuf message and its full name.
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub(crate) message: SmolStr,
@@ -128,35 +130,35 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Answers with `message`. Never fails; a `Result` so that a turn can end with it.
+    /// Creates a reply from `message`. Returns a `Result` so that a handler can return it directly.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn message<M: Message + Name>(message: &M) -> Result<Self, GrainError> {
         Ok(Self { message: SmolStr::new_static(full_name::<M>()), data: Payload::encode(message) })
     }
 
-    /// Answers with nothing to say: `google.protobuf.Empty`, which is prost's `()`.
+    /// Creates an empty reply: `google.protobuf.Empty`, which prost maps to `()`.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn empty() -> Result<Self, GrainError> {
         Self::message(&())
     }
 
-    /// Answers with an encoded message, given by its full name.
+    /// Creates a reply from an encoded message and its full name.
     #[must_use]
     pub fn encoded(name: impl AsRef<str>, data: Bytes) -> Self {
         Self { message: SmolStr::new(name), data: data.into() }
     }
 
-    /// The full name of the message.
+    /// Returns the full name of the message.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.message
     }
 
-    /// The encoded message.
+    /// Returns the encoded message.
     #[must_use]
     pub fn data(&self) -> Bytes {
         (&self.data).into()

@@ -1,6 +1,6 @@
-//! Layer 4: what the parts of one node share: tables that are read in place, and the inboxes and messages of the actors.
+//! Layer 4: the shared state of a node: tables that are read directly, and the inboxes and messages of system actors.
 //!
-//! It imports no actor, so that each actor can be read without the others.
+//! This layer imports no actor, so that each actor can be understood on its own.
 
 pub(crate) mod context;
 mod inbox;
@@ -54,13 +54,13 @@ use crate::telemetry::statistics::Statistics;
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Listens, is in the topology, owns keys.
+    /// Listens, is part of the topology, and owns grains.
     Member,
-    /// Only calls.
+    /// Only makes calls.
     Client,
 }
 
-/// Why a member is blocked, and for how long, as it is told.
+/// The reason and expiry of a block, as reported to the blocked member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Block {
     pub(crate) reason: String,
@@ -73,19 +73,19 @@ pub(crate) struct Publication {
     pub(crate) publisher: oneshot::Sender<Result<gristmill_core::topic::PublishReceipt, RequestError>>,
 }
 
-/// One node of a cluster.
+/// The shared state of one node instance.
 pub(crate) struct Node {
     pub(crate) me: Member,
     pub(crate) role: Role,
     pub(crate) config: Settings,
     pub(crate) clock: Clock,
-    /// Written by the member list alone.
+    /// Written only by the member list.
     pub(crate) lease: Lease,
-    /// Written by the member list alone, as one piece: all parts of a node agree about owners.
+    /// Replaced atomically and only by the member list, so that all components agree on the owners.
     pub(crate) view: ArcSwap<Rendezvous>,
-    /// Changes when the placement has applied a new view.
+    /// Signals that placement has applied a new view.
     pub(crate) view_applied: watch::Sender<()>,
-    /// The running grains; written by the directory alone.
+    /// The local activations. Written only by the directory.
     pub(crate) activations: DashMap<ActivationId, Arc<dyn ActivationHandle>, FxBuildHasher>,
     pub(crate) pids: PidCache,
     pub(crate) backlog: Backlog,
@@ -93,44 +93,44 @@ pub(crate) struct Node {
     pub(crate) peers: Peers,
     pub(crate) telemetry: Telemetry,
     pub(crate) in_flight: InFlight,
-    /// The runtime of the node's start, where its grains run.
+    /// The runtime on which the node was started and its grains run.
     pub(crate) runtime: Handle,
-    /// For the blocked members of the view; written by the member list alone, before the view.
+    /// The blocks of the members in the view's block list. Written only by the member list, before the view.
     pub(crate) blocks: ArcSwap<BTreeMap<MemberId, Block>>,
-    /// The members with other settings than this one, and how they differ.
+    /// The members whose settings differ from this node's, with the differences.
     pub(crate) other_settings: ArcSwap<BTreeMap<MemberId, String>>,
     /// The warnings of the last [`check_configuration`](crate::GrainStorage::check_configuration).
     pub(crate) storage_warnings: ArcSwap<Vec<String>>,
-    /// By topic, while this node publishes there.
+    /// The publication queue of each topic to which this node is publishing.
     pub(crate) publications: DashMap<String, mpsc::UnboundedSender<Publication>>,
     pub(crate) retry_budget: Mutex<RetryBudget>,
     parts: OnceLock<Parts>,
     next_request: AtomicU64,
-    /// The hash of the last topology that all members were seen to have.
+    /// The hash of the last topology on which all members were seen to agree.
     pub(crate) agreed: AtomicU64,
     fenced: OnceLock<FenceReason>,
-    /// Whether this node may activate grains: not before its storage is known to be its cluster's.
+    /// Whether this node may activate grains. False until its cluster is known to own the storage backend.
     pub(crate) may_activate: AtomicBool,
-    /// Whether it has outdated the indexes that it lacks, which comes before it loads a state.
+    /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
-    /// The live members of another cluster that use the storage of this node, which therefore ends.
+    /// The live members of another cluster that use this node's storage backend. If set, this node stops.
     storage_used_by: OnceLock<String>,
-    /// Why no member is reached; written by the member list alone.
+    /// The reason why no member is reachable. Written only by the member list.
     isolated: ArcSwapOption<String>,
     stopping: AtomicBool,
-    /// It hands over its grains before it stops, as in a graceful shutdown.
+    /// Set if the node hands over its grains before stopping, as in a graceful shutdown.
     pub(crate) drains: AtomicBool,
-    /// It is being drained, or is to host again: another instance follows this one.
+    /// Set if a new instance will follow this one, because the member is draining or resuming hosting.
     pub(crate) returns: AtomicBool,
     /// The next instance of this node, with another id.
     successor: OnceLock<Arc<Node>>,
 }
 
-/// How the actors of a node are reached.
+/// The handles to the system actors of a node.
 pub(crate) struct Parts {
-    /// Tells the root that this node was fenced.
+    /// Notifies the root actor that this node was fenced.
     pub(crate) fenced: Box<dyn Fn() + Send + Sync>,
-    /// Tells the root to begin another instance.
+    /// Asks the root actor to start a new instance.
     pub(crate) change: Box<dyn Fn(Change) + Send + Sync>,
     pub(crate) member_list: Inbox<MemberListMessage>,
     pub(crate) gossip: Inbox<GossipMessage>,
@@ -140,20 +140,19 @@ pub(crate) struct Parts {
     pub(crate) delivery: Inbox<DeliveryMessage>,
 }
 
-/// What a member is to be in its next instance.
+/// A request to restart a member as a new instance that does or does not host grains.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Change {
     pub(crate) hosts: bool,
-    /// For the grains of this instance, and for its calls.
+    /// The grace period for the grains and calls of the current instance.
     pub(crate) grace: Duration,
 }
 
-/// Starts the grains that this node owns, in place: a new activation costs no message to an actor.
+/// Activates the grains that this node owns. It is called directly, so an activation needs no message to an actor.
 pub(crate) trait Activator: Send + Sync {
-    /// Asks where the activation of an identity is, which is started if there is none. The answer never comes when this
-    /// node has ended.
+    /// Locates the activation of an identity, starting one if necessary. No answer arrives if this node has stopped.
     ///
-    /// An early answer names an activation that may not be active yet, and begins with the caller's message.
+    /// An `early` answer may name an activation that is not active yet, and that the caller's message will start.
     fn locate(
         &self,
         node: &Arc<Node>,
@@ -161,30 +160,30 @@ pub(crate) trait Activator: Send + Sync {
         early: bool,
     ) -> (RequestId, oneshot::Receiver<Result<Location, Unresolved>>);
 
-    /// The caller of [`locate`](Self::locate) no longer waits.
+    /// Cancels a [`locate`](Self::locate) request.
     fn withdraw(&self, node: &Arc<Node>, request: RequestId);
 
-    /// Whether this node starts grains, since all other members know it, or has ended.
+    /// Becomes true once this node can activate grains, because all other members know it, or once it has stopped.
     fn serves(&self) -> watch::Receiver<bool>;
 
-    /// A grain has become active.
+    /// Reports that a grain has become active.
     fn activated(&self, node: &Arc<Node>, activation: ActivationId);
 
-    /// A grain has ended, or was never active.
+    /// Reports that an activation has ended or failed.
     fn ended(&self, node: &Arc<Node>, ended: Ended);
 
-    /// Ends the activation of an identity, if there is one.
+    /// Deactivates a grain, if it is active.
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity);
 
-    /// Stops every grain, and starts none any more.
+    /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>);
 
-    /// Activates nothing any more and answers no caller. Until then it and the node keep each other alive.
+    /// Stops activating grains and answering callers. This breaks the reference cycle with the node.
     fn close(&self);
 }
 
 impl Node {
-    /// To be called on the runtime of the node.
+    /// Must be called on the node's runtime.
     pub(crate) fn new(
         me: Member,
         role: Role,
@@ -238,16 +237,16 @@ impl Node {
     /// Called once, when all actors are spawned.
     pub(crate) fn connect(&self, parts: Parts) {
         if self.parts.set(parts).is_err() {
-            tracing::error!("a node's parts were connected twice");
+            tracing::error!("the system actors of a node were registered twice");
         }
     }
 
-    /// A running grain of this node.
+    /// Returns the handle of a local activation.
     pub(crate) fn activation_handle(&self, activation: ActivationId) -> Option<Arc<dyn ActivationHandle>> {
         Some(Arc::clone(&*self.activations.get(&activation)?))
     }
 
-    /// The address of a running grain of this node.
+    /// Returns the PID of a local activation.
     pub(crate) fn local_pid(&self, activation: ActivationId) -> Option<Pid> {
         Some(Pid::Local { activation, handle: self.activation_handle(activation)? })
     }
@@ -266,8 +265,8 @@ impl Node {
         }
     }
 
-    /// Stops every grain at its next await and starts none any more, since other members may be about to run them.
-    /// Queued messages are returned, `on_deactivate` does not run, and callers are told to retry.
+    /// Stops every grain at its next await and prevents new activations, because other members may be about to activate
+    /// them. Queued messages are returned, `on_deactivate` does not run, and callers are asked to retry.
     pub(crate) fn fence(self: &Arc<Self>, reason: FenceReason) {
         self.fenced.get_or_init(|| reason);
         self.halt();
@@ -280,40 +279,40 @@ impl Node {
         self.pids.clear();
     }
 
-    /// Why this node was fenced, if it was.
+    /// The reason why this node was fenced, if it was.
     pub(crate) fn fenced(&self) -> Option<&FenceReason> {
         self.fenced.get()
     }
 
-    /// Stops every grain like [`fence`](Self::fence), since live members of another cluster use the storage.
+    /// Stops every grain like [`fence`](Self::fence), because live members of another cluster use the storage backend.
     pub(crate) fn leave_storage_to(self: &Arc<Self>, others: String) {
         self.storage_used_by.get_or_init(|| others);
         self.halt();
     }
 
-    /// The other cluster for which this node had to stop, if any.
+    /// The members of another cluster that forced this node to stop, if any.
     pub(crate) fn storage_used_by(&self) -> Option<&String> {
         self.storage_used_by.get()
     }
 
-    /// Records and tells that no member is reached, with the reason, or that one is again.
+    /// Records and publishes that this node is isolated for this reason or, with `None`, that the isolation has ended.
     pub(crate) fn set_isolated(&self, reason: Option<String>) {
         let event = if reason.is_some() { ClusterEvent::Isolated } else { ClusterEvent::IsolationEnded };
         self.isolated.store(reason.map(Arc::new));
         self.telemetry.event(event);
     }
 
-    /// Why no member is reached, if none is.
+    /// The reason why this node is isolated, if it is.
     pub(crate) fn isolated(&self) -> Option<Arc<String>> {
         self.isolated.load_full()
     }
 
-    /// The parts are about to end.
+    /// Records that the system actors are about to stop.
     pub(crate) fn stops(&self) {
         self.stopping.store(true, Ordering::SeqCst);
     }
 
-    /// False if it is drained.
+    /// Whether this member hosts grains. False if it is drained.
     pub(crate) fn hosts(&self) -> bool {
         !self.me.kinds.contains(DRAINED)
     }
@@ -322,12 +321,12 @@ impl Node {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// Leads holders of this instance to the next one. Called once in each instance.
+    /// Redirects the holders of this instance to the next one. Called once per instance.
     pub(crate) fn succeeded_by(&self, next: &Arc<Self>) {
         if self.successor.set(Arc::clone(next)).is_err() {
-            tracing::error!("a node was succeeded twice");
+            tracing::error!("a node instance was given two successors");
         }
-        // References to grains look them up again, and calls that wait for their next attempt make it now.
+        // Make grain references repeat their lookup, and end the backoff of waiting calls.
         self.pids.clear();
         self.view_applied.send_replace(());
     }
@@ -341,7 +340,7 @@ impl Node {
         self.view.load().owner(identity).cloned()
     }
 
-    /// A new id for a request to a machine, unique on this node.
+    /// Returns a new id for a request to a state machine. It is unique on this node.
     pub(crate) fn request_id(&self) -> RequestId {
         RequestId::new(self.next_request.fetch_add(1, Ordering::Relaxed))
     }
@@ -353,14 +352,14 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Answers a message that its actor does not know.
+/// Rejects a message that the receiving system actor does not know.
 pub(crate) fn refuse_unknown(node: &Node, request: PeerRequest) {
     node.telemetry.metrics.malformed.add_one();
     let detail = format!("unexpected {}", request.name());
     request.refuse(NotDeliveredReason::Malformed, detail);
 }
 
-/// Converts the runtime's time to that of the machines.
+/// Converts between Tokio instants and the timestamps of the core state machines.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock(Instant);
 

@@ -1,4 +1,4 @@
-//! Layer 1: adapters for Tokio and ractor. Nothing here knows of clusters or grains.
+//! Layer 1: adapters for Tokio and ractor, independent of clusters and grains.
 
 pub(crate) mod ractor_features;
 pub(crate) mod sharded;

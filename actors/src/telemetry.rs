@@ -1,4 +1,4 @@
-//! Layer 3: what a node records about itself.
+//! Layer 3: the metrics, statistics and events of a node.
 
 pub(crate) mod event;
 pub(crate) mod metrics;

@@ -1,4 +1,4 @@
-//! Nodes for tests of their parts.
+//! Nodes for the unit tests of system actors and tables.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::node::{Activator, Inbox, Node, Parts, PlacementMessage, Role};
 use crate::system::placement::Directory;
 use crate::system::remoting::Router;
 
-/// An actor that passes on each message.
+/// An actor that forwards each message to a channel.
 struct Sink<M>(mpsc::UnboundedSender<M>);
 
 impl<M: ractor::Message + Sync> Actor for Sink<M> {
@@ -38,12 +38,12 @@ pub(crate) async fn sink<M: ractor::Message + Sync>() -> (Inbox<M>, mpsc::Unboun
     (Inbox::new(Actor::spawn(None, Sink(sender), ()).await.unwrap().0), receiver)
 }
 
-/// A node without parts.
+/// A node without system actors.
 pub(crate) fn alone() -> Arc<Node> {
     of(Member::new(MemberId::new(1), "a:1", []), &ClusterConfig::builder("test").build().unwrap())
 }
 
-/// The same, with this configuration.
+/// A node without system actors, with this configuration.
 pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let cluster = config.settings.name.clone();
     let peer = LocalPeer { cluster, member: me.id, address: Some(me.address.clone()), secret: Default::default() };
@@ -53,7 +53,7 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     Arc::new(Node::new(me, Role::Member, settings, remoting, events, Arc::default()))
 }
 
-/// Parts whose messages are dropped.
+/// System actors that drop their messages.
 pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
     Parts {
         fenced: Box::new(|| {}),
@@ -67,7 +67,7 @@ pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
     }
 }
 
-/// A node whose placement is the test.
+/// A node whose placement messages go to the test.
 pub(crate) async fn node(kinds: Vec<Kind>) -> (Arc<Node>, Arc<Directory>, mpsc::UnboundedReceiver<PlacementMessage>) {
     let node = alone();
     let directory = Arc::new(Directory::new(&node, kinds).0);

@@ -1,4 +1,4 @@
-//! What the rest of a node knows of a running grain: its [`ActivationHandle`], and the [`Envelope`]s that are delivered there.
+//! The interface between a node and its activations: [`ActivationHandle`], and the [`Envelope`]s delivered through it.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -16,46 +16,46 @@ use tokio::time::Instant;
 use crate::call::reserved::{BEGIN, TICKET, WAKE};
 use crate::call::{GrainError, Origin, Reply};
 
-/// The way to a grain of this node. It reports to the placement when the grain is active, and when it has ended.
+/// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
 pub(crate) trait ActivationHandle: Debug + Send + Sync {
-    /// The name of the grain.
+    /// The identity of the grain.
     fn identity(&self) -> &Arc<ClusterIdentity>;
 
-    /// Activates the grain, if that has not begun yet.
+    /// Starts the activation, if it has not started yet.
     fn begin(&self) {}
 
-    /// Queues a message. One that is refused comes back.
+    /// Queues a message, or returns it if it is refused.
     fn deliver(&self, envelope: Envelope) -> Result<(), Refused>;
 
-    /// The same for a message that has waited for this activation. It is not refused because the mailbox is full, since
-    /// a [`Backlog`](crate::node::Backlog) has a bound of its own.
+    /// Queues a message that has waited for this activation. The mailbox capacity does not apply, because the
+    /// [`Backlog`](crate::node::Backlog) has its own limit.
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused>;
 
     /// Refuses new messages from now on, handles what is queued, deactivates, and reports [`Ended`].
     fn drain(&self, reason: DeactivationReason);
 
-    /// Takes no messages any more, answers all callers, ends the running turn at its next await, and reports [`Ended`].
-    /// Does not deactivate. A grain that has nothing to do may stay until the next [`drain`](Self::drain).
+    /// Refuses new messages, answers all callers, cancels the running turn at its next await, and reports [`Ended`].
+    /// Does not run `on_deactivate`. An idle grain may remain until the next [`drain`](Self::drain).
     fn stop(&self);
 
-    /// Called at regular intervals. Frees what an idle grain does not need. Returns whether the grain was idle for as
-    /// long as its kind allows, and has to be drained: it may take no messages any more.
+    /// Called periodically to free memory that an idle grain does not need. Returns whether the idle timeout of its
+    /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, every: Duration) -> bool;
 
-    /// Ends the calls of this node whose deadline has passed, and returns the next deadline. The handle asks the
-    /// placement when it needs this.
+    /// Fails the local calls whose deadline has passed, and returns the next deadline. Placement calls this when the
+    /// handle asks for it.
     fn expire(&self, now: Instant) -> Option<Instant>;
 
-    /// What an operator wants to know.
+    /// Returns the status for admin reports.
     fn status(&self) -> ActivationStatus;
 
-    /// Whether the handle never expires calls, so that callers of this node need a timer.
+    /// Whether local callers need their own timer, because this handle never expires calls.
     fn needs_timers(&self) -> bool {
         false
     }
 }
 
-/// An activation at one moment.
+/// A snapshot of an activation.
 pub(crate) struct ActivationStatus {
     pub(crate) since: Instant,
     pub(crate) epoch: ActivationEpoch,
@@ -64,18 +64,18 @@ pub(crate) struct ActivationStatus {
     pub(crate) is_busy: bool,
 }
 
-/// What a handle reports to the placement of its node, once.
+/// The end of an activation, which its handle reports to placement once.
 #[derive(Debug)]
 pub(crate) enum Ended {
-    /// It did not activate, for this reason.
+    /// The activation failed.
     NotActivated(ActivationId, Unresolved),
     Deactivated(ActivationId, DeactivationReason),
 }
 
-/// A message that was not taken in, and why.
+/// A refused message and the reason.
 pub(crate) type Refused = (NotDeliveredReason, Box<Envelope>);
 
-/// A message on its way into a mailbox. If it is dropped with its [`ReplyTo`], the caller is told that it did not run.
+/// A message for a mailbox. If it is dropped with its [`ReplyTo`], the caller learns that it did not run.
 #[derive(Debug)]
 pub(crate) struct Envelope {
     pub(crate) message: SmolStr,
@@ -85,35 +85,35 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
-    /// Holds the position of durable calls in a mailbox.
+    /// Creates a placeholder that holds the position of durable calls in a mailbox.
     pub(crate) fn ticket() -> Self {
         let (data, origin) = (Payload::default(), Origin::default());
         Self { message: SmolStr::new_static(TICKET), data, origin, reply: ReplyTo::default() }
     }
 
-    /// Whether no caller waits for an answer. Until its turn begins, a call has its [`ReplyTo`].
+    /// Whether no caller waits for a reply. A call keeps its [`ReplyTo`] until its turn begins.
     pub(crate) const fn is_one_way(&self) -> bool {
         self.reply.is_none()
     }
 
-    /// Whether it is a message of the library itself.
+    /// Whether this is a reserved message of the library.
     #[inline]
     pub(crate) fn is_own(&self) -> bool {
         self.message.as_bytes().first() == Some(&BEGIN)
     }
 
-    /// Whether it is worth nothing to another activation, which looks for durable calls by itself.
+    /// Whether the message need not be redelivered, because the next activation scans for durable calls anyway.
     pub(crate) fn is_hint(&self) -> bool {
         self.is_own() && [TICKET, WAKE].contains(&&*self.message)
     }
 
-    /// When a caller on this node gives up.
+    /// The deadline, if the caller is on this node.
     #[inline]
     pub(crate) fn local_deadline(&self) -> Option<Instant> {
         self.origin.deadline.filter(|_| self.reply.is_local()).map(|deadline| deadline.end)
     }
 
-    /// Tells the caller that the message did not run.
+    /// Notifies the caller that the message did not run.
     pub(crate) fn refuse(mut self, reason: NotDeliveredReason) {
         self.reply.take().not_delivered(reason);
     }
@@ -128,17 +128,17 @@ impl Drop for Envelope {
     }
 }
 
-/// What a caller on this node gets.
+/// The result that a local caller receives.
 pub(crate) type Answered = Result<Reply, Box<Unanswered>>;
 
-/// Why there is no reply.
+/// The reason why a local call has no reply.
 #[derive(Debug)]
 pub(crate) enum Unanswered {
     Rejected(GrainError),
     Failed(Failure),
 }
 
-/// The way back to a caller, none for a one-way message. Dropped, it tells the caller that the outcome is unknown.
+/// The reply channel of a call, empty for a one-way message. Dropping it reports an unknown outcome to the caller.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyTo(Option<Way>);
 
@@ -146,7 +146,7 @@ pub(crate) struct ReplyTo(Option<Way>);
 enum Way {
     Local(oneshot::Sender<Answered>),
     Remote(Responder),
-    /// None, for a one-way message that has waited for another activation since then.
+    /// No channel: a one-way message that has been waiting for the next activation since this time.
     Late(Instant),
 }
 
@@ -159,7 +159,7 @@ impl ReplyTo {
         Self(Some(Way::Remote(caller)))
     }
 
-    /// Of a one-way message that waits for another activation since this time.
+    /// Marks a one-way message that has been waiting for the next activation since this time.
     pub(crate) const fn late(since: Instant) -> Self {
         Self(Some(Way::Late(since)))
     }
@@ -168,7 +168,7 @@ impl ReplyTo {
         if let Some(Way::Late(since)) = &self.0 { Some(*since) } else { None }
     }
 
-    /// Leaves none behind.
+    /// Takes the channel, leaving this empty.
     pub(crate) const fn take(&mut self) -> Self {
         Self(self.0.take())
     }
@@ -177,7 +177,7 @@ impl ReplyTo {
         matches!(self.0, None | Some(Way::Late(_)))
     }
 
-    /// Whether the caller has gone.
+    /// Whether the caller has stopped waiting.
     #[inline]
     pub(crate) fn is_cancelled(&self) -> bool {
         match &self.0 {
@@ -187,7 +187,7 @@ impl ReplyTo {
         }
     }
 
-    /// Whether the caller is on this node, where [`ActivationHandle::expire`] keeps its deadline.
+    /// Whether the caller is on this node, where [`ActivationHandle::expire`] enforces its deadline.
     pub(crate) const fn is_local(&self) -> bool {
         matches!(self.0, Some(Way::Local(_)))
     }
@@ -195,7 +195,7 @@ impl ReplyTo {
     #[inline(always)]
     pub(crate) fn answer(mut self, answer: Result<Reply, GrainError>) {
         match (self.0.take(), answer) {
-            // Sending fails if the caller has gone.
+            // Sending fails if the caller has stopped waiting.
             (Some(Way::Local(caller)), answer) => {
                 drop(caller.send(answer.map_err(|error| Box::new(Unanswered::Rejected(error)))));
             }
@@ -219,7 +219,7 @@ impl ReplyTo {
             Some(Way::Remote(caller)) => caller.respond(match failure {
                 Failure::NotDelivered(reason, detail) => Outcome::NotDelivered { reason: reason.into(), detail },
                 Failure::UnknownOutcome(detail) => Outcome::UnknownOutcome { detail },
-                // These callers wait for the activation, and for their deadline, on their own node.
+                // A remote caller handles lookups and its deadline on its own node.
                 Failure::Unresolved(_) | Failure::DeadlinePassed { .. } => {
                     Outcome::NotDelivered { reason: Reason::Stopping, detail: String::new() }
                 }

@@ -5,45 +5,46 @@ use gristmill_messages::ClusterIdentity;
 
 use crate::call::DecodeError;
 
-/// How the text ends if the grain that was called lacks the method. The text has to tell, since the error can get
-/// neither a field nor another code, and a `const fn` cannot read the details.
+/// The suffix of the error message when the called grain lacks the method. Peers compare it, so it must not change. The
+/// message has to carry this fact: neither a field nor a code can be added compatibly, and a `const fn` cannot read the
+/// details.
 const LACKS_METHOD: &str = ": they may be an older version";
 
-/// The detail that names that grain, on the way to its caller.
+/// The key of the detail that names the grain lacking the method. It is removed before the caller sees the error.
 const LACKED_BY: &str = "gristmill:lacked-by";
 
-/// What kind of "no" a grain says. The names are gRPC's.
+/// The category of a [`GrainError`]. The names follow gRPC status codes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorCode {
-    /// The grain does not know the message.
+    /// The grain does not handle this method or message.
     Unimplemented,
-    /// The message does not decode, or asks for something that makes no sense.
+    /// The message cannot be decoded, or its content is invalid.
     InvalidArgument,
-    /// The grain's state does not allow it.
+    /// The grain's current state does not allow the operation.
     FailedPrecondition,
-    /// What was asked for does not exist.
+    /// The requested entity does not exist.
     NotFound,
     /// The grain failed.
     Internal,
-    /// The grain has done nothing and asks the caller to try again. The call is retried until its deadline, as far as
-    /// the retry budget of its node allows, and then fails as not delivered.
+    /// The grain has done nothing and asks the caller to retry. The call is retried until its deadline, within the
+    /// retry budget of the calling node, and then fails as not delivered.
     Unavailable,
-    /// A call that the grain made did not run, or its state was not saved. The grain itself may have done something
-    /// before.
+    /// A call made by the grain did not run, or the grain's state was not saved. The grain may have had other effects
+    /// before that.
     Aborted,
-    /// A call that the grain made may have run, or its state may have been saved.
+    /// A call made by the grain may have run, or the grain's state may have been saved.
     Unknown,
-    /// The grain ran, but its reply does not fit into a frame.
+    /// The grain ran, but its reply exceeds the frame size limit.
     ReplyTooLarge,
-    /// The grain panicked while it handled the message; part of it may have been done.
+    /// The grain panicked while handling the message, which may have been partly processed.
     Panicked,
-    /// A code of the user's own.
+    /// An application-defined code.
     Other(String),
 }
 
 impl ErrorCode {
-    /// The code as it is sent.
+    /// Returns the wire representation of the code, such as `NOT_FOUND`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -88,26 +89,26 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// A grain's own error: its answer to the caller, retried only if its code is [`ErrorCode::Unavailable`].
+/// An error that a grain returns to its caller. The call is retried only if the code is [`ErrorCode::Unavailable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct GrainError {
-    /// What kind of error.
+    /// The category of the error.
     pub code: ErrorCode,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
-    /// For programs.
+    /// Machine-readable details.
     pub details: BTreeMap<String, String>,
 }
 
 impl GrainError {
-    /// An error without details.
+    /// Creates an error without details.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), details: BTreeMap::new() }
     }
 
-    /// [`ErrorCode::Internal`], with what `cause` says.
+    /// Creates an [`ErrorCode::Internal`] error whose message is `cause`.
     #[must_use]
     pub fn internal(cause: impl fmt::Display) -> Self {
         Self::new(ErrorCode::Internal, cause.to_string())
@@ -118,7 +119,8 @@ impl GrainError {
         Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
     }
 
-    /// As the caller of this grain gets it: an [unknown call](Self::unknown_call) of another grain is none of this one.
+    /// Prepares the error for the caller of `grain`. An [unknown call](Self::unknown_call) error that `grain` only
+    /// propagated loses that meaning, because `grain` did run.
     pub(crate) fn answered_by(mut self, grain: &ClusterIdentity) -> Self {
         if self.is_unknown_call() && self.details.remove(LACKED_BY) != Some(grain.to_string()) {
             self.message += &format!(" (as {grain} says)");
@@ -132,12 +134,12 @@ impl GrainError {
         matches!((&self.code, text.split_at(text.len().saturating_sub(END.len())).1), (ErrorCode::Unimplemented, END))
     }
 
-    /// Whether another activation may succeed where this error has ended one.
+    /// Whether a new activation may succeed after this error made one fail.
     pub(crate) const fn may_pass(&self) -> bool {
         matches!(self.code, ErrorCode::Unavailable | ErrorCode::Aborted)
     }
 
-    /// Whether the grain has refused, and would do so again.
+    /// Whether this is a rejection, which a retry would not change.
     pub(crate) const fn is_final(&self) -> bool {
         use ErrorCode::{FailedPrecondition, InvalidArgument, NotFound, Other};
         matches!(self.code, FailedPrecondition | InvalidArgument | NotFound | Other(_))

@@ -1,32 +1,34 @@
 use super::error::{ErrorCode, GrainError};
 
-/// How a call has ended.
+/// The outcome of a call, as recorded in metrics, spans and reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[non_exhaustive]
 #[repr(i32)]
 pub enum Outcome {
-    /// The answer was lost.
+    /// The reply was lost.
     UnknownOutcome = 0,
-    /// There was no answer in time.
+    /// No reply arrived before the deadline.
     DeadlineExceeded = 1,
-    /// It did not reach the grain, or the grain did not activate.
+    /// The call did not reach the grain, or the grain failed to activate.
     NotDelivered = 2,
     /// A mailbox or a queue was full.
     Overloaded = 3,
-    /// The grain returned an error that is no refusal, or panicked, or its changes were not stored.
+    /// The grain returned an error other than a rejection, it panicked, or its changes were not stored.
     Failed = 4,
-    /// The grain said no: with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a code of your own.
+    /// The grain rejected the call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or an application-defined
+    /// code.
+    #[doc(alias = "rejected")]
     Refused = 5,
     /// The caller stopped waiting before the deadline.
     Cancelled = 6,
     /// A one-way message was sent.
     Sent = 7,
-    /// The grain has answered.
+    /// The grain replied successfully.
     Ok = 8,
 }
 
 impl Outcome {
-    /// Each outcome.
+    /// All outcomes.
     pub const ALL: &[Self] = &[
         Self::UnknownOutcome,
         Self::DeadlineExceeded,
@@ -39,7 +41,7 @@ impl Outcome {
         Self::Ok,
     ];
 
-    /// As in the labels of metrics.
+    /// Returns the name that is used in metric labels.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -55,13 +57,13 @@ impl Outcome {
         }
     }
 
-    /// Whether it shows that something is wrong. A refusal does not.
+    /// Returns whether the outcome indicates a fault. A rejection does not.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         !matches!(self, Self::Refused | Self::Cancelled | Self::Sent | Self::Ok)
     }
 
-    /// As [`RequestError::may_have_run`](crate::RequestError::may_have_run).
+    /// Returns whether the grain may have run, like [`RequestError::may_have_run`](crate::RequestError::may_have_run).
     #[must_use]
     pub const fn may_have_run(self) -> bool {
         !matches!(self, Self::NotDelivered | Self::Overloaded)

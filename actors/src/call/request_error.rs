@@ -6,14 +6,15 @@ use gristmill_messages::{ClusterIdentity, InvalidIdentity};
 
 use crate::call::{ErrorCode, GrainError};
 
-/// Why a request failed, and whether the grain may have run.
+/// The error of a call to a grain. Each variant states whether the grain may have run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The grain ran and returned an error, or it lacks the method: [`may_have_run`](Self::may_have_run) tells.
+    /// The grain ran and returned an error, or it does not have the method. [`may_have_run`](Self::may_have_run)
+    /// distinguishes the two cases.
     #[error("rejected by the grain: {0}")]
     Rejected(#[source] GrainError),
-    /// The grain did not run. It was retried until the deadline, or a retry is useless. Calling again is safe.
+    /// The grain did not run. The call was retried until its deadline, or the failure is permanent. Retrying is safe.
     #[error("not delivered after {attempts} attempts: {reason}")]
     NotDelivered {
         /// The error of the last attempt.
@@ -21,68 +22,68 @@ pub enum RequestError {
         /// The number of attempts.
         attempts: u32,
     },
-    /// The grain did not run: no member hosts its kind. It helps to wait for such a member.
+    /// The grain did not run because no member hosts its kind. Retry once such a member has joined.
     #[error("no member hosts the kind \"{kind}\"")]
     UnknownKind {
         /// The kind.
         kind: KindName,
     },
-    /// The grain did not run, since it waits for this call itself: it has called the grains of the path, each of which
-    /// waits for the next. Send a one-way message instead, or call from a spawned task for which no grain waits.
-    #[error("a cycle of calls, whose last one should be one-way: {}", cycle(path))]
+    /// The grain did not run because the call would deadlock: the grain is itself waiting for the caller, directly or
+    /// through other grains. Send a one-way message instead, or call from a spawned task that no grain awaits.
+    #[error("call cycle would deadlock; make the last call one-way: {}", cycle(path))]
     CallCycle {
-        /// The grain that was called, then those that it waits for. The last one has made the call.
+        /// The call chain: the called grain first, then the grains that it is waiting for. The last one made the call.
         path: Vec<ClusterIdentity>,
     },
-    /// The grain may have run: the message was sent, and there is no answer. Calling again may run it twice.
+    /// The grain may have run: the message was sent, but no reply arrived. Retrying may run it twice.
     #[error("the outcome is unknown: {detail}")]
     UnknownOutcome {
-        /// The cause, as text.
+        /// A description of the cause.
         detail: String,
     },
-    /// The grain did not run: a mailbox or queue was full, or the call would have waited there for too long. It was
-    /// retried as far as retries do not add to the overload. Calling again later helps.
+    /// The grain did not run: a mailbox or queue was full, or the call would have waited there too long. The call was
+    /// retried as far as the retry budget allows. Retry later.
     #[error("overloaded")]
     Overloaded,
-    /// The grain may have run: there was no answer before the deadline. Calling again may run it twice.
+    /// The grain may have run: no reply arrived before the deadline. Retrying may run it twice.
     #[error("no answer within {after:?}")]
     DeadlineExceeded {
         /// The timeout of the call.
         after: Duration,
     },
-    /// The caller's fault: the identity is invalid; nothing was sent.
+    /// The identity is invalid. Nothing was sent.
     #[error("invalid identity: {0}")]
     InvalidIdentity(#[from] InvalidIdentity),
-    /// The caller's fault: the message exceeds the frame limit; nothing was sent.
-    #[error("the message has {bytes} bytes, {limit} at most")]
+    /// The message exceeds the frame size limit. Nothing was sent.
+    #[error("the message has {bytes} bytes, but the limit is {limit}")]
     TooLarge {
         /// The size of the encoded message.
         bytes: usize,
-        /// The limit.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// The caller's fault: the batch has more messages than fit into an empty stream; nothing was published.
-    #[error("the batch has {messages} messages, {limit} at most")]
+    /// The batch has more messages than a subscription can buffer. Nothing was published.
+    #[error("the batch has {messages} messages, but the limit is {limit}")]
     BatchTooLong {
         /// The number of messages in the batch.
         messages: usize,
-        /// The limit.
+        /// The maximum number of messages.
         limit: usize,
     },
-    /// The grain ran, and its reply is not the expected message.
+    /// The grain ran, but its reply is not the expected message.
     #[error("expected {expected} as the reply: {problem}")]
     UnexpectedReply {
         /// The full name of the expected message.
         expected: String,
-        /// What is wrong with it.
+        /// A description of the mismatch.
         problem: String,
     },
-    /// This node is not running; nothing was sent.
+    /// This node is not running. Nothing was sent.
     #[error("this node is not running")]
     NotRunning,
 }
 
-/// This node is not running (any more).
+/// The error returned when this node has not started or has shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node is not running")]
 pub struct NotRunning;
@@ -99,7 +100,7 @@ impl From<NotRunning> for RequestError {
 }
 
 impl RequestError {
-    /// Whether the grain may have handled the message. If not, it is safe to call again.
+    /// Returns whether the grain may have handled the message. If not, retrying is safe.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
@@ -113,8 +114,8 @@ impl RequestError {
 }
 
 impl From<RequestError> for GrainError {
-    /// For `?` in a grain. What another grain has rejected is passed on; else the code is [`ErrorCode::Aborted`] if the
-    /// call did not run, and [`ErrorCode::Unknown`] if it may have run.
+    /// Lets a grain use `?` on calls. An error returned by the other grain is propagated. Otherwise, the code is
+    /// [`ErrorCode::Aborted`] if the call did not run, and [`ErrorCode::Unknown`] if it may have run.
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Rejected(error) => error,
@@ -124,22 +125,22 @@ impl From<RequestError> for GrainError {
     }
 }
 
-/// Why a message was not delivered, in [`RequestError::NotDelivered`].
+/// The reason for a [`RequestError::NotDelivered`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Undelivered {
     /// The grain could not be located or activated.
     #[error(transparent)]
     Unresolved(Unresolved),
-    /// The activation or its member refused the message, or was not reached.
+    /// The activation or its member refused the message, or was unreachable.
     #[error("{reason}{}{detail}", if .detail.is_empty() { "" } else { ": " })]
     Refused {
         /// The cause.
         reason: NotDeliveredReason,
-        /// More about it, as text; may be empty.
+        /// Further details. May be empty.
         detail: String,
     },
-    /// The deadline passed before it was sent.
+    /// The deadline passed before the message was sent.
     #[error("no answer within {after:?}")]
     DeadlinePassed {
         /// The timeout of the call.

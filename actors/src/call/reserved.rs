@@ -8,16 +8,18 @@ use prost::Message;
 
 /// A [`KeyedCall`].
 pub(crate) const KEYED: &str = "+once";
-/// The grain has to look for durable calls.
+/// Prompts the grain to scan for durable calls.
 pub(crate) const WAKE: &str = "+wake";
-/// Durable calls that were read get their turn.
+/// Gives a turn to durable calls that have already been read.
 pub(crate) const TICKET: &str = "+next";
 /// Deletes the grain.
 pub(crate) const DELETE: &str = "+delete";
+/// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog.
+pub(crate) const FLUSH: &str = "+flush";
 
 pub(super) const BEGIN: u8 = b'+';
 
-/// A call that may be sent again with the same key, and runs once.
+/// A call with an idempotency key. It runs once, however often it is sent.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct KeyedCall {
     #[prost(string, tag = "1")]
@@ -28,13 +30,13 @@ pub(crate) struct KeyedCall {
     pub(crate) message: Bytes,
 }
 
-/// The kind of the grains that topics are.
+/// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
 /// The kind whose owners sweep the slots of durable calls. Its grains answer the queries of clients.
 pub(crate) const SWEEPER_KIND: &str = "gristmill/watcher";
 
-/// How the kinds begin that tell which indexes a member has.
+/// The prefix of the kinds by which a member advertises its indexes.
 pub(crate) const INDEXES: &str = gristmill_storage::internal::INDEX_PREFIX;
 
 /// The only kind of a drained member.

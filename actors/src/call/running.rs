@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::trace::CallSpan;
 
-/// Where a message comes from. The calls inherit it that the grain makes while it handles the message.
+/// The deadline and context of a message. Calls that the grain makes while handling the message inherit them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origin {
     /// None for a one-way message.
@@ -32,42 +32,42 @@ impl Origin {
     }
 }
 
-/// How long a caller waits.
+/// The interval during which a caller waits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline {
-    /// When the message was sent, or came to this node.
+    /// The time at which the message was sent, or arrived at this node.
     pub(crate) begin: Instant,
     pub(crate) end: Instant,
 }
 
 /// A grain whose code runs on this thread.
-// What each turn uses comes first, in one cache line.
+// The fields that every turn uses come first, in one cache line.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Running {
-    /// Of the message that it handles.
+    /// The origin of the current message.
     pub(crate) origin: Origin,
-    /// What earlier turns of the grain have changed, if it was not stored when this one began.
+    /// The commits of earlier turns, if any were pending when this turn began.
     pub(crate) earlier: Option<watch::Receiver<Earlier>>,
-    /// Of the message that it handles.
+    /// The span of the current message.
     pub(crate) span: Option<Box<CallSpan>>,
     pub(crate) grain: Arc<ClusterIdentity>,
     pub(crate) member: MemberId,
-    /// If that fails, its callers try again.
+    /// Set during activation. If the activation fails, its callers retry.
     pub(crate) activates: bool,
-    /// The text of its last panic, which is told to operators but not to callers.
+    /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
-    /// Set while it handles a durable call, for which no caller waits.
+    /// Set during a durable call, for which no caller waits.
     pub(crate) background: Option<Arc<Priority>>,
 }
 
-/// What has become of the turns before one.
+/// The status of the commits of a grain's earlier turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Earlier {
-    /// They are being stored.
+    /// The commits are in flight.
     Waits,
     Stored,
-    /// They are not stored, and what ran on top of them is void.
+    /// A commit failed, which invalidates all turns that ran after it.
     Void,
 }
 
@@ -76,7 +76,7 @@ thread_local! {
 }
 
 impl Running {
-    /// A grain that is active, and handles no message yet.
+    /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
         let (origin, panic) = (Origin::default(), String::new());
         Self { origin, earlier: None, span: None, grain, member, activates: false, panic, background: None }
@@ -86,14 +86,14 @@ impl Running {
         self.origin.context.as_ref().is_some_and(|context| !context.callers.is_empty())
     }
 
-    /// Once the caller has given up, a call back to it is no cycle.
+    /// Clears the call chain. Once the caller has timed out, a call back to it is not a cycle.
     pub(crate) fn forget_callers(&mut self) {
         if let Some(context) = &mut self.origin.context {
             Arc::make_mut(context).callers.clear();
         }
     }
 
-    /// Runs code of the grain, whose panics are caught.
+    /// Runs grain code with this context. `code` must catch its own panics.
     #[inline]
     pub(crate) fn run<T>(this: &mut Option<Box<Self>>, code: impl FnOnce() -> T) -> T {
         let entered = this.as_ref().and_then(|this| this.span.as_deref()).map(CallSpan::enter);
@@ -111,7 +111,7 @@ impl Running {
         RUNNING.with_borrow(Option::is_some)
     }
 
-    /// When the caller of the running grain gives up.
+    /// The deadline of the call that the running grain is handling.
     #[inline]
     pub(crate) fn deadline() -> Option<Instant> {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
@@ -123,18 +123,18 @@ impl Running {
         Caller { deadline: Self::deadline(), is_last_attempt: Self::has_activated(), background }
     }
 
-    /// What has to be stored before others hear of the running grain.
+    /// Commits that must finish before the running grain sends anything.
     #[inline]
     pub(crate) fn earlier() -> Option<watch::Receiver<Earlier>> {
         RUNNING.with_borrow(|running| running.as_ref()?.earlier.clone())
     }
 
-    /// Whether what runs is done only once: a grain does it that has activated.
+    /// Whether an active grain is running. Unlike an activation, its work is not retried after a failure.
     pub(crate) fn has_activated() -> bool {
         RUNNING.with_borrow(|running| running.as_ref().is_some_and(|running| !running.activates))
     }
 
-    /// The [trace context](super::trace::w3c) of the running turn: that of its span, or else that of its message. May be empty.
+    /// The [trace context](super::trace::w3c) of the running turn's span, or else of its message. May be empty.
     pub(crate) fn trace() -> String {
         RUNNING.with_borrow(|running| {
             let Some(running) = running else { return String::new() };
@@ -151,11 +151,11 @@ impl Running {
         })
     }
 
-    /// What a message from a node to `grain` tells about where it comes from. An empty `trace` is inherited, except by
-    /// a message that [loops](Self::loops).
+    /// Builds the request context for a message from `member` to `grain`. An empty `trace` is replaced by the inherited
+    /// one, unless the message [loops](Self::loops).
     ///
     /// # Errors
-    /// The caller waits for the reply, and `grain` waits for the caller: `grain` and those that it waits for, down to
+    /// The call would deadlock, because `grain` is waiting for the caller. The error is the call chain from `grain` to
     /// the caller.
     pub(crate) fn context_for(
         member: MemberId,
@@ -166,7 +166,7 @@ impl Running {
         RUNNING.with_borrow(|running| {
             let inherited = running.as_ref().and_then(|running| running.origin.context.as_deref());
             let mut callers = Vec::new();
-            // A reference of another node may lead to another cluster, with the same names.
+            // A reference from another node may address another cluster, where the same names are other grains.
             if let (Some(running), true) = (running.as_ref().filter(|running| running.member == member), waits) {
                 callers.extend(inherited.iter().flat_map(|context| &context.callers).cloned());
                 callers.push((*running.grain).clone());

@@ -1,4 +1,4 @@
-//! How a failure of the storage backend reaches a grain and its caller.
+//! Conversions of storage backend errors for a grain and its caller.
 
 use gristmill_storage::StorageError;
 
@@ -11,7 +11,7 @@ pub(crate) fn read_error(error: StorageError) -> StorageError {
     if Running::has_activated() { after_activation(error) } else { error }
 }
 
-/// A failed read leaves no doubt about what is stored.
+/// Converts an unknown outcome to a definite failure, because a read changes nothing.
 pub(crate) fn changed_nothing(error: StorageError) -> StorageError {
     if let StorageError::Failed(failure) = error { StorageError::Unavailable(failure) } else { error }
 }
@@ -30,7 +30,7 @@ impl From<StorageError> for GrainError {
             StorageError::StateTooLarge { limit, .. } => {
                 return Self::internal(&error).with("max_state_size", limit.to_string());
             }
-            // Not `ErrorCode::Unavailable`, with which the call would be repeated: the grain may have called others.
+            // Not `ErrorCode::Unavailable`, which would retry the call: the grain may have called others.
             StorageError::StaleWriter | StorageError::NotSaved(_) => ErrorCode::Aborted,
             StorageError::Unavailable(_) => ErrorCode::Unavailable,
             StorageError::Failed(_) => ErrorCode::Unknown,

@@ -1,6 +1,6 @@
-//! The spans of calls: one at the caller, and its child at the grain. There are none without a [`Propagator`].
+//! Tracing spans for calls: one at the caller and a child at the grain. Spans are created only with a [`Propagator`].
 //!
-//! A call that may recur forever starts a trace of its own, with a link to the span that sent it.
+//! A call that may recur indefinitely starts a new trace, with a link to the span that sent it.
 
 pub(crate) mod w3c;
 
@@ -14,22 +14,26 @@ use tracing::{Span, info_span};
 use crate::call::outcome::Outcome;
 use crate::call::reserved::is_own;
 
-/// Connects the spans of `tracing` across processes, by the W3C trace context that travels with a call. The crate
-/// `gristmill-opentelemetry` has one: see [`ClusterConfigBuilder::traces`](crate::ClusterConfigBuilder::traces).
+/// Propagates the W3C trace context of `tracing` spans across processes, for distributed tracing.
+///
+/// The crate `gristmill-opentelemetry` provides an implementation. See
+/// [`ClusterConfigBuilder::traces`](crate::ClusterConfigBuilder::traces).
 pub trait Propagator: Debug + Send + Sync + 'static {
-    /// What makes this span the parent of another one; none if it is in no trace.
+    /// Returns the `traceparent` that identifies this span, or `None` if the span is not part of a trace.
     fn traceparent(&self, span: &Span) -> Option<String>;
 
-    /// Gives its parent to a span that was not entered yet. The text comes from a caller, and may be malformed.
+    /// Sets the parent of a span that has not been entered yet. `traceparent` comes from a caller and may be malformed.
     fn set_parent(&self, span: &Span, traceparent: &str);
 
-    /// The W3C `tracestate` of this span, which may be empty. With none, the default, that of the caller is passed on.
+    /// Returns the W3C `tracestate` of this span, which may be empty. The default returns `None`, which propagates the
+    /// caller's `tracestate` unchanged.
     fn tracestate(&self, span: &Span) -> Option<String> {
         let _ = span;
         None
     }
 
-    /// As [`set_parent`](Self::set_parent), with the caller's `tracestate`, which may be empty. The default ignores it.
+    /// Like [`set_parent`](Self::set_parent), with the caller's `tracestate`, which may be empty. The default
+    /// implementation ignores the `tracestate`.
     fn set_parent_with_tracestate(&self, span: &Span, traceparent: &str, tracestate: &str) {
         let _ = tracestate;
         self.set_parent(span, traceparent);
@@ -51,26 +55,26 @@ pub(crate) enum Relation<'a> {
     LinkedTo(&'a str),
 }
 
-/// Which end of a call a span is, as OpenTelemetry names it.
+/// The OpenTelemetry span kind.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Side {
     Client,
     Server,
-    /// Sends a one-way message or a stored call.
+    /// The sender of a one-way message or a durable call.
     Producer,
     Consumer,
 }
 
-/// The span of one end of a call. Boxed, so that it takes little room where there is none.
+/// The span of one side of a call. It is boxed to keep untraced calls small.
 #[derive(Debug)]
 pub(crate) struct CallSpan {
     span: Span,
-    /// The [trace context](w3c) that names this span.
+    /// The [trace context](w3c) that identifies this span.
     pub(crate) context: String,
 }
 
 impl CallSpan {
-    /// None for the library's own calls, and if it is filtered. `inherited` returns the trace context of the running turn.
+    /// Returns `None` for internal calls and disabled spans. `inherited` returns the trace context of the running turn.
     pub(crate) fn new(
         propagator: &dyn Propagator,
         side: Side,
@@ -126,7 +130,7 @@ impl CallSpan {
     pub(crate) fn failed(&self, outcome: Outcome, error: &dyn Display) {
         self.span.record("outcome", outcome.name());
         if outcome.is_failure() {
-            // This sets the status to "error", too.
+            // This also sets the status to "error".
             self.span.record("otel.status_description", display(error));
         }
     }

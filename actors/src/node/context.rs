@@ -20,35 +20,39 @@ use crate::node::{Lease, MemberInfo, MemberListMessage, Node, PlacementMessage};
 use crate::telemetry::event::{EventStream, FenceReason};
 use crate::telemetry::metrics::{MetricsError, MetricsSnapshot};
 
-/// A handle to a running node: call grains, publish and subscribe, see the members. Cheap to clone, `Send + Sync`.
+/// A handle to a running node, used to call grains, publish, subscribe and inspect the membership.
 ///
-/// It does not keep the node alive. After a shutdown, calls fail with [`RequestError::NotRunning`](crate::RequestError)
-/// and questions to the node with [`NotRunning`]. It stays valid when the node rejoins under a new id
-/// ([`OnEviction::Rejoin`](crate::OnEviction)); meanwhile calls are retried until their deadline.
+/// The handle is `Send + Sync` and cheap to clone.
+///
+/// It does not keep the node running. After a shutdown, calls fail with
+/// [`RequestError::NotRunning`](crate::RequestError), and other requests to the node fail with [`NotRunning`]. The
+/// handle stays valid when the node rejoins under a new id ([`OnEviction::Rejoin`](crate::OnEviction)). During the
+/// rejoin, calls are retried until their deadline.
 #[derive(Debug, Clone)]
 pub struct ClusterContext {
-    /// The instance in which it was made.
+    /// The node instance in which this handle was created.
     node: Arc<Node>,
 }
 
-/// Why a node does not serve as it should: see [`ClusterContext::health`].
+/// The reason why a node is not ready. See [`ClusterContext::health`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unhealthy {
-    /// It has not joined yet: only [`Health`](crate::Health) can tell.
+    /// The node has not joined yet. Only [`Health`](crate::Health) reports this.
     #[error("this node has not joined yet")]
     Starting,
-    /// It shuts down or has ended.
+    /// The node is shutting down or has stopped.
     #[error("this node is not running")]
     NotRunning,
-    /// It had to stop its grains. It shuts down, or joins again: see [`OnEviction`](crate::OnEviction).
+    /// The node had to stop its grains. It shuts down or rejoins, depending on [`OnEviction`](crate::OnEviction).
     #[error("fenced: {0}")]
     Fenced(FenceReason),
-    /// It reaches no member; a client then fails every call. This can end by itself.
+    /// The node cannot reach any member. On a client, all calls fail. The node may recover without intervention.
     #[error("isolated: {0}")]
     Isolated(String),
-    /// It leaves and joins again, to be [drained](crate::Operator::drain) or to host again. Its own calls go on.
-    #[error("this member leaves and joins again, as an operator has ordered")]
+    /// The member is rejoining in order to [drain](crate::Operator::drain) or to resume hosting. Its outgoing calls
+    /// continue.
+    #[error("this member is rejoining because of an operator command")]
     Returning,
 }
 
@@ -57,7 +61,7 @@ impl ClusterContext {
         Self { node }
     }
 
-    /// The node in its newest instance. Each rejoin makes the way to it one step longer, and keeps the emptied old node in
+    /// The current node instance. Each rejoin adds one step to this chain, and keeps the emptied old instance in
     /// memory.
     #[inline]
     pub(crate) fn node(&self) -> &Arc<Node> {
@@ -68,53 +72,54 @@ impl ClusterContext {
         node
     }
 
-    /// The node in the instance in which this was made.
+    /// The node instance in which this handle was created.
     pub(crate) const fn instance(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// This node's id. A client has one too, though it is no member.
+    /// Returns this node's id. A client has one too, although it is not a member.
     #[must_use]
     pub fn id(&self) -> MemberId {
         self.node().me.id
     }
 
-    /// The address at which this member is reached; empty for a client.
+    /// Returns the advertised address of this member. It is empty for a client.
     #[must_use]
     pub fn address(&self) -> &Address {
         &self.node().me.address
     }
 
-    /// This node's clock, the one of the times in events, explanations and decisions:
-    /// `context.now().since(then)` is how long ago that was.
+    /// Returns the current time on this node's clock, which timestamps events, explanations and decisions.
+    /// `context.now().since(then)` is the age of such a timestamp.
     ///
-    /// It is monotonic and starts at zero with each instance of the node. Times from before a
-    /// [rejoin](crate::OnEviction::Rejoin), or from another node, cannot be compared with it.
+    /// The clock is monotonic and starts at zero with each node instance. It is not comparable with timestamps from
+    /// another node, or from before a [rejoin](crate::OnEviction::Rejoin).
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.node().clock.now()
     }
 
-    /// The newest topology: the active members, their hash, the block list.
+    /// Returns the current topology: the active members, their hash and the block list.
     #[must_use]
     pub fn topology(&self) -> Arc<Topology> {
         Arc::clone(self.node().view.load().topology())
     }
 
-    /// The owner of an identity in the newest topology; none when no member hosts the kind.
+    /// Returns the owner of an identity in the current topology, or `None` if no member hosts the kind.
     #[must_use]
     pub fn owner(&self, identity: impl Into<ClusterIdentity>) -> Option<Member> {
         self.node().owner(&identity.into())
     }
 
-    /// Whether this node serves. Costs no message. To answer the health checks of a container, use
-    /// [`health_checks`](crate::ClusterConfigBuilder::health_checks) or [`Health`](crate::Health), which also tell
-    /// while the node starts.
+    /// Checks whether this node is ready, without sending any message.
+    ///
+    /// For container health checks, use [`health_checks`](crate::ClusterConfigBuilder::health_checks) or
+    /// [`Health`](crate::Health), which also work while the node is starting.
     ///
     /// # Errors
-    /// Why it does not. Restart the process for [`NotRunning`](Unhealthy::NotRunning) and, with
-    /// [`OnEviction::Stop`](crate::OnEviction::Stop), [`Fenced`](Unhealthy::Fenced); do not for
-    /// [`Isolated`](Unhealthy::Isolated) and [`Returning`](Unhealthy::Returning).
+    /// Returns the reason why the node is not ready. Restart the process for [`NotRunning`](Unhealthy::NotRunning), and
+    /// for [`Fenced`](Unhealthy::Fenced) with [`OnEviction::Stop`](crate::OnEviction::Stop). Do not restart it for
+    /// [`Isolated`](Unhealthy::Isolated) or [`Returning`](Unhealthy::Returning).
     pub fn health(&self) -> Result<(), Unhealthy> {
         let node = self.node();
         if let Some(reason) = node.fenced() {
@@ -129,8 +134,8 @@ impl ClusterContext {
         node.isolated().map_or(Ok(()), |reason| Err(Unhealthy::Isolated(String::clone(&reason))))
     }
 
-    /// Every member that this node knows, also those that are joining, leaving or dead. A client knows those of the
-    /// topology; they are suspect while it reaches none.
+    /// Returns all members known to this node, including those that are joining, leaving or dead. A client returns the
+    /// members of its topology, and reports them as suspect while it cannot reach any.
     ///
     /// # Errors
     /// The node is not running.
@@ -139,8 +144,8 @@ impl ClusterContext {
         parts.member_list.ask(MemberListMessage::Members).await.ok_or(NotRunning)
     }
 
-    /// Why a member is or was suspected: which members accused it, when, on what evidence, and how it ended. None when
-    /// it was not suspected lately, and on a client.
+    /// Explains why a member is or was suspected: which members accused it, when, on what evidence, and with what
+    /// result. Returns `None` if the member was not suspected recently, and always on a client.
     ///
     /// # Errors
     /// The node is not running.
@@ -150,21 +155,21 @@ impl ClusterContext {
         parts.member_list.ask(explain).await.ok_or(NotRunning)
     }
 
-    /// The events from now on.
+    /// Subscribes to this node's future events.
     #[must_use]
     pub fn events(&self) -> EventStream {
         self.node().telemetry.events.subscribe()
     }
 
-    /// The counters of this node since the start of its current instance.
+    /// Returns the metrics of this node since it started or last rejoined.
     ///
     /// # Errors
-    /// Metrics are [switched off](crate::ClusterConfigBuilder::metrics).
+    /// Metrics are [disabled](crate::ClusterConfigBuilder::metrics).
     pub fn metrics(&self) -> Result<MetricsSnapshot, MetricsError> {
         self.node().telemetry.metrics.snapshot()
     }
 
-    /// None unless this node [traces](crate::ClusterConfigBuilder::traces) calls.
+    /// Creates a span if [tracing](crate::ClusterConfigBuilder::traces) is enabled.
     #[inline]
     pub(crate) fn span(
         &self,
@@ -176,24 +181,25 @@ impl ClusterContext {
         CallSpan::new(self.node.config.propagator.as_deref()?, side, grain, method, relation, Running::trace)
     }
 
-    /// Where grains keep their state.
+    /// The configured storage backend.
     pub(crate) fn storage(&self) -> Option<Store> {
         self.node.config.storage.clone()
     }
 
-    /// An activation of this node; none once it has ended.
+    /// Returns a local activation, or `None` if it has ended.
     pub(crate) fn activation_handle(&self, activation: ActivationId) -> Option<Arc<dyn ActivationHandle>> {
         self.node.activation_handle(activation)
     }
 
-    /// Tells the placement that a grain is active. This and those below go to the instance in which it was activated.
+    /// Notifies placement that a grain is active. This method and the following ones use the node instance that
+    /// activated the grain.
     pub(crate) fn activated(&self, activation: ActivationId) {
         if let Some(parts) = self.node.parts() {
             parts.directory.activated(&self.node, activation);
         }
     }
 
-    /// Whether grains may begin something.
+    /// The lease that must be valid for grains to start work.
     pub(crate) fn lease(&self) -> &Lease {
         &self.node.lease
     }

@@ -1,4 +1,4 @@
-//! The way to a system actor. ractor's mailboxes are unbounded, so the messages of peers are counted here.
+//! Handles to system actors. ractor's mailboxes are unbounded, so messages from peers are counted and limited here.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use ractor::ActorRef;
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
-/// Messages of peers that may wait for one system actor. The next one is answered `Overloaded`, or dropped if it is
-/// one-way; gossip and probes make up for the loss.
+/// The maximum number of peer messages queued for one system actor. Further requests fail with `Overloaded`, and
+/// one-way messages are dropped. Gossip and probes tolerate the loss.
 pub(crate) const PLACES: usize = 16_384;
 
 /// Sends to a system actor of this node.
@@ -33,19 +33,19 @@ impl<M: ractor::Message> Inbox<M> {
         Self { actor, taken: Arc::default() }
     }
 
-    /// Sends a message of this node. If the actor has ended, it is dropped.
+    /// Sends a local message. It is dropped if the actor has stopped.
     pub(crate) fn send(&self, message: M) {
         drop(self.actor.cast(message));
     }
 
-    /// Asks, and waits for the answer; none when the actor has ended.
+    /// Sends a request and waits for the reply. Returns `None` if the actor has stopped.
     pub(crate) async fn ask<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> M) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         self.send(message(sender));
         receiver.await.ok()
     }
 
-    /// Passes on a peer's request, wrapped by `message`. Returns false if too many wait.
+    /// Forwards a peer's request, wrapped by `message`. Returns false if the queue is full.
     pub(crate) fn pass_on(
         &self,
         peer: &Peer,
@@ -73,7 +73,7 @@ impl Drop for Place {
     }
 }
 
-/// A peer's request to a system actor. Dropped, it answers that the outcome is unknown.
+/// A peer's request to a system actor. Dropping it reports an unknown outcome to the peer.
 #[derive(Debug)]
 pub(crate) struct PeerRequest {
     pub(crate) from: MemberId,

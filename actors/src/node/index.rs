@@ -1,4 +1,4 @@
-//! Indexes: values of a grain's state by which it is found.
+//! Secondary indexes: values derived from a grain's state, by which queries find the grain.
 //!
 //! Each value of a grain is an *entry*, a row that the commit of its state adds or removes:
 //!
@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | `I`, kind, 0, name of the index, 0, value, name of the grain | the length of the grain's name, in 2 bytes |
 //!
-//! `indexer.rs` adds the entries of states that were saved before, and `find.rs` reads them.
+//! `system/storage/indexer.rs` backfills the entries of existing states, and `persistence/query/` reads them.
 
 pub(crate) mod key;
 
@@ -30,11 +30,14 @@ use prost::Message;
 use crate::call::reserved::INDEXES;
 use crate::node::index::key::{Key, bytes_of};
 
-/// Bytes of a value that sort. A hash stands for the rest, so that an entry fits into an index of PostgreSQL.
+/// The number of leading bytes of a value that determine its order. A hash replaces the rest, so that an entry fits
+/// into a PostgreSQL index.
 const SORTED: usize = 500;
 
-/// Values by which the grains of a kind are [found](crate::ClusterContext::find). `C` is the client of the kind, `S`
-/// the message of its [`State`](crate::State), and `K` the [value](Key).
+/// A secondary index, by which [`find`](crate::ClusterContext::find) queries the grains of a kind.
+///
+/// `C` is the generated client of the kind, `S` is the message type of its [`State`](crate::State), and `K` is the type
+/// of the [indexed value](Key).
 ///
 /// ```
 /// # #[gristmill::grain]
@@ -47,13 +50,13 @@ const SORTED: usize = 500;
 ///     ends: u64,
 /// }
 ///
-/// /// The auctions that run, by their end.
+/// /// The running auctions, by end time.
 /// const RUNNING: gristmill::Index<AuctionClient, Lot, u64> =
 ///     gristmill::Index::new("running", |lot| lot.is_running.then_some(lot.ends));
 /// ```
 ///
-/// Members get it with [`Kind::index`](crate::Kind::index). The function depends on the
-/// state alone, not on a clock. **When you change the function or `K`, change the name, too.**
+/// Register the index on each member with [`Kind::index`](crate::Kind::index). The function must depend only on the
+/// state, and not on a clock. **When you change the function or `K`, also change the name.**
 pub struct Index<C, S, K> {
     name: &'static str,
     values: Values<One<S, K>, Many<S, K>>,
@@ -70,13 +73,13 @@ enum Values<O, M> {
 }
 
 impl<C, S, K> Index<C, S, K> {
-    /// An index with one value for each grain. A grain for which `value` returns `None` is not in it.
+    /// Creates an index with at most one value per grain. A grain for which `value` returns `None` is not indexed.
     #[must_use]
     pub const fn new(name: &'static str, value: fn(&S) -> Option<K>) -> Self {
         Self { name, values: Values::One(value), client: PhantomData }
     }
 
-    /// An index with any number of values for each grain, such as its tags. A grain is found once for each.
+    /// Creates an index with any number of values per grain, such as its tags. A grain is found once per value.
     #[must_use]
     pub const fn many(name: &'static str, values: fn(&S) -> Vec<K>) -> Self {
         Self { name, values: Values::Many(values), client: PhantomData }
@@ -101,16 +104,16 @@ impl<C, S, K> fmt::Debug for Index<C, S, K> {
     }
 }
 
-/// Names an index in the cluster.
+/// Identifies an index in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct IndexId {
     pub(crate) kind: String,
-    /// Without a slash.
+    /// Contains no slash.
     pub(crate) name: String,
 }
 
 impl IndexId {
-    /// The kind without grains that a member hosts to say that it writes the entries.
+    /// The reserved kind that a member hosts to advertise that it maintains this index.
     pub(crate) fn marker(&self) -> KindName {
         format!("{INDEXES}{self}").into()
     }
@@ -120,19 +123,19 @@ impl IndexId {
         Some(Self { kind: kind.into(), name: name.into() })
     }
 
-    /// The keys of its entries, which all begin with the start.
+    /// The key range of the entries. Its start is their common prefix.
     pub(crate) fn keys(&self) -> Range<Bytes> {
         let prefix = Bytes::from(format!("I{}\0{}\0", self.kind, self.name));
         prefix.clone()..behind(&prefix)
     }
 
-    /// Whether a member has it.
+    /// Whether any member maintains this index.
     pub(crate) fn is_known(&self, topology: &Topology) -> bool {
         let marker = self.marker();
         writers(topology).any(|member| member.kinds.contains(&marker))
     }
 
-    /// A member that saves states of the kind without their entries.
+    /// Returns a member that hosts the kind but does not maintain this index.
     pub(crate) fn missing_on<'a>(&self, topology: &'a Topology) -> Option<&'a Member> {
         let marker = self.marker();
         writers(topology).find(|member| member.kinds.contains(&*self.kind) && !member.kinds.contains(&marker))
@@ -149,7 +152,7 @@ impl fmt::Display for IndexId {
     }
 }
 
-/// An [`Index`] without its types.
+/// A type-erased [`Index`].
 #[derive(Clone)]
 pub(crate) struct AnyIndex {
     pub(crate) id: IndexId,
@@ -185,7 +188,7 @@ impl fmt::Debug for AnyIndex {
     }
 }
 
-/// The keys of the entries of a grain with this record, in indexes of its kind.
+/// Returns the keys of the entries that a grain with this record has in the given indexes of its kind.
 pub(crate) fn entries<'a>(
     indexes: impl IntoIterator<Item = &'a AnyIndex>,
     grain: &str,
@@ -199,20 +202,20 @@ pub(crate) fn entries<'a>(
             Some(Ok(values)) => {
                 entries.extend(values.iter().map(|value| [&*index.prefix, value, grain.as_bytes()].concat().into()));
             }
-            // One such state must keep neither its grain from running nor the index from being built.
-            Some(Err(_)) => tracing::error!(index = %index.id, grain, "not in the index, whose function panicked"),
-            None => tracing::error!(index = %index.id, grain, "not in the index, since the state does not decode"),
+            // One bad state must not block its grain or the index build.
+            Some(Err(_)) => tracing::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
+            None => tracing::error!(index = %index.id, grain, "grain not indexed: its state cannot be decoded"),
         }
     }
     entries
 }
 
-/// What turns the `old` entries of a grain into the `new` ones.
+/// Returns the row changes that turn the `old` entries of a grain into the `new` ones.
 pub(crate) fn changes(grain: &str, old: &BTreeSet<Bytes>, new: &BTreeSet<Bytes>) -> Vec<(Bytes, RowChange)> {
     old.symmetric_difference(new).map(|entry| (entry.clone(), change(grain, new.contains(entry)))).collect()
 }
 
-/// Adds an entry of a grain, or removes it.
+/// Returns the row change that adds or removes an entry of a grain.
 pub(crate) fn change(grain: &str, exists: bool) -> RowChange {
     let length = u16::try_from(grain.len()).unwrap_or_default().to_be_bytes();
     if exists { RowChange::Set(Bytes::copy_from_slice(&length)) } else { RowChange::Clear }
@@ -235,7 +238,7 @@ pub(crate) fn value_bytes(value: &impl Key) -> Vec<u8> {
     bytes
 }
 
-/// The bytes with which the values begin that have this first part.
+/// Returns the common prefix of the encoded tuples with this first element.
 pub(crate) fn first_bytes(first: &impl Key) -> Vec<u8> {
     let mut bytes = bytes_of(first);
     bytes.truncate(SORTED);

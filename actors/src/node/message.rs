@@ -1,4 +1,4 @@
-//! What the system actors of a node say to each other.
+//! The messages that the system actors of a node exchange.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,46 +22,46 @@ use crate::node::tables::locations::Pid;
 use crate::runtime::ractor_features::local_message;
 use crate::telemetry::event::TopologyApplyError;
 
-/// A part's answer when it was handed a topology. Dropped: the part has ended.
+/// Acknowledges that a system actor has applied a topology. It is dropped if the actor has stopped.
 pub(crate) type Applied = oneshot::Sender<Result<(), TopologyApplyError>>;
 
 pub(crate) enum MemberListMessage {
-    /// Join through these; the answer comes when this node has joined, or cannot.
+    /// Join through these seeds. The reply is sent when this node has joined or has failed to.
     Start {
         seeds: Vec<Address>,
-        /// After a partition: this node's former id, and the members that counted then.
+        /// After a partition: this node's previous id, and the members that were settled at that time.
         cut_off: Option<(MemberId, Vec<MemberId>)>,
         joined: oneshot::Sender<Result<(), NotJoined>>,
     },
-    /// The provider found these.
+    /// Addresses found by the discovery provider.
     Discovered(Vec<Address>),
-    /// Ask at these addresses, which no member advertises: each time another one may answer there, as behind the single
-    /// address of a Service in Kubernetes.
+    /// Contact these addresses, which no member advertises. A different member may answer each time, as behind a
+    /// Kubernetes Service.
     Revisit(Vec<Address>),
     /// A seed accepts connections, but does not answer in time.
     Busy,
-    /// The outcome of an effect of the membership.
+    /// The result of a membership effect.
     Membership(membership::Input),
-    /// Ask a member for the topology.
+    /// Request the topology from a member.
     Ask,
-    /// The answer to a client's question for the topology.
+    /// The response to a client's topology request.
     Followed(Answered),
     FromPeer(PeerRequest),
     /// The last connection to this peer was lost.
     Disconnected(MemberId),
-    /// Why this member is or was suspected.
+    /// Explain why this member is or was suspected.
     Explain(MemberId, oneshot::Sender<Option<Explanation>>),
-    /// Every known member.
+    /// List all known members.
     Members(oneshot::Sender<Vec<MemberInfo>>),
-    /// Own no keys from now on.
+    /// Give up ownership of all grains.
     Leave,
-    /// All grains have ended: leave, and answer when the others were told.
+    /// All grains are deactivated: leave the cluster, and reply once the other members have been notified.
     Depart(oneshot::Sender<()>),
 }
 
 local_message!(MemberListMessage);
 
-/// Why a node did not join.
+/// The reason why a node failed to join.
 #[derive(Debug)]
 pub(crate) enum NotJoined {
     Member(JoinError),
@@ -69,47 +69,47 @@ pub(crate) enum NotJoined {
     Client(String),
 }
 
-/// The member that answered a client's question, and the topology; none when it is unchanged.
+/// The member that answered a client's topology request, and the topology if it has changed.
 pub(crate) type Answered = Result<(MemberId, Option<Topology>), NotFollowed>;
 
-/// Why a client has no new topology.
+/// The reason why a client's topology request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotFollowed {
     #[error("{0}")]
     Unanswered(String),
-    /// A member refuses this client as it is configured.
+    /// A member rejects this client's configuration.
     #[error("{0}")]
     Refused(String),
-    /// The answer cannot be applied; it states this hash.
+    /// The response cannot be applied. `stated` is the hash that it claims to have.
     #[error("{reason}")]
     Invalid { stated: TopologyHash, reason: TopologyApplyError },
 }
 
-/// What is known of one member, whatever its state.
+/// A known member and its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberInfo {
-    /// Its id, its address, and the kinds that it hosts.
+    /// The member's id, address and hosted kinds.
     pub member: Member,
-    /// Its state, as this node sees it.
+    /// The member's status, as seen by this node.
     pub status: MemberStatus,
 }
 
 pub(crate) enum GossipMessage {
     Start,
-    /// Forget everything and end.
+    /// Discard all state and stop.
     Stop,
-    /// Look at the topology again.
+    /// Read the topology again.
     TopologyChanged(Applied),
-    /// The outcome of an effect.
+    /// The result of a gossip effect.
     Gossip(gossip::Input),
     Timer(TimerEpoch),
     /// Count the grains for the heartbeat.
     Beat,
-    /// The heartbeat as of now.
+    /// The current heartbeat value.
     Counted(GossipValue),
     FromPeer(PeerRequest),
-    /// A user's write; none: remove.
+    /// A write by the application. `None` removes the value.
     Write {
         key: GossipKey,
         value: Option<GossipValue>,
@@ -119,12 +119,12 @@ pub(crate) enum GossipMessage {
         key: GossipKey,
         reply: oneshot::Sender<Values>,
     },
-    /// The values of a key, and each change from then on.
+    /// Get the current values of a key and all later changes.
     Subscribe {
         key: GossipKey,
         reply: oneshot::Sender<(Values, broadcast::Receiver<Update>)>,
     },
-    /// Follow which value all members agree on, until the receiver is dropped.
+    /// Watch the value that all members agree on, until the receiver is dropped.
     Watch {
         key: GossipKey,
         reply: oneshot::Sender<watch::Receiver<Option<GossipValue>>>,
@@ -133,46 +133,46 @@ pub(crate) enum GossipMessage {
 
 local_message!(GossipMessage);
 
-/// The value of each member that has one under a key.
+/// The values of one key, by member.
 pub(crate) type Values = Vec<(MemberId, GossipValue)>;
 
-/// A change of one key; without a value: removed.
+/// A change to one key. `None` means that the value was removed.
 pub(crate) type Update = (MemberId, Option<GossipValue>);
 
 pub(crate) enum PlacementMessage {
-    /// Ownership in a new topology.
+    /// Apply the ownership of a new topology.
     TopologyChanged(Arc<Rendezvous>),
     FromPeer(PeerRequest),
-    /// Which topology a member has applied.
+    /// A member has confirmed which topology it has applied.
     Confirmed(MemberId, Confirmation),
-    /// An activation of the identity with this stable hash has ended on another member, which has this clock.
+    /// An activation of the identity with this stable hash has ended on another member, whose epoch clock is given.
     EndedElsewhere(MemberId, u64, ActivationId, ActivationEpoch),
     Deactivate(ActivationId, DeactivationReason),
-    /// The activation has a call that ends at this time, and none that ends earlier.
+    /// The earliest deadline among the calls to this activation.
     ExpireAt(ActivationId, Instant),
     Expire,
     SetTimer(SetTimer),
     Timer(TimerEpoch),
     Sweep,
-    /// Drains everything; answers with the number of grains that had to be cut off.
+    /// Deactivate all grains, and reply with the number that had to be stopped forcibly.
     ShutDown {
         grace: Duration,
         reply: oneshot::Sender<usize>,
     },
-    /// The activation of a grain, if it has one here.
+    /// Find the local activation of a grain.
     Find(ClusterIdentity, oneshot::Sender<Option<ActivationId>>),
-    /// How many grains of each kind run here.
+    /// Count the local activations by kind.
     Count(oneshot::Sender<BTreeMap<KindName, usize>>),
 }
 
 local_message!(PlacementMessage);
 
 pub(crate) enum PidCacheMessage {
-    /// A request found nothing in the table.
+    /// Locate a grain after a cache miss.
     Resolve(RequestId, Arc<ClusterIdentity>, oneshot::Sender<Result<Pid, Unresolved>>),
-    /// The request no longer waits.
+    /// Cancel a lookup.
     Withdraw(RequestId, Arc<ClusterIdentity>),
-    /// Owners have changed; a former member owns nothing.
+    /// Ownership has changed. Former members no longer own anything.
     TopologyChanged(Arc<Rendezvous>, Applied),
     /// The owner has answered.
     LookedUp(LookupId, Arc<ClusterIdentity>, Result<Location, Unresolved>),
@@ -189,19 +189,19 @@ pub(crate) enum DeliveryMessage {
     },
     /// A subscription to this topic was dropped.
     Unsubscribe(String),
-    /// From a topic on this node.
+    /// A batch from a topic on this node.
     Deliver(DeliverBatchRequestTransport, oneshot::Sender<DeliverBatchResponse>),
-    /// From a topic on another node.
+    /// A batch from a topic on another node.
     FromPeer(PeerRequest),
     /// Renew the subscriptions to all topics.
     Renew,
-    /// The same, since topics may have other owners.
+    /// Renew all subscriptions, because topics may have new owners.
     TopologyChanged(Applied),
-    /// The same for one topic, whose activation has ended.
+    /// Renew the subscription to one topic, whose activation has ended.
     RenewTopic(String),
-    /// A topic has acknowledged that this node has unsubscribed, or did not in time.
+    /// A topic has acknowledged that this node unsubscribed, or the request timed out.
     Unsubscribed(String),
-    /// End all subscriptions.
+    /// Close all subscriptions.
     Close(oneshot::Sender<()>),
 }
 

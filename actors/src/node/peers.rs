@@ -1,12 +1,11 @@
 //! Connections to other nodes.
 //!
-//! [`Peers`] is a table of [`Endpoint`]s, one per peer, which the other parts read in place. An endpoint dials when
-//! there is no connection, with backoff after failures. A member dials its own connections instead of using those that
-//! others have opened: that its messages arrive proves that its address is right. Only a client, which does not listen,
+//! [`Peers`] is a table with one [`Endpoint`] per peer, which other components read directly. An endpoint dials when it
+//! has no connection, with backoff after failures. A member dials other members instead of reusing their inbound
+//! connections, so a delivered message proves that the advertised address works. Only a client, which does not listen,
 //! is called on the connections that it opened.
 //!
-//! Each peer has two lanes, so that neither waits behind the other: control for the actors of the cluster, data for
-//! grains and topics.
+//! Each peer has two lanes, to avoid head-of-line blocking: control for system actors, and data for grains and topics.
 
 mod endpoint;
 
@@ -35,12 +34,12 @@ pub(crate) struct Peers {
     /// All connections with members.
     open: DashMap<MemberId, Vec<Connection>, FnvBuildHasher>,
     dialer: Arc<Dialer>,
-    /// This node shuts down: new connections are closed at once.
+    /// Set during shutdown, when new connections are closed immediately.
     closed: AtomicBool,
 }
 
 impl Peers {
-    /// To be called on the runtime of the node.
+    /// Must be called on the node's runtime.
     pub(crate) fn new(network: Arc<dyn Network>, local: Local, handler: Arc<dyn Handler>) -> Self {
         Self {
             endpoints: DashMap::default(),
@@ -70,36 +69,36 @@ impl Peers {
         endpoint
     }
 
-    /// Forgets a peer that was added during the shutdown.
+    /// Removes a peer that was added during shutdown.
     fn check(&self, peer: MemberId) {
         if self.closed.load(Ordering::SeqCst) {
-            self.forget(peer, "this node shuts down");
+            self.forget(peer, "this node is shutting down");
         }
     }
 
-    /// The endpoint of a peer that has one.
+    /// Returns the endpoint of a peer, if it exists.
     pub(crate) fn known(&self, peer: MemberId) -> Option<Arc<Endpoint>> {
         self.endpoints.get(&peer).map(|endpoint| Arc::clone(&endpoint))
     }
 
-    /// The clients that can be asked something.
+    /// Returns the clients that have a control connection.
     pub(crate) fn clients(&self) -> Vec<MemberId> {
         let connections = self.endpoints.iter().filter_map(|endpoint| endpoint.connected(Lane::Control));
         connections.filter(|it| it.peer().address.is_none()).map(|it| it.peer().member).collect()
     }
 
-    /// A client has opened a connection, the only way to reach it.
+    /// Registers a connection opened by a client, which is the only way to reach it.
     pub(crate) fn client_connected(&self, connection: &Connection) {
         let peer = connection.peer();
         self.endpoints.entry(peer.member).or_insert_with(|| Endpoint::client(peer.member)).adopt(connection);
     }
 
-    /// A connection with a member is open.
+    /// Registers a connection with a member.
     pub(crate) fn member_connected(&self, connection: &Connection) {
         self.open.entry(connection.peer().member).or_default().push(connection.clone());
     }
 
-    /// A connection of a member has ended.
+    /// Unregisters the closed connections of a member.
     pub(crate) fn member_disconnected(&self, member: MemberId) {
         self.open.remove_if_mut(&member, |_, connections| {
             connections.retain(|connection| !connection.is_closed());
@@ -107,7 +106,7 @@ impl Peers {
         });
     }
 
-    /// Closes the connections with a member. The next handshake tells it why.
+    /// Closes the connections with a member, which learns the reason in its next handshake.
     pub(crate) fn hang_up(&self, member: MemberId, reason: &str) {
         if let Some((_, connections)) = self.open.remove(&member) {
             connections.iter().for_each(|connection| connection.close(reason));
@@ -121,14 +120,14 @@ impl Peers {
         }
     }
 
-    /// Forgets a client, unless it has connected again.
+    /// Removes a client, unless it has reconnected.
     pub(crate) fn client_disconnected(&self, client: MemberId) {
         if let Some((_, endpoint)) = self.endpoints.remove_if(&client, |_, endpoint| !endpoint.is_connected()) {
             endpoint.close("the client has disconnected");
         }
     }
 
-    /// Forgets the peers without a connection, unless `keep` holds or one is under way.
+    /// Removes the peers that are neither connected nor being dialed, except those for which `keep` returns true.
     pub(crate) fn forget_disconnected(&self, keep: impl Fn(MemberId) -> bool) {
         self.endpoints.retain(|peer, endpoint| {
             let kept = endpoint.is_connected() || endpoint.is_dialing() || keep(*peer);
@@ -139,14 +138,14 @@ impl Peers {
         });
     }
 
-    /// Forgets every peer, also those that are added later.
+    /// Removes all peers, including those that are added later.
     pub(crate) fn forget_all(&self, reason: &str) {
         self.closed.store(true, Ordering::SeqCst);
         let peers: Vec<_> = self.endpoints.iter().map(|entry| *entry.key()).collect();
         peers.into_iter().for_each(|peer| self.forget(peer, reason));
     }
 
-    /// Asks the node that listens at `address`, on the live control connection or on a new one.
+    /// Sends a request to the node at `address`, on an existing control connection or a new one.
     pub(crate) async fn contact<Q: Message + Name, A: Message + Name + Default>(
         &self,
         address: &Address,
@@ -161,25 +160,27 @@ impl Peers {
             None => {
                 let dialed = tokio::time::timeout_at(deadline, self.dialer.dial(address, Lane::Control, None)).await;
                 let connection = match dialed.map_err(|_| ContactError::unreachable("no answer in time"))? {
-                    // No certain member was expected.
+                    // No particular member was expected, so this node has dialed itself.
                     Err(ConnectError::MetAnother { .. }) => return Err(ContactError::Itself),
                     dialed => dialed?,
                 };
                 let peer = connection.peer();
-                // A name may stand for several hosts, each with an address of its own.
+                // A name may resolve to several hosts, each with its own advertised address.
                 let advertised = peer.address.clone().unwrap_or_else(|| address.clone());
                 let endpoint = self.endpoint(peer.member, &advertised);
                 match endpoint.connected(Lane::Control) {
                     Some(live) => {
-                        connection.close("there is one already");
+                        connection.close("a connection already exists");
                         live
                     }
-                    // All later messages would go there: whether they arrive has to turn out now.
+                    // All later messages go to the advertised address, so verify it now.
                     None if advertised != *address && self.dialer.is_member() => {
-                        connection.close("it is called at the address that it advertises");
+                        connection.close("reconnecting to the advertised address");
                         let connected = endpoint.connection(Lane::Control, deadline).await;
                         connected.map_err(|error| {
-                            ContactError::unreachable(format!("it advertises {advertised}, but there: {error}"))
+                            ContactError::unreachable(format!(
+                                "it advertises {advertised}, which is unreachable: {error}"
+                            ))
                         })?
                     }
                     None => {
@@ -195,7 +196,7 @@ impl Peers {
         Ok((peer, answer(outcome)?))
     }
 
-    /// Asks an actor of a member.
+    /// Sends a request to a system actor of a member.
     pub(crate) async fn ask<Q: Message + Name, A: Message + Name + Default>(
         &self,
         member: &Member,
@@ -208,7 +209,7 @@ impl Peers {
         self.ask_peer(&endpoint, lane, actor, question, deadline).await
     }
 
-    /// Asks an actor of a peer, which may be a client.
+    /// Sends a request to a system actor of a peer, which may be a client.
     pub(crate) async fn ask_peer<Q: Message + Name, A: Message + Name + Default>(
         &self,
         endpoint: &Arc<Endpoint>,
@@ -221,7 +222,7 @@ impl Peers {
         answer(connection.call(system_request(actor, question), deadline).await)
     }
 
-    /// Sends an actor of a peer a one-way message.
+    /// Sends a one-way message to a system actor of a peer.
     pub(crate) async fn tell<Q: Message + Name>(
         &self,
         endpoint: &Arc<Endpoint>,

@@ -1,4 +1,4 @@
-//! Limits and timings that the parts of a running node go by.
+//! The limits and timings that the components of a running node use.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::call::trace::Propagator;
 use crate::node::index::AnyIndex;
 use crate::node::store::Store;
 
-/// The part of a [`ClusterConfig`](crate::ClusterConfig) that is needed after the start.
+/// The part of a [`ClusterConfig`](crate::ClusterConfig) that is needed after startup.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    /// Of the cluster.
+    /// The cluster name.
     pub(crate) name: String,
-    /// Of the user's program.
+    /// The application version.
     pub(crate) version: String,
     pub(crate) propagator: Option<Arc<dyn Propagator>>,
     pub(crate) timing: Timing,
@@ -31,38 +31,42 @@ pub(crate) struct Settings {
     pub(crate) indexes: Vec<AnyIndex>,
 }
 
-/// What a member does after it was evicted: it was on the losing side of a partition, or was declared dead. In either
-/// case its grains are stopped at once, without `on_deactivate`.
+/// The action that a member takes after its eviction.
+///
+/// A member is evicted when it is on the losing side of a partition, or is declared dead. In either case, its grains
+/// are stopped immediately, without `on_deactivate`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnEviction {
-    /// It shuts down, and the supervisor of the process may restart it. The default.
+    /// The member shuts down, so that a process supervisor can restart it. This is the default.
     #[default]
     Stop,
-    /// It joins again with a new [`MemberId`](crate::MemberId), and retries until it succeeds. The
-    /// [`ClusterActor`](crate::ClusterActor) and its [`ClusterContext`](crate::ClusterContext)s stay valid;
-    /// subscriptions to topics end, and metrics restart at zero. It joins through the provider and the members it knew.
-    /// It forms a new cluster only with enough other evicted members that no side of the partition can go on.
+    /// The member rejoins with a new [`MemberId`](crate::MemberId), retrying until it succeeds.
+    ///
+    /// The [`ClusterActor`](crate::ClusterActor) and its [`ClusterContext`](crate::ClusterContext)s stay valid. Topic
+    /// subscriptions end, and metrics are reset to zero. The member joins through the discovery provider and the
+    /// members that it knew. It forms a new cluster only if enough other members were evicted that no side of the
+    /// partition can have survived.
     Rejoin,
 }
 
-/// How fast a node detects and spreads changes.
+/// The intervals and timeouts that determine how fast a node detects and propagates changes.
 #[derive(Debug, Clone)]
 pub struct Timing {
-    /// Probes, suspicion, joins.
+    /// The timing of probes, suspicions and joins.
     pub membership: membership::Config,
-    /// The spread of the values that members share.
+    /// The timing of the gossip that replicates shared values.
     pub gossip: gossip::Config,
-    /// Pauses between the attempts of a request.
+    /// The backoff between the attempts of a call.
     pub retry: RetryPolicy,
-    /// How often reports of the provider are tried again while the node runs.
+    /// The interval at which a running node retries the addresses reported by the discovery provider.
     pub rediscovery: Duration,
-    /// How often idle grains are searched for.
+    /// The interval between scans for idle grains.
     pub sweep: Duration,
 }
 
 impl Timing {
-    /// For one data centre: the defaults.
+    /// Returns the default timing, for a single data centre.
     #[must_use]
     pub fn lan() -> Self {
         Self {
@@ -74,13 +78,14 @@ impl Timing {
         }
     }
 
-    /// For one data centre whose processes never pause for long. Detects crashes three times as fast.
+    /// Returns a timing for a single data centre whose processes never stall for long. It detects crashes three times
+    /// as fast as [`lan`](Self::lan).
     #[must_use]
     pub fn fast_lan() -> Self {
         Self { membership: membership::Config::fast_lan(), ..Self::lan() }
     }
 
-    /// For tests: as fast as possible.
+    /// Returns the fastest timing, for tests.
     #[must_use]
     pub fn test() -> Self {
         Self {

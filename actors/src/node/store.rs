@@ -1,4 +1,4 @@
-//! The only way from a node to its storage backend.
+//! The wrapper through which a node accesses its storage backend.
 
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
@@ -14,8 +14,8 @@ use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlR
 
 use crate::call::Running;
 
-/// Wraps the configured [`GrainStorage`], and has its methods. It tells the backend on whose behalf an operation runs,
-/// by default that of the running grain, and turns a panic of the backend into [`StorageError::Failed`].
+/// Wraps the configured [`GrainStorage`] and mirrors its methods. It passes the caller's context to the backend, by
+/// default that of the running grain, and turns a backend panic into [`StorageError::Failed`].
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
     backend: Arc<dyn GrainStorage>,

@@ -1,4 +1,4 @@
-//! The tables that requests read and write in place, without a message to an actor.
+//! The tables that requests read and write directly, without sending a message to an actor.
 
 pub(super) mod backlog;
 pub(super) mod in_flight;

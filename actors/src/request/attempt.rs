@@ -1,5 +1,4 @@
-//! One attempt: it hands the message to the handle of a known grain or to the connection of its member, or else queues
-//! it.
+//! One attempt to hand a message to a cached activation, or to the connection of its member.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +25,7 @@ use crate::call::{
 use crate::node::settings::OnEviction;
 use crate::node::{Begun, Node, Pid, Place};
 
-/// What all attempts of a call have in common.
+/// The state that all attempts of a call share.
 #[derive(Clone)]
 pub(super) struct Attempts<'a> {
     pub(super) grain: &'a GrainRef,
@@ -36,12 +35,12 @@ pub(super) struct Attempts<'a> {
     pub(super) idempotent: bool,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
-    /// The activation to which the last one went.
+    /// The activation of the last attempt.
     pub(super) tried: Option<ActivationId>,
 }
 
 impl Attempts<'_> {
-    /// Sends the message if that takes no waiting.
+    /// Sends the message if that is possible without waiting.
     #[inline(always)]
     pub(super) fn begin(&mut self, node: &Node, now: Instant) -> Result<Begun, NotBegun> {
         let GrainRef { identity, hash, kept, .. } = self.grain;
@@ -82,7 +81,8 @@ impl Attempts<'_> {
                         Some(Ok(begun)) => return Attempt::Begun(begun),
                         Some(Err(_)) | None => {
                             if let Ok(Pid::Local { handle, .. }) = &found {
-                                // An early answer leaves that to the first message, which may be cancelled now.
+                                // After an early answer the first message starts the activation, but it may be
+                                // cancelled now.
                                 handle.begin();
                             }
                             Reason::Lookup(Box::pin(std::future::ready(found)))
@@ -106,7 +106,7 @@ impl Attempts<'_> {
         }
     }
 
-    /// Delivers the message to a grain of this node, or sends it if there is room in the connection.
+    /// Delivers the message to a local grain, or sends it if the connection has capacity.
     fn send(&mut self, node: &Node, place: &Place, now: Instant) -> Result<Begun, NotBegun> {
         self.tried = Some(place.pid.activation());
         let (endpoint, target) = match &place.pid {
@@ -152,7 +152,7 @@ impl Attempts<'_> {
         let envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
         let node = self.grain.cluster.node();
         if node.backlog.has(&self.grain.identity) {
-            // An early answer leaves that to the first message.
+            // After an early answer the first message would start the activation, but this one is delayed.
             handle.begin();
             node.backlog.add(&self.grain.identity, envelope);
             serve_backlog(node, &self.grain.identity);
@@ -167,7 +167,7 @@ impl Attempts<'_> {
         if self.grain.key.is_some() { SmolStr::new_static(KEYED) } else { self.message.owned_name() }
     }
 
-    /// A call with a key is wrapped in a message of the library.
+    /// Encodes the message. A call with an idempotency key is wrapped in a [`KeyedCall`].
     pub(super) fn encode(&self) -> Payload {
         let Some(key) = self.grain.key.as_deref() else { return self.message.encode() };
         let (method, message) = (self.message.name().into(), (&self.message.encode()).into());
@@ -210,16 +210,16 @@ pub(super) enum Attempt {
     Failed(Stop),
 }
 
-/// The reason why a message was not sent at once.
+/// The reason why a message was not sent immediately.
 pub(super) enum NotBegun {
     /// The grain is not in the PID cache.
     Unknown,
-    /// Earlier messages are waiting, or there is no connection with room.
+    /// Earlier messages are waiting, or there is no connection with capacity.
     Blocked,
     Stopped(Stop),
 }
 
-/// Why an attempt brought no reply.
+/// The reason why an attempt produced no reply.
 pub(super) enum Stop {
     /// Another attempt may follow.
     Failed(Failure),
@@ -266,12 +266,12 @@ pub(super) fn not_reached(why: impl ToString) -> Failure {
     Failure::NotDelivered(NotDeliveredReason::Unreachable, why.to_string())
 }
 
-/// The reply to a one-way message.
+/// The placeholder reply for a one-way message.
 pub(super) fn told() -> Reply {
     Reply { message: SmolStr::default(), data: Payload::default() }
 }
 
-/// None stands for a deadline that has passed.
+/// Converts the result of a local call. `None` means that the deadline has passed.
 pub(super) fn local_reply(answered: Option<Answered>) -> Result<Reply, Stop> {
     answered.ok_or(Failure::DeadlinePassed { sent: true })?.map_err(|unanswered| (*unanswered).into())
 }

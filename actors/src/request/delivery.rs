@@ -1,7 +1,8 @@
 //! The future of a call.
 //!
-//! Nearly each call goes to a known grain at once, and is answered. It then keeps only what it waits for, since a task
-//! that moves to another core takes its future along. All else is done by a boxed future.
+//! Nearly every call is sent immediately to a cached activation and gets a reply. On this fast path the future holds
+//! only the reply channel, because a task that migrates to another core takes its future along. A boxed future handles
+//! all other cases.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -21,7 +22,7 @@ use crate::call::{Answered, Earlier, Reply, Running};
 use crate::node::{Begun, Entered};
 use crate::runtime::timer::deadline_after;
 
-/// A message on its way to a grain, however many attempts it takes.
+/// The future that delivers a message to a grain, including all retries.
 pub(crate) struct Delivery<'a> {
     waits: Waits<'a>,
     attempts: Attempts<'a>,
@@ -39,7 +40,7 @@ enum Waits<'a> {
 }
 
 impl GrainRef {
-    /// Begins a call, before the future is polled.
+    /// Starts a call eagerly, before the future is polled.
     pub(crate) fn call<'a>(&'a self, message: &'a dyn Outgoing, idempotent: bool) -> Delivery<'a> {
         self.deliver(message, Expect::Reply, idempotent)
     }
@@ -82,8 +83,8 @@ impl Future for Delivery<'_> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { waits, attempts, observed, .. } = self.get_mut();
-        // A task may make many calls at once. When it has used up its budget, tokio wakes its futures in the reverse
-        // order, and rejected calls would be retried in that order: so unconstrained.
+        // A task may make many concurrent calls. Once it exhausts its cooperative budget, Tokio wakes its futures in
+        // reverse order, and rejected calls would be retried in that order. `unconstrained` prevents this.
         let reply = loop {
             let attempted = match waits {
                 Waits::ForNothing => break told(),
@@ -122,7 +123,7 @@ impl<'a> Waits<'a> {
 }
 
 impl Attempts<'_> {
-    /// Takes the context of the grain that makes this call, if one does.
+    /// Inherits the context of the calling grain, if there is one.
     #[inline]
     fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
         if Running::is_grain() || !trace.is_empty() {

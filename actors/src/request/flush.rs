@@ -31,12 +31,9 @@ use crate::call::{Envelope, Origin, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::timer::deadline_in;
 
-/// The name of a [`Flush`], and of its marker in a backlog.
-pub(super) const FLUSH: &str = "+flush";
-
 const NO_ACTIVATION: Target = Target::Activation(ActivationId::new(NonZeroU64::MAX));
 
-/// The number of forwarding members through which a flush follows the messages. The limit ends cycles.
+/// The maximum number of forwarding members through which a flush follows the messages. The limit breaks cycles.
 const MAX_HOPS: u32 = 3;
 
 #[derive(Clone, PartialEq, Message)]
@@ -118,7 +115,7 @@ async fn await_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     }
 }
 
-/// Sends a flush and waits for any outcome. It does not dial: order ends with the connection.
+/// Sends a flush and waits for any outcome. It does not dial, because ordering holds only within a connection.
 async fn send(node: &Node, member: MemberId, flush: &Flush, deadline: Instant) {
     if let Some(connection) = node.peers.known(member).and_then(|endpoint| endpoint.connected(Lane::Data)) {
         let (message, data) = (SmolStr::new_static(FLUSH), Payload::encode(flush));

@@ -2,7 +2,7 @@ use gristmill_messages::Payload;
 use prost::Message;
 use smol_str::SmolStr;
 
-/// A message with its name. Each attempt encodes it anew, because most calls need only one.
+/// A message with its name. Each attempt encodes it again, because most calls need only one attempt.
 pub(crate) trait Outgoing: Sync {
     fn name(&self) -> &str;
     fn owned_name(&self) -> SmolStr;

@@ -8,7 +8,7 @@ use crate::call::trace::{CallSpan, Relation, Side};
 use crate::node::Node;
 use crate::telemetry::statistics::Tally;
 
-/// Counts one call, and has its span. Dropped before it knows the outcome, it counts the call as cancelled.
+/// Records the metrics and span of one call. If it is dropped before the outcome is set, the call counts as cancelled.
 pub(super) struct Observed<'a> {
     tally: Option<&'a Tally>,
     /// None for a one-way message.
@@ -36,7 +36,7 @@ impl GrainRef {
         self.cluster.span(side, &self.identity, method, relation)
     }
 
-    /// None for a message of the library itself.
+    /// Returns `None` for reserved messages, and if metrics are disabled.
     #[inline]
     pub(super) fn tally<'a>(&self, node: &'a Node, method: &str) -> Option<&'a Tally> {
         if !node.telemetry.metrics.is_on() || method.starts_with('+') {
@@ -64,7 +64,7 @@ impl Observed<'_> {
         if let Some(span) = &self.span {
             span.failed(self.outcome, &error);
         }
-        // The member of a grain writes down the errors that it returns.
+        // Errors that a grain returns are recorded by its own member.
         if self.tally.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
             grain.cluster.instance().telemetry.failure(&grain.identity, method, self.outcome, &error);
         }

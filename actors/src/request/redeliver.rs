@@ -1,5 +1,5 @@
-//! Brings the messages of a node's [`Backlog`](crate::node::Backlog) to the next activation of their grain, wherever
-//! that is.
+//! Delivers the messages in a node's [`Backlog`](crate::node::Backlog) to the next activation of their grain, on any
+//! member.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::node::{Late, Node, Pid};
 use crate::runtime::timer::deadline_after;
 use crate::telemetry::warn_throttled;
 
-/// Starts a task that delivers the waiting messages of a grain, unless there is one or nothing waits.
+/// Starts a task that delivers the backlog of a grain, unless one is running or the backlog is empty.
 pub(crate) fn serve_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
     if node.backlog.needs_service(grain) {
         let grain = GrainRef::for_one_call(ClusterContext::new(Arc::clone(node)), (**grain).clone());
@@ -29,14 +29,14 @@ pub(crate) fn serve_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
 }
 
 struct Service {
-    /// The node with the backlog. It may have another instance by now, which `grain` finds.
+    /// The node instance that owns the backlog. After a rejoin, `grain` refers to the next one.
     node: Arc<Node>,
     grain: GrainRef,
     messages: VecDeque<Late>,
 }
 
 impl Service {
-    /// Ends when nothing waits any more.
+    /// Runs until the backlog of the grain is empty.
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
         let (patience, mut view) = (node.config.request_timeout, node.view_applied.subscribe());
@@ -58,13 +58,13 @@ impl Service {
             let begin = || Request::new(node.clock.at(deadline), node.config.timing.retry, false);
             let attempts: &mut Request = retries.get_or_insert_with(begin);
             let failure = match stop {
-                // It may be the activation that the messages were left by.
+                // The failure may come from the activation that returned these messages.
                 Stop::Failed(Failure::Unresolved(Unresolved::ActivationFailed(why))) if is_first => {
                     Failure::Unresolved(Unresolved::Unavailable(why))
                 }
                 Stop::Failed(failure) => failure,
                 Stop::Final(error) => {
-                    // The others may be shorter.
+                    // The other messages may be small enough.
                     let is_one = matches!(error, RequestError::TooLarge { .. });
                     self.give_up(if is_one { Duration::MAX } else { Duration::ZERO }, &error);
                     continue;
@@ -75,7 +75,7 @@ impl Service {
                     drop(timeout(after, view.changed()).await);
                 }
                 Effect::GiveUp(failure) => {
-                    // Others are tried for longer, unless that cannot help.
+                    // Keep retrying newer messages, unless the failure is permanent.
                     let may_pass = !matches!(
                         failure,
                         Failure::Unresolved(Unresolved::UnknownKind | Unresolved::ActivationFailed(_))
@@ -89,18 +89,18 @@ impl Service {
         }
     }
 
-    /// Adds what waits by now. Returns how many messages were lost.
+    /// Takes new messages from the backlog. Returns the number that were dropped because it was full.
     fn take(&mut self) -> usize {
         let lost = self.node.backlog.take(&self.grain.identity, &mut self.messages);
         self.report(lost, &RequestError::Overloaded);
         lost
     }
 
-    /// Hands the messages to the activation that the grain has now. What is left was not delivered.
+    /// Delivers the messages to the grain's current activation. Undelivered messages stay in `messages`.
     async fn deliver(&mut self, deadline: Instant) -> Result<(), Stop> {
         let found = timeout_at(deadline, self.grain.look_up(false)).await;
         let pid = found.map_err(|_| Failure::DeadlinePassed { sent: false })??;
-        // The activation before may have ended meanwhile, and left older ones.
+        // The previous activation may have ended meanwhile and returned older messages.
         self.take();
         while let Some((since, message)) = self.messages.pop_front() {
             if message.message == FLUSH {
@@ -115,7 +115,7 @@ impl Service {
                 }
                 Pid::Remote { .. } if is_one_way => self.pass_on(&pid, message, deadline).await,
                 Pid::Remote { .. } => {
-                    // Its caller finds the other member.
+                    // The caller retries on the other member.
                     message.refuse(NotDeliveredReason::Stopping);
                     continue;
                 }
@@ -149,12 +149,12 @@ impl Service {
         sent.await.map_err(|stop| (message, stop))
     }
 
-    /// Gives up the first message, and all that have waited for so long.
+    /// Drops the first message, and all that have waited for at least `waited`.
     fn give_up(&mut self, waited: Duration, why: &RequestError) {
         let (mut is_first, mut lost) = (true, 0);
         self.messages.retain(|(since, message)| {
             let stays = !std::mem::take(&mut is_first) && since.elapsed() < waited;
-            // The callers of the others are told.
+            // Dropping a call notifies its caller, so only one-way messages count as lost.
             lost += usize::from(!stays && message.is_one_way());
             stays
         });

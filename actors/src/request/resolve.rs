@@ -8,8 +8,8 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::node::{Node, Pid, PidCacheMessage};
 
-/// Finds an activation that is not in the table: by the directory if this node owns it, else by asking the owner. None
-/// when this node has ended. See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
+/// Locates an activation, through the directory if this node is the owner, or else by asking the owner. Returns `None`
+/// if this node has stopped. See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
 pub(super) async fn resolve(
     node: &Arc<Node>,
     identity: Arc<ClusterIdentity>,
@@ -30,10 +30,10 @@ pub(super) async fn resolve(
     wait(resolved, || parts.pid_cache.send(PidCacheMessage::Withdraw(request, Arc::clone(&identity)))).await
 }
 
-/// Waits for the answer to a request, and withdraws the request if the caller does not.
+/// Waits for the answer to a request. Dropping the future withdraws the request.
 async fn wait<T>(mut answer: oneshot::Receiver<T>, withdraw: impl Fn()) -> Option<T> {
-    // An early answer must not be lost, since the grain begins with the caller's message. A busy task may be made to
-    // wait for an answer that is there, and be dropped meanwhile.
+    // An early answer must not be lost, because the caller's message starts the activation. Tokio's cooperative
+    // scheduling may make a busy task yield although the answer is ready, and the future may be dropped meanwhile.
     match answer.try_recv() {
         Ok(answer) => return Some(answer),
         Err(TryRecvError::Closed) => return None,

@@ -1,4 +1,4 @@
-//! Further attempts, until there is an answer or [`gristmill_core::request`] gives up.
+//! The slow path of a call: it queues and retries until there is a reply or [`gristmill_core::request`] gives up.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::node::{Dequeued, Retries};
 use crate::runtime::sync::lock;
 
 impl Attempts<'_> {
-    /// Waits for the end of the first attempt, which was made at `begun`, and makes further ones.
+    /// Completes the first attempt, which was made at `begun`, and retries as needed.
     pub(super) async fn complete(mut self, mut attempt: Attempt, begun: Instant) -> Result<Reply, RequestError> {
         let (mut retries, mut view) = (self.retries(), None);
         loop {
@@ -79,7 +79,7 @@ impl Attempts<'_> {
             node.telemetry.metrics.unresolved.add_one();
             self.tried.take().into_iter().for_each(|activation| node.pids.remove(self.grain.hash, activation));
         }
-        // A one-way message waits for room, which adds no load.
+        // A one-way message only waits for capacity, which adds no load.
         let may_add_load = || {
             matches!(self.expect, Expect::Nothing)
                 || lock(&node.retry_budget).withdraw(node.clock.now(), node.telemetry.metrics.requests.get())
@@ -96,8 +96,8 @@ impl Attempts<'_> {
         }
     }
 
-    /// A call with a key is sent again if its grain does not know whether it was stored, and while the grain lives on a
-    /// member of an older version.
+    /// Makes a call with an idempotency key retryable if its commit had an unknown outcome, or if the grain is on a
+    /// member whose version does not support keys.
     fn reconsider(&self, stop: Stop) -> Stop {
         let Stop::Final(RequestError::Rejected(error)) = stop else { return stop };
         let error = error.answered_by(&self.grain.identity);
@@ -105,7 +105,7 @@ impl Attempts<'_> {
             ErrorCode::Aborted | ErrorCode::Unknown if self.grain.key.is_some() => {
                 Failure::UnknownOutcome(error.message).into()
             }
-            // Any other one comes from a method that has run.
+            // Any other `Unimplemented` error comes from a method that has run.
             ErrorCode::Unimplemented
                 if self.grain.key.is_some() && (error.is_unknown_call() || error.message.contains(KEYED)) =>
             {

@@ -1,8 +1,8 @@
-//! Sends the messages of a [send queue](crate::node::SendQueues) one after the other.
+//! Sends the messages of a [send queue](crate::node::SendQueues) in order.
 //!
 //! A message is queued if it has to wait for anything: commits of the calling grain, a lookup, a [`flush`], a
-//! connection, room in a connection or a mailbox, or an earlier message of its task. If each future waited for itself,
-//! messages would be sent in the order in which their futures happen to be polled afterwards.
+//! connection, capacity in a connection or a mailbox, or an earlier message of its task. If each future waited
+//! independently, messages would be sent in whatever order their futures were polled.
 //!
 //! A task of the node serves the queue, so a future that is no longer polled does not block later messages. That task
 //! also retries failed lookups and connection attempts, so that messages keep their positions during the backoff.
@@ -41,7 +41,7 @@ pub(super) struct Ticket {
 
 /// The reason for which a message is queued.
 pub(super) enum Reason {
-    /// The message is behind another one, or there is no room for it.
+    /// The message is behind another one, or its destination is full.
     Blocked,
     /// The calling grain has commits in flight.
     Commits(watch::Receiver<Earlier>),
@@ -132,7 +132,7 @@ const EXPIRED: Failure = Failure::DeadlinePassed { sent: false };
 
 /// The task of one queue.
 struct QueueSender {
-    /// The node instance that has the queue. After a rejoin, `grain` leads to the next one.
+    /// The node instance that owns the queue. After a rejoin, `grain` refers to the next one.
     node: Arc<Node>,
     /// None once the queue has been removed.
     key: Option<QueueKey>,
@@ -238,7 +238,7 @@ impl QueueSender {
         let given_up = self.node.send_queues.update(key, |queue| {
             // Decided under the lock, so that no message returns after its caller has tried to withdraw it.
             queue.insert(position, queued);
-            // The mailbox may have room when it is the turn of the next message.
+            // The mailbox may have capacity again by the time the next message is sent.
             let last = if is_full_mailbox(failure) { Some(position) } else { queue.keys().next_back().copied() };
             let mut errors = Vec::new();
             for (position, Queued { message, .. }) in queue.range_mut(position..=last.unwrap_or(position)) {
@@ -254,7 +254,7 @@ impl QueueSender {
     }
 
     fn finish(&self, queued: Queued, result: Result<Result<Begun, Failure>, RequestError>) {
-        // If the caller has gone, dropping the result cancels the call.
+        // If the caller has stopped waiting, dropping the result cancels the call.
         drop(queued.caller.send(Dequeued { result, retries: queued.message.retries, tried: self.tried }));
     }
 

@@ -1,4 +1,4 @@
-//! A value with one copy per group of threads, so that threads which count at the same time do not contend.
+//! A value with one copy per group of threads, so that concurrent updates of a counter do not contend.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,8 +1,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-/// Locks a mutex that is often contended, and nearly always free again within a microsecond. Tries for some
-/// microseconds before the thread sleeps, since to be woken takes longer. What these mutexes hold is consistent between
-/// any two statements, so that a panic under them does no harm.
+/// Locks a mutex that is often contended but rarely held for more than a microsecond.
+///
+/// Spins for a few microseconds before blocking, because waking a thread takes longer. Ignores poisoning: the data
+/// behind these mutexes is consistent between any two statements.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     for _ in 0..64 {
         match mutex.try_lock() {

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 #[derive(Debug, Default)]
 pub(crate) struct Tasks(JoinSet<()>);
 
-/// A background task has panicked. The actor that receives this fails with it, and so the node stops.
+/// The panic of a background task. The owning actor fails with this error, which stops the node.
 #[derive(Debug, thiserror::Error)]
 #[error("the {task} panicked: {message}")]
 pub(crate) struct TaskPanic {
@@ -19,7 +19,7 @@ pub(crate) struct TaskPanic {
 }
 
 impl Tasks {
-    /// Spawns a task. If it panics, `owner` gets the message that `report` makes.
+    /// Spawns a task. If it panics, `owner` receives the message built by `report`.
     pub(crate) fn spawn<M: ractor::Message>(
         &mut self,
         name: &'static str,

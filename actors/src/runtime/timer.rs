@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Thirty years: adding more to an [`Instant`] may overflow.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// The time after `timeout`, however long that is.
+/// Returns the instant `timeout` from now, without overflowing.
 pub(crate) fn deadline_in(timeout: Duration) -> Instant {
     deadline_after(Instant::now(), timeout)
 }
@@ -18,7 +18,7 @@ pub(crate) fn deadline_after(start: Instant, timeout: Duration) -> Instant {
     start + timeout.min(FOREVER)
 }
 
-/// Sends messages to an actor later. Setting it again, or dropping it, cancels the former ones.
+/// Sends delayed messages to an actor. Setting the timer again or dropping it cancels the pending messages.
 #[derive(Debug, Default)]
 pub(crate) struct Timer(Option<AbortHandle>);
 
@@ -33,7 +33,7 @@ impl Timer {
         self.replace(actor.send_after(after, message).abort_handle());
     }
 
-    /// Sends a message after each interval. Unlike an interval of ractor's, it ends at once with the actor.
+    /// Sends a message periodically. Unlike a plain ractor interval, it stops as soon as the actor's state is dropped.
     pub(crate) fn repeat<M: ractor::Message>(
         &mut self,
         actor: &ActorRef<M>,

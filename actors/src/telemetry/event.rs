@@ -22,54 +22,55 @@ use tracing::{debug, error, info, warn};
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::EventLog;
 
-/// Why a node had to stop its grains.
+/// The reason why a node was fenced and had to stop its grains.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FenceReason {
-    /// It did not reach the majority of the members.
+    /// The node could not reach a majority of the members.
     #[error("it did not reach {} of {} members", .0.unreachable.len(), .0.members.len())]
     Partition(Fence),
-    /// Other members declared it dead.
+    /// Other members declared the node dead.
     #[error("{by} declared it dead")]
     DeclaredDead {
-        /// One of them.
+        /// One of those members.
         by: MemberId,
     },
 }
 
-/// What an operator can order a member to do.
+/// An operator command to a member.
+#[doc(alias = "command")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {
-    /// Hand over all grains, and host none.
+    /// Hand over all grains and stop hosting.
     Drain,
-    /// Host grains again.
+    /// Resume hosting grains.
     Host,
-    /// End the activation of this grain.
+    /// Deactivate this grain.
     End(ClusterIdentity),
 }
 
-/// Something that has happened, as this node saw it.
+/// An event observed by this node.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum ClusterEvent {
-    /// This node has joined and serves. Published once, after the first [`TopologyUpdated`](Self::TopologyUpdated).
+    /// This node has joined and is ready. Published once, after the first [`TopologyUpdated`](Self::TopologyUpdated).
     Started {
         /// This node.
         member: MemberId,
     },
-    /// This node did not start, and everything was rolled back. The last event.
+    /// This node failed to start, and the startup was rolled back. This is the last event.
     StartupFailed {
-        /// The error, as text.
+        /// The error message.
         reason: String,
     },
     /// The active members or the block list have changed. Not published once this node has begun to leave.
     TopologyUpdated(Arc<TopologyUpdated>),
-    /// A part of this node did not apply a topology; it keeps the one before, while the other parts use the new one.
-    /// No action is needed: each topology is handed over whole, so the next one repairs it.
+    /// A component of this node failed to apply a topology. It keeps the previous one, while the other components use
+    /// the new one. No action is needed: each update carries the complete topology, so the next one repairs this.
     TopologyApplyFailed {
-        /// Hash of the topology; of an invalid one, the hash that it states.
+        /// The hash of the topology. For an invalid topology, the hash that it claims to have.
         hash: TopologyHash,
-        /// The part that did not apply it.
+        /// The component that failed to apply it.
         part: TopologyPart,
         /// The cause.
         reason: TopologyApplyError,
@@ -78,45 +79,45 @@ pub enum ClusterEvent {
     MemberStatusChanged {
         /// The member.
         member: Member,
-        /// The former status; none when the member was unknown.
+        /// The previous status, or `None` if the member was unknown.
         from: Option<MemberStatus>,
         /// The new status.
         to: MemberStatus,
-        /// On [this node's clock](crate::ClusterContext::now).
+        /// The time of the change on [this node's clock](crate::ClusterContext::now).
         observed_at: Timestamp,
     },
-    /// A member was declared dead. Its keys move, and joins under its id are refused for a while.
+    /// A member was declared dead. Its grains move, and its id cannot join during the quarantine.
     MemberQuarantined {
         /// The dead member.
         member: Member,
-        /// Why it was declared dead.
+        /// The reason why it was declared dead.
         reason: QuarantineReason,
-        /// On [this node's clock](crate::ClusterContext::now).
+        /// The time of the change on [this node's clock](crate::ClusterContext::now).
         observed_at: Timestamp,
     },
-    /// A member is suspected of being dead. [`ClusterContext::explain`](crate::ClusterContext::explain) says more.
+    /// A member is suspected of being dead. [`ClusterContext::explain`](crate::ClusterContext::explain) has details.
     MemberSuspected {
         /// The suspect.
         member: MemberId,
         /// The accuser.
         by: MemberId,
-        /// What the accusation rests on.
+        /// The evidence for the suspicion.
         evidence: Evidence,
     },
-    /// Too many members are suspected at once: no suspicion ends in a death until fewer are.
+    /// Evictions are paused because too many members are suspected at once.
     EvictionsHalted {
         /// The number of suspects.
         suspects: usize,
     },
-    /// Fewer members are suspected: suspects that do not refute are declared dead again.
+    /// Evictions have resumed because fewer members are suspected.
     EvictionsResumed {
         /// The number of suspects.
         suspects: usize,
     },
-    /// This node hears no other member: it assumes that it is cut off, and declares no member dead. On a client: no
-    /// member answers. [`ClusterContext::health`](crate::ClusterContext::health) has the reason.
+    /// This node hears from no other member. It assumes that it is isolated, and evicts no member. On a client, this
+    /// means that no member responds. [`ClusterContext::health`](crate::ClusterContext::health) returns the reason.
     Isolated,
-    /// This node hears a member again.
+    /// This node can reach a member again.
     IsolationEnded,
     /// A suspect has refuted the suspicion.
     SuspicionRefuted {
@@ -127,49 +128,49 @@ pub enum ClusterEvent {
     TransitionRefused {
         /// The member.
         member: MemberId,
-        /// Its status; none when it is unknown.
+        /// Its current status, or `None` if it is unknown.
         from: Option<MemberStatus>,
         /// The status that was refused.
         to: MemberStatus,
-        /// The rule that it breaks.
+        /// The rule that the change violates.
         reason: RefusedBecause,
     },
-    /// All active members apply the same topology.
+    /// All active members have applied the same topology.
     TopologyConsensusReached {
-        /// Hash of the topology.
+        /// The hash of the topology.
         hash: TopologyHash,
-        /// Time since the topology began to change, on this node.
+        /// The time since the topology began to change on this node.
         after: Duration,
     },
-    /// The members no longer apply the same topology: a change is spreading.
+    /// The members no longer have the same topology, because a change is propagating.
     TopologyConsensusLost,
-    /// This node has stopped its grains, because other members run them or may be about to. Its
-    /// [`OnEviction`](crate::OnEviction) says what follows.
+    /// This node has stopped its grains, because other members have activated them or may be about to. Its
+    /// [`OnEviction`](crate::OnEviction) setting determines what happens next.
     Fenced {
         /// Its id, which is not used again.
         member: MemberId,
-        /// Why.
+        /// The cause.
         reason: FenceReason,
     },
-    /// This node has joined again.
+    /// This node has rejoined under a new id.
     Rejoined {
         /// Its former id.
         old: MemberId,
         /// Its new id.
         new: MemberId,
     },
-    /// Members were blocked: they own no keys, and no cached activation leads to them.
+    /// Members were blocked: they own no grains, and their activations were removed from the PID cache.
     BlockListApplied {
         /// The number of newly blocked members.
         entries: usize,
-        /// All blocked members, ascending.
+        /// All blocked members, in ascending order.
         blocked: Vec<MemberId>,
     },
     /// The cached activations of a former member were removed.
     PidCacheCleared {
         /// The former member.
         member: MemberId,
-        /// How many were removed.
+        /// The number of removed entries.
         entries: usize,
     },
     /// A grain was activated on this member.
@@ -180,7 +181,7 @@ pub enum ClusterEvent {
         member: MemberId,
         /// The id of the activation.
         activation: ActivationId,
-        /// Orders the activations of the identity.
+        /// The epoch, which orders the activations of the identity.
         epoch: ActivationEpoch,
     },
     /// An activation has ended, on this member or another.
@@ -191,90 +192,90 @@ pub enum ClusterEvent {
         member: MemberId,
         /// The id of the activation.
         activation: ActivationId,
-        /// Orders the activations of the identity.
+        /// The epoch, which orders the activations of the identity.
         epoch: ActivationEpoch,
-        /// Why it ended.
+        /// The reason for the deactivation.
         reason: DeactivationReason,
     },
-    /// A member keeps the state of its grains in another [storage](crate::ClusterConfigBuilder::storage) than this one.
-    /// Grains that move between the two lose their state: give all members the same storage.
+    /// A member uses a different [storage backend](crate::ClusterConfigBuilder::storage) from this one. Grains that
+    /// move between the two lose their state. Configure the same backend on all members.
     OtherStorage {
-        /// That member.
+        /// The other member.
         member: MemberId,
     },
-    /// A member has other values of settings that all need to share. What is promised for partitions and for large
-    /// messages may not hold until all have the same.
+    /// A member has different values for settings that must match across the cluster. The guarantees for partitions and
+    /// large messages may not hold until they do.
     OtherSettings {
-        /// That member.
+        /// The other member.
         member: MemberId,
-        /// Each setting with both values, as text.
+        /// A description of each differing setting, with both values.
         differences: String,
     },
-    /// Calls to grains of this member wait, because other members still run them, or have not confirmed that they do
-    /// not. Published twice a second until none waits; the metric `held_identities` tells that, too.
+    /// Calls to grains owned by this member are waiting for a handover: other members still run the grains, or have not
+    /// confirmed that they do not. Published twice a second while calls wait. See also the metric `held_identities`.
     HandoverPending {
-        /// How many grains are called.
+        /// The number of grains with waiting calls.
         identities: usize,
-        /// The members that they wait for.
+        /// The members whose handover is pending.
         members: Vec<MemberId>,
-        /// Time since the last change of the topology on this node.
+        /// The time since the last topology change on this node.
         after: Duration,
     },
-    /// A reminder is due whose grain lacks the method. Each member tries it again when the members have changed, and
+    /// A reminder is due, but its grain lacks the method. Each member retries it after a membership change, and
     /// otherwise once an hour. Add the method, or [cancel](crate::GrainContext::cancel_reminder) the reminder.
     #[non_exhaustive]
     UnknownReminder {
         /// The grain.
         grain: ClusterIdentity,
-        /// The name that it does not know.
+        /// The missing method.
         method: String,
     },
     /// A connection was established.
     PeerConnected {
         /// The peer.
         peer: MemberId,
-        /// The address at which it listens; empty for a client.
+        /// The address on which the peer listens. Empty for a client.
         address: String,
     },
-    /// A connection was closed or lost. The next message opens another.
+    /// A connection was closed or lost. The next message reconnects.
     PeerDisconnected {
         /// The peer.
         peer: MemberId,
-        /// The cause, as text.
+        /// A description of the cause.
         reason: String,
     },
     /// A connection was refused during its handshake: malformed, wrong cluster name, wrong secret, or blocked.
     ConnectionRefused {
         /// The remote address, as the network reports it.
         from: String,
-        /// The cause, as text.
+        /// A description of the cause.
         reason: String,
     },
-    /// A part of this node has failed; the node shuts down.
+    /// A system actor of this node has failed, so the node is shutting down.
     PartFailed {
-        /// The name of the part.
+        /// The name of the system actor.
         part: String,
-        /// The cause, as text.
+        /// A description of the cause.
         reason: String,
     },
-    /// This member carries out what an [`Operator`](crate::Operator) has ordered.
+    /// This member is executing an [`Operator`](crate::Operator) command.
     #[non_exhaustive]
     Ordered {
-        /// What it does.
+        /// The command.
         operation: Operation,
         /// The name of the operator.
         user: String,
-        /// In that user's words; may be empty.
+        /// The reason given by the operator. May be empty.
         reason: String,
     },
-    /// This node has shut down as it was asked to. The last event.
+    /// This node has shut down as requested. This is the last event.
     Shutdown,
-    /// This node has ended by itself, or not in order. The last event.
+    /// This node has stopped unexpectedly, or did not shut down gracefully. This is the last event.
     ShutdownFailed {
-        /// The error, as text.
+        /// The error message.
         reason: String,
     },
-    /// This subscriber was too slow: so many of the oldest events were dropped.
+    /// This subscriber lagged behind, and this many of the oldest events were dropped.
     Missed(u64),
 }
 
@@ -283,68 +284,70 @@ impl ClusterEvent {
         matches!(self, Self::StartupFailed { .. } | Self::Shutdown | Self::ShutdownFailed { .. })
     }
 
-    /// Logs what happens to this node; the member list logs what happens to others. The rest is for debugging.
+    /// Logs the events of this node. The member list logs those of other members, and the rest go to the debug level.
     fn log(&self) {
         match self {
             Self::Started { member } => info!(%member, "this node has joined"),
-            Self::Rejoined { old, new } => info!(%old, %new, "this node has joined again"),
-            Self::Ordered { operation, user, reason } => info!(?operation, user, reason, "an operator gave an order"),
+            Self::Rejoined { old, new } => info!(%old, %new, "this node has rejoined"),
+            Self::Ordered { operation, user, reason } => {
+                info!(?operation, user, reason, "received an operator command")
+            }
             Self::UnknownReminder { grain, method } => {
-                warn!(%grain, method, "a grain lacks the method of its reminder")
+                warn!(%grain, method, "cannot deliver a reminder: the grain lacks the method")
             }
             Self::Shutdown => info!("this node has shut down"),
-            Self::ShutdownFailed { reason } => warn!(reason, "this node has ended"),
-            Self::PartFailed { part, reason } => error!(part, reason, "a part of this node has failed"),
-            Self::Fenced { member, reason } => warn!(%member, %reason, "this node was fenced and stops its grains"),
-            Self::Isolated => warn!("this node reaches no other member"),
-            Self::IsolationEnded => info!("this node reaches a member again"),
+            Self::ShutdownFailed { reason } => warn!(reason, "this node has stopped with an error"),
+            Self::PartFailed { part, reason } => error!(part, reason, "a system actor of this node has failed"),
+            Self::Fenced { member, reason } => warn!(%member, %reason, "this node was fenced; stopping its grains"),
+            Self::Isolated => warn!("this node is isolated: it cannot reach any other member"),
+            Self::IsolationEnded => info!("this node is no longer isolated"),
             Self::OtherStorage { member } => {
-                error!(%member, "a member has another storage: grains that move there lose their state")
+                error!(%member, "a member uses a different storage backend: grains that move there lose their state")
             }
-            Self::OtherSettings { member, differences } => warn!(%member, differences, "a member has other settings"),
-            Self::EvictionsHalted { suspects } => warn!(suspects, "too many suspects: none is declared dead"),
-            Self::EvictionsResumed { suspects } => info!(suspects, "suspects are declared dead again"),
+            Self::OtherSettings { member, differences } => {
+                warn!(%member, differences, "a member has different settings")
+            }
+            Self::EvictionsHalted { suspects } => warn!(suspects, "evictions paused: too many members are suspected"),
+            Self::EvictionsResumed { suspects } => info!(suspects, "evictions resumed"),
             event => debug!(?event, "cluster event"),
         }
     }
 }
 
-/// The part of a node that did not apply a topology: see
-/// [`ClusterEvent::TopologyApplyFailed`](crate::ClusterEvent::TopologyApplyFailed).
+/// The component of a node that failed to apply a topology. See [`ClusterEvent::TopologyApplyFailed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TopologyPart {
-    /// The view that all parts read; only on a client, which gets it from a member.
+    /// The view that all components read. It can fail only on a client, which receives it from a member.
     View,
     /// Placement, which moves activations to their new owners.
     Placement,
-    /// The PID cache, which forgets activations of former members.
+    /// The PID cache, which drops the activations of former members.
     PidCache,
     /// Gossip, which needs the members and publishes the topology's hash.
     Gossip,
-    /// Delivery, which renews subscriptions, since topics may have new owners.
+    /// Topic delivery, which renews subscriptions because topics may have new owners.
     Delivery,
 }
 
-/// Why a part did not apply a topology.
+/// The reason why a component failed to apply a topology.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopologyApplyError {
-    /// A member sent an invalid topology. The client asks again.
+    /// A member sent an invalid topology. The client requests it again.
     #[error(transparent)]
     Invalid(#[from] InvalidTopology),
-    /// Gossip refused to publish the topology's hash. The next topology is published again.
+    /// Gossip refused to publish the topology's hash. It tries again with the next topology.
     #[error(transparent)]
     Refused(#[from] SetRefusal),
-    /// The part is busy. The topology waits in its mailbox.
+    /// The component is busy. The topology is still in its mailbox.
     #[error("not applied within {after:?}")]
     Late {
-        /// How long was waited.
+        /// The timeout.
         after: Duration,
     },
-    /// The part has ended. If it failed, the node shuts down:
-    /// [`ClusterEvent::PartFailed`](crate::ClusterEvent::PartFailed).
-    #[error("the part has ended")]
+    /// The component has stopped. If it failed, the node shuts down with [`ClusterEvent::PartFailed`].
+    #[error("the component has stopped")]
     Ended,
 }
 
@@ -361,7 +364,7 @@ impl Events {
         Self { subscribers: broadcast::Sender::new(buffer), over: Arc::default(), log: Arc::default() }
     }
 
-    /// The same subscribers, for one node, which has a last event of its own.
+    /// Creates the sender for a new node. It shares the subscribers, but has its own event log and last event.
     pub(crate) fn another(&self) -> Self {
         Self { subscribers: self.subscribers.clone(), over: Arc::default(), log: Arc::default() }
     }
@@ -370,7 +373,7 @@ impl Events {
         self.publish_unless_over(event, false);
     }
 
-    /// Publishes the last event. Later ones, as of connections that still close, are dropped.
+    /// Publishes the last event. Later events, such as those of closing connections, are dropped.
     pub(crate) fn publish_last(&self, event: ClusterEvent) {
         self.publish_unless_over(event, true);
     }
@@ -378,7 +381,7 @@ impl Events {
     fn publish_unless_over(&self, event: ClusterEvent, last: bool) {
         if !last {
             event.log();
-            self.note(&event);
+            self.record(&event);
             if self.subscribers.receiver_count() == 0 {
                 return;
             }
@@ -394,19 +397,20 @@ impl Events {
         }
     }
 
-    /// Ended if the last event was published before.
+    /// Returns a stream, which is empty if the last event has already been published.
     pub(crate) fn subscribe(&self) -> EventStream {
         let over = lock(&self.over);
         EventStream { feed: Feed::new(self.subscribers.subscribe()), over: *over }
     }
 }
 
-/// The events of one node since the subscription; ends after the last one, when the node has ended. To follow another
-/// node of the same configuration, subscribe again.
+/// A stream of a node's events, starting at the time of subscription.
 ///
-/// It is bounded: a subscriber that falls behind by more than
-/// [`event_buffer`](crate::ClusterConfigBuilder::event_buffer) events loses the oldest and gets
-/// [`ClusterEvent::Missed`] in their place.
+/// The stream ends after the node's last event. To follow another node with the same configuration, subscribe again.
+///
+/// The buffer is bounded: a subscriber that lags by more than
+/// [`event_buffer`](crate::ClusterConfigBuilder::event_buffer) events loses the oldest ones, and receives
+/// [`ClusterEvent::Missed`] instead.
 #[derive(Debug)]
 pub struct EventStream {
     feed: Feed<ClusterEvent>,
@@ -414,7 +418,7 @@ pub struct EventStream {
 }
 
 impl EventStream {
-    /// The next event; none after the last one. Cancel safe.
+    /// Returns the next event, or `None` after the last one. This method is cancel safe.
     pub async fn next(&mut self) -> Option<ClusterEvent> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
@@ -433,7 +437,7 @@ impl Stream for EventStream {
     }
 }
 
-/// A broadcast receiver that can be polled. Its errors are the numbers of missed items.
+/// A broadcast receiver that can be polled. An error holds the number of missed items.
 #[derive(Debug)]
 pub(crate) struct Feed<T>(ReusableBoxFuture<'static, (Result<T, RecvError>, broadcast::Receiver<T>)>);
 

@@ -3,37 +3,37 @@ use std::time::Duration;
 
 use crate::runtime::sharded::Sharded;
 
-/// Why there are no metrics.
+/// The error returned when metrics are unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetricsError {
-    /// They are switched off in the [configuration](crate::ClusterConfigBuilder::metrics).
+    /// Metrics are disabled in the [configuration](crate::ClusterConfigBuilder::metrics).
     #[error("metrics are disabled")]
     Disabled,
 }
 
-/// A metric in a [`MetricsSnapshot`], as exporters need it.
+/// One metric of a [`MetricsSnapshot`], with the metadata that exporters need.
 #[derive(Debug, Clone, Copy, PartialEq)]
 #[non_exhaustive]
 pub struct Metric {
     /// The name of the field, such as `gossip_sent_bytes`.
     pub name: &'static str,
-    /// What it measures, in a sentence or two.
+    /// A short description of the metric.
     pub help: &'static str,
-    /// `seconds` or `bytes`; empty for a number of things.
+    /// `seconds`, `bytes`, or empty for a count.
     pub unit: &'static str,
-    /// Whether it can fall.
+    /// The metric type: counter or gauge.
     pub kind: MetricKind,
-    /// Its value in the unit.
+    /// The value, in that unit.
     pub value: f64,
 }
 
-/// How a metric changes.
+/// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MetricKind {
-    /// Only rises, until the node starts or rejoins.
+    /// A value that only increases. It is reset when the node starts or rejoins.
     Counter,
-    /// Rises and falls.
+    /// A value that can increase and decrease.
     Gauge,
 }
 
@@ -60,14 +60,13 @@ macro_rules! number {
 
 macro_rules! metrics {
     ($($(#[doc = $help:literal])* $metric:ident: $storage:ident as $value:ident $(in $unit:literal)?,)*) => {
-        /// The metrics of a node since the start of its current instance; a [rejoin](crate::OnEviction::Rejoin) begins at
-        /// zero.
+        /// The metrics of a node since it started. A [rejoin](crate::OnEviction::Rejoin) resets them to zero.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct MetricsSnapshot { $($(#[doc = $help])* pub $metric: $value),* }
 
         impl MetricsSnapshot {
-            /// Every metric, for an exporter. In the text format of Prometheus:
+            /// Returns all metrics, for use by an exporter. This example writes the Prometheus text format:
             ///
             /// ```
             /// # use std::fmt::Write;
@@ -113,40 +112,40 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// Active members in the newest topology.
+    /// Active members in the current topology.
     members: Gauge as u64,
-    /// Version of the newest topology.
+    /// Version of the current topology.
     topology_version: Gauge as u64,
     /// Grains that are active on this member.
     activations: Gauge as u64,
-    /// Identities whose calls wait here, because another member may still run them.
+    /// Grains whose calls are waiting on this member for a handover from another member.
     held_identities: Gauge as u64,
-    /// Requests begun here.
+    /// Calls and one-way messages started on this node.
     requests: Counter as u64,
-    /// Attempts after the first.
+    /// Retries of calls and one-way messages.
     retries: Counter as u64,
-    /// Failed lookups of an identity, counted for each attempt.
+    /// Failed grain lookups, counted per attempt.
     unresolved: Counter as u64,
-    /// One-way messages that this node passed on to the next activation, because the last one had ended without them.
+    /// One-way messages that this node forwarded to the next activation because the previous one had ended.
     passed_on: Counter as u64,
-    /// One-way messages that this node gave up: the mailbox of their grain was full, or it did not activate in time.
+    /// One-way messages that this node dropped because the mailbox was full or the grain did not activate in time.
     lost_messages: Counter as u64,
-    /// Calls for reminders that succeeded. Each member makes some, whoever owns the grains.
+    /// Successful reminder calls. Any member can make them, regardless of which one owns the grain.
     reminders: Counter as u64,
-    /// Calls for reminders that failed, and are made again.
+    /// Failed reminder calls, which are retried.
     failed_reminders: Counter as u64,
-    /// Calls of turns that failed here, and are made again.
+    /// Durable calls that failed on this member and are retried.
     failed_stored_calls: Counter as u64,
-    /// Calls of turns that a grain of this member refused for good.
+    /// Durable calls that a grain on this member rejected permanently.
     refused_stored_calls: Counter as u64,
-    /// The age of the oldest durable call that is waiting or failing, in the slots of this member. It counts from the
-    /// first send, or from the time for which the call was scheduled.
+    /// Age of the oldest waiting or failing durable call in the slots of this member, measured from its first send or
+    /// its scheduled time.
     stored_calls_wait: LastTime as Duration in "seconds",
-    /// Durable calls that can run as soon as their grain gets to them, in the slots of this member.
+    /// Durable calls that are ready to run, in the slots of this member.
     durable_calls_waiting: Gauge as u64,
     /// Durable calls that have failed and will be retried, in the slots of this member.
     durable_calls_failing: Gauge as u64,
-    /// Durable calls whose time has not come, in the slots of this member.
+    /// Scheduled calls that are not due yet, in the slots of this member.
     durable_calls_scheduled: Gauge as u64,
     /// Dead letters in the slots of this member.
     durable_calls_refused: Gauge as u64,
@@ -154,21 +153,21 @@ metrics! {
     missed_cancellations: Counter as u64,
     /// Messages that a system actor of this node refused because its queue was full.
     shed: Counter as u64,
-    /// Malformed or unexpected messages of peers.
+    /// Malformed or unexpected messages from peers.
     malformed: Counter as u64,
     /// Connections that were refused during their handshake.
     refused_connections: Counter as u64,
     /// Failed sends to peers.
     failed_sends: Counter as u64,
-    /// Probes begun.
+    /// Probes started.
     probes: Total as u64,
     /// Probes without an answer, direct or indirect.
     failed_probes: Total as u64,
-    /// Accusations by this node.
+    /// Suspicions raised by this node.
     accusations: Total as u64,
     /// Suspicions that were refuted, and therefore false.
     refuted_suspicions: Total as u64,
-    /// Full comparisons of membership tables that this node began.
+    /// Full membership table comparisons started by this node.
     table_comparisons: Total as u64,
     /// Members that are joining.
     joining_members: Gauge as u64,
@@ -180,39 +179,39 @@ metrics! {
     leaving_members: Gauge as u64,
     /// Dead members in quarantine.
     dead_members: Gauge as u64,
-    /// Members that count when the sides of a partition are compared: those that have settled and have not left, this
-    /// node included. A partition of `n` members is decided as documented when each of them reports `n`.
+    /// Members that count when the sides of a partition are compared: those that have settled and not left, including
+    /// this node. The partition guarantees for `n` members hold once each of them reports `n`.
     settled_members: Gauge as u64,
-    /// How unreliable this node takes its own probes to be: 0 (reliable) to 8.
+    /// Local health score, which rates this node's own probes from 0 (reliable) to 8 (unreliable).
     local_health: Gauge as u64,
-    /// Round trip of the last answered probe; zero before the first.
+    /// Round-trip time of the last answered probe, or zero before the first.
     probe_round_trip: LastTime as Duration in "seconds",
-    /// Gossip rounds begun. The metrics of gossip cover the values that members share, not the membership.
+    /// Gossip rounds started. The gossip metrics cover shared values, not membership.
     gossip_rounds: Counter as u64,
-    /// Encoded bytes of the deltas sent, without frames, failed sends included.
+    /// Encoded size of the gossip deltas sent, excluding framing and including failed sends.
     gossip_sent_bytes: Counter as u64 in "bytes",
-    /// Encoded bytes of the deltas received, refused ones included.
+    /// Encoded size of the gossip deltas received, including rejected ones.
     gossip_received_bytes: Counter as u64 in "bytes",
-    /// Values in the deltas sent.
+    /// Values in the gossip deltas sent.
     gossip_sent_entries: Counter as u64,
-    /// Values in the deltas received, known ones included.
+    /// Values in the gossip deltas received, including those already known.
     gossip_received_entries: Counter as u64,
-    /// Deltas without an acknowledgement; also counted in `failed_sends`.
+    /// Gossip deltas that were not acknowledged. Also counted in `failed_sends`.
     gossip_failed_sends: Counter as u64,
-    /// Deltas and values of peers that were refused. A few are normal while members join and leave.
+    /// Rejected gossip deltas and values from peers. A few are normal while members join and leave.
     gossip_refused: Counter as u64,
-    /// How long the last change of the topology took until all members applied it, as seen here; zero before the first.
+    /// Time until all members had applied the last topology change, as seen by this node, or zero before the first.
     topology_convergence: LastTime as Duration in "seconds",
 }
 
 impl Metrics {
-    /// Whether anything is counted: to skip what is costly to measure.
+    /// Whether metrics are enabled. Callers skip costly measurements if not.
     pub(crate) const fn is_on(&self) -> bool {
         self.on
     }
 }
 
-/// Counts events of all threads, also when metrics are off: the retry budget depends on the requests.
+/// A counter for any thread. It counts even when metrics are disabled, because the retry budget depends on `requests`.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(Sharded<AtomicU64>);
 
@@ -232,7 +231,7 @@ impl Counter {
     }
 }
 
-/// A number that one actor writes.
+/// A gauge that a single actor writes.
 #[derive(Debug, Default)]
 pub(crate) struct Gauge(AtomicU64);
 
@@ -246,10 +245,10 @@ impl Gauge {
     }
 }
 
-/// A count that one actor keeps, copied from it.
+/// A counter that is copied from the actor that maintains it.
 type Total = Gauge;
 
-/// The last of several durations, written by one actor.
+/// The most recent value of a duration, written by a single actor.
 #[derive(Debug, Default)]
 pub(crate) struct LastTime(Gauge);
 
@@ -285,7 +284,7 @@ mod tests {
         let find = |name| read.iter().find(|metric| metric.name == name).unwrap();
         let sent = find("gossip_sent_bytes");
         assert_eq!((sent.kind, sent.unit, sent.value), (MetricKind::Counter, "bytes", 7.0));
-        assert_eq!(sent.help, "Encoded bytes of the deltas sent, without frames, failed sends included.");
+        assert_eq!(sent.help, "Encoded size of the gossip deltas sent, excluding framing and including failed sends.");
         let convergence = find("topology_convergence");
         assert_eq!((convergence.kind, convergence.unit, convergence.value), (MetricKind::Gauge, "seconds", 0.005));
     }

@@ -1,4 +1,4 @@
-//! What a node writes down for [reports](crate::system::admin::report), in memory of a fixed size.
+//! The statistics that a node keeps for [reports](crate::system::admin::report), in bounded memory.
 
 mod calls;
 mod event_log;
@@ -22,50 +22,52 @@ pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
 use crate::runtime::sync::lock;
 
-/// A pause is noticed by a timer that is late, so it may have been longer by this much.
+/// The period of the timer whose lateness reveals a stall. A stall may be longer than measured by up to this much.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The shortest pause that counts.
+/// The shortest stall that is counted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A pause in which a probe goes unanswered.
+/// The shortest stall that is logged. It is long enough to miss a probe.
 const LONG_PAUSE: Duration = Duration::from_millis(500);
 
-/// Topologies that are kept, to tell where a grain was before.
+/// The number of topologies kept to report a grain's previous owners.
 pub(crate) const VIEWS: usize = 16;
 
-/// Characters that are kept of a text that users or peers have made.
+/// The number of characters kept of a text that comes from users or peers.
 const CHARACTERS: usize = 500;
 
-/// Shared by all lives of a node.
+/// Shared by all instances of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
-    /// Tells readers which reports belong together.
+    /// Identifies this run of the node, so that readers know which reports are comparable.
     pub(crate) run: OnceLock<u64>,
-    /// By the last drain.
+    /// The number of grains that the last drain stopped forcibly.
     pub(crate) cut_off: AtomicU64,
     pub(crate) calls: Calls,
     pub(crate) failures: Failures,
     pub(crate) pauses: Mutex<Pauses>,
-    /// The last topologies, oldest first, and when each began.
+    /// The most recent topologies with their start times, oldest first.
     pub(crate) views: Mutex<VecDeque<(u64, Arc<Rendezvous>)>>,
 }
 
-/// The times in which a node did not run for 100 ms or more: its process was stopped, throttled or swapped out, or all
-/// its threads were busy.
+/// The stalls of a node: periods of at least 100 ms in which it did not run.
+///
+/// A node stalls when its process is suspended, throttled or swapped out, or when all its threads are busy.
+#[doc(alias = "stalls")]
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct Pauses {
-    /// How many there were.
+    /// The number of stalls.
     #[prost(uint64, tag = "1")]
     pub count: u64,
-    /// Their sum, in milliseconds.
+    /// Their total duration, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub total: u64,
-    /// The last one, in milliseconds.
+    /// The duration of the last stall, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub last: u64,
-    /// When that ended.
+    /// The end of the last stall, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "4")]
     pub at: u64,
 }
@@ -78,7 +80,7 @@ impl Statistics {
         }
     }
 
-    /// Notices pauses and the end of each minute, until it is dropped.
+    /// Detects stalls and rolls over the per-minute counts, until it is dropped.
     pub(crate) async fn keep_time(&self, log: &EventLog) {
         loop {
             self.calls.end_minute(time_of_day());
@@ -90,14 +92,14 @@ impl Statistics {
                 *pauses = Pauses { count: pauses.count + 1, total: pauses.total + last, last, at: time_of_day() };
             }
             if pause >= LONG_PAUSE {
-                let text = format!("stood still for {:.1} s", pause.as_secs_f64());
-                log.add(Note::new(Subject::Members, Level::Warning, text, "its timers were late"));
+                let text = format!("stalled for {:.1} s", pause.as_secs_f64());
+                log.add(Note::new(Subject::Members, Level::Warning, text, "its timers fired late"));
             }
         }
     }
 }
 
-/// In milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub(crate) fn time_of_day() -> u64 {
     milliseconds(since_1970())
 }

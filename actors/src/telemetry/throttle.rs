@@ -1,4 +1,4 @@
-//! Limits how often something is reported, so that a flood of failures does not flood the log.
+//! Rate limiting for warnings, so that a burst of failures does not flood the log.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -25,7 +25,7 @@ struct Window {
 }
 
 impl Throttle {
-    /// Counts an occurrence, and returns whether it is to be reported.
+    /// Counts an occurrence, and returns whether it should be reported.
     pub(crate) fn admit(&self) -> bool {
         let (mut window, now) = (lock(&self.0), Instant::now());
         if window.end.is_none_or(|end| end <= now) {

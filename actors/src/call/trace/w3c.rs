@@ -1,9 +1,9 @@
 //! The two headers of [W3C Trace Context](https://www.w3.org/TR/trace-context/).
 //!
-//! Within a node they travel as one text, the *trace context*: the `traceparent`, then a line feed and the `tracestate`
-//! if there is one. The transport and the storage keep them in separate fields.
+//! Within a node they are passed as one string, the *trace context*: the `traceparent`, followed by a line feed and the
+//! `tracestate` if there is one. The transport and the storage backend keep them in separate fields.
 
-/// The length at which a `tracestate` is truncated: the least that the specification asks to propagate.
+/// The length at which a `tracestate` is truncated: the minimum that the specification asks vendors to propagate.
 const MAX_STATE_BYTES: usize = 512;
 
 const MAX_ENTRIES: usize = 32;
@@ -11,13 +11,13 @@ const MAX_ENTRIES: usize = 32;
 /// Longer entries are the first to be removed in a truncation.
 const LONG_ENTRY_BYTES: usize = 128;
 
-/// The limit of a key, and of a value.
+/// The maximum length of a key or a value.
 const MAX_PART_BYTES: usize = 256;
 
 /// The optional whitespace of HTTP.
 const WHITESPACE: [char; 2] = [' ', '\t'];
 
-/// Whether this is a valid W3C `traceparent`. Versions after `00` may append fields.
+/// Returns whether `text` is a valid W3C `traceparent`. Versions after `00` may append fields.
 #[must_use]
 pub fn is_traceparent(text: &str) -> bool {
     let mut fields = text.trim_matches(WHITESPACE).split('-');
@@ -30,8 +30,8 @@ pub fn is_traceparent(text: &str) -> bool {
     version != "ff" && !is_zero(trace) && !is_zero(parent) && (version != "00" || fields.next().is_none())
 }
 
-/// The trace context of two headers. The `tracestate` is validated and truncated, and discarded if the `traceparent` is
-/// invalid.
+/// Combines the two headers into a trace context. The `tracestate` is validated and truncated, and is discarded if the
+/// `traceparent` is invalid.
 pub(crate) fn join(traceparent: impl Into<String>, tracestate: &str) -> String {
     let mut context = traceparent.into();
     if !tracestate.is_empty() && is_traceparent(&context) {

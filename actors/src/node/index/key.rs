@@ -1,12 +1,12 @@
-//! Keys whose bytes sort as their values do. These bytes are stored, and never change.
+//! Order-preserving key encoding. The encoded bytes are stored, so the format must never change.
 //!
 //! | value | bytes |
 //! | --- | --- |
-//! | an integer | the most significant byte first, with the sign inverted |
+//! | an integer | big-endian, with the sign bit inverted |
 //! | `bool` | 0 or 1 |
-//! | text, bytes | each 0 as 0 255; then 0 0 |
-//! | `SystemTime` | nanoseconds since 1970, as an `i128` |
-//! | a tuple | its parts, one after the other |
+//! | text, bytes | each 0 escaped as 0 255, then the terminator 0 0 |
+//! | `SystemTime` | nanoseconds since the Unix epoch, as an `i128` |
+//! | a tuple | its elements, concatenated |
 
 use std::ops::{Bound, Range, RangeBounds};
 use std::time::{Duration, SystemTime};
@@ -15,21 +15,21 @@ use bytes::Bytes;
 use gristmill_core::transaction::keys::behind;
 
 /// A key of [`Rows`](crate::Rows), or a value of an [`Index`](crate::Index): an integer, `bool`, `String`, `Vec<u8>`,
-/// `SystemTime`, or a tuple of up to four of these. Keys sort as in Rust, so text by its bytes.
+/// `SystemTime`, or a tuple of up to four of these. Keys sort as they do in Rust, so strings sort by their bytes.
 ///
-/// For a type of your own, pass both methods on to one of these.
+/// To implement this trait for your own type, delegate both methods to one of these types.
 #[diagnostic::on_unimplemented(note = "a key is an integer, bool, String, Vec<u8>, SystemTime, or a tuple of these")]
 pub trait Key: Sized {
-    /// Appends bytes that sort as the keys do. Those of one key are never the beginning of those of another.
+    /// Appends the encoded key. The bytes must sort in key order, and no encoded key may be a prefix of another.
     fn write_key(&self, to: &mut Vec<u8>);
 
-    /// Takes a key from the beginning of the bytes. None if they are no such key.
+    /// Decodes a key from the start of `from` and advances past it. Returns `None` if the bytes are not a valid key.
     fn read_key(from: &mut &[u8]) -> Option<Self>;
 }
 
-/// A [`Key`] that is a tuple, and can be looked for by its first part.
+/// A tuple [`Key`], which can be queried by its first element.
 pub trait TupleKey: Key {
-    /// Its first part.
+    /// The type of the first element.
     type First: Key;
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn bytes_of(key: &impl Key) -> Vec<u8> {
     bytes
 }
 
-/// The rows that begin with `prefix`, and go on with the bytes of one of these keys.
+/// Returns the range of the row keys that consist of `prefix`, an encoded key within `keys`, and any suffix.
 pub(crate) fn span<K>(prefix: &[u8], keys: &impl RangeBounds<K>, bytes: impl Fn(&K) -> Vec<u8>) -> Range<Bytes> {
     let at = |key| Bytes::from([prefix, &bytes(key)].concat());
     let start = match keys.start_bound() {

@@ -20,17 +20,17 @@ use crate::runtime::sync::lock;
 /// How long a refused connection is reported as refused, which is evidence for the membership.
 const FRESH: Duration = Duration::from_millis(500);
 
-/// Pauses between attempts to connect are random, up to a limit that doubles from the first to the last of these.
+/// The reconnect backoff is random, up to a limit that doubles from the initial to the maximum value.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// One peer and its connections, which senders read in place.
+/// A peer and its connections, which senders read directly.
 pub(crate) struct Endpoint {
     peer: MemberId,
-    /// Where it listens; none for a client.
+    /// The address on which the peer listens. `None` for a client.
     address: Option<Address>,
     connections: [ArcSwapOption<Connection>; 2],
-    /// None for a client, which is only reached on the connections that it opened, and once the peer is forgotten.
+    /// `None` for a client, which is reachable only on connections that it opened, and for a peer that was removed.
     dialing: Mutex<Option<Dialing>>,
 }
 
@@ -41,7 +41,7 @@ struct Dialing {
 
 #[derive(Default)]
 struct Attempts {
-    /// Not empty exactly while an attempt is under way.
+    /// Non-empty exactly while an attempt is in flight.
     waiters: Vec<Waiter>,
     /// Failures since the last connection.
     failures: u32,
@@ -50,24 +50,24 @@ struct Attempts {
 
 type Waiter = oneshot::Sender<Result<Arc<Connection>, ContactError>>;
 
-/// The last failure; no attempt is made `until` then.
+/// The last failure. No attempt is made before `until`.
 struct Failed {
     error: ContactError,
     at: Instant,
     until: Instant,
 }
 
-/// What all connections of this node have in common.
+/// The configuration that all connections of this node share.
 pub(super) struct Dialer {
     pub(super) network: Arc<dyn Network>,
     pub(super) local: Local,
     pub(super) handler: Arc<dyn Handler>,
-    /// The node's: its connections outlive the runtime of a caller.
+    /// The node's runtime, because connections outlive the runtime of a caller.
     pub(super) runtime: Handle,
 }
 
 impl Dialer {
-    /// Whether this node listens, and so needs to reach all others.
+    /// Whether this node is a member, which must be able to reach all others.
     pub(super) fn is_member(&self) -> bool {
         self.local.peer().address.is_some()
     }
@@ -83,10 +83,10 @@ impl Dialer {
     }
 }
 
-/// Why a peer was not reached, or did not answer.
+/// The reason why a peer was unreachable or did not respond.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ContactError {
-    /// It may answer another time.
+    /// A later attempt may succeed.
     #[error("{0}")]
     Unreachable(String),
     /// The peer's host has just refused the connection: no process listens there.
@@ -95,13 +95,13 @@ pub(crate) enum ContactError {
     /// Another member has proven that it listens at the peer's address: the peer's process is gone.
     #[error("{0} listens at its address")]
     Superseded(MemberId),
-    /// This node itself listens there.
-    #[error("this node itself listens there")]
+    /// The address is this node's own.
+    #[error("the address belongs to this node")]
     Itself,
     /// The peer has declared this node dead.
     #[error("{0}")]
     Blocked(String),
-    /// The peer refuses this node as it is configured.
+    /// The peer rejects this node's configuration.
     #[error("{0}")]
     Refused(String),
 }
@@ -111,7 +111,7 @@ impl ContactError {
         Self::Unreachable(reason.to_string())
     }
 
-    /// The error to report so long after the failure: by then, a process may listen again.
+    /// The error to report `after` the failure. An old refusal is downgraded, because a process may be listening again.
     fn remembered(&self, after: Duration) -> Self {
         match self {
             Self::NobodyListens(reason) if after > FRESH => Self::Unreachable(reason.clone()),
@@ -127,14 +127,14 @@ impl From<ConnectError> for ContactError {
             ConnectError::Unreachable { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
                 Self::NobodyListens(with_cause())
             }
-            // Behind a proxy, or a name of several hosts, the member that was met tells another address.
+            // Behind a proxy or a name with several hosts, the responding member advertises a different address.
             ConnectError::MetAnother { address, met }
                 if met.address.as_ref().is_some_and(|told| told.as_str() == address) =>
             {
                 Self::Superseded(met.member)
             }
             ConnectError::MetAnother { .. } => Self::unreachable(error),
-            // The peer has proven nothing yet.
+            // The peer is not authenticated yet.
             ConnectError::RefusedByPeer { refusal, .. } if refusal.kind == RefusalKind::WrongMember => {
                 Self::unreachable(refusal)
             }
@@ -158,7 +158,7 @@ impl From<CallError> for ContactError {
 }
 
 impl Endpoint {
-    /// The endpoint of a member, which is dialed for the first message.
+    /// Creates the endpoint of a member. It connects when the first message is sent.
     pub(super) fn member(peer: MemberId, address: &Address, dialer: &Arc<Dialer>) -> Arc<Self> {
         let dialing = Dialing { dialer: Arc::clone(dialer), lanes: Default::default() };
         let (address, dialing) = (Some(address.clone()), Mutex::new(Some(dialing)));
@@ -178,7 +178,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether the peer listens there.
+    /// Whether the peer listens on this address.
     pub(super) fn is_at(&self, address: &Address) -> bool {
         self.address.as_ref() == Some(address)
     }
@@ -192,7 +192,7 @@ impl Endpoint {
         self.lane(lane).load_full().filter(|connection| !connection.is_closed())
     }
 
-    /// Sends a call at once, if there is a live connection with room: see [`Connection::try_send`].
+    /// Sends a call immediately if there is a live connection with capacity. See [`Connection::try_send`].
     #[inline]
     pub(crate) fn try_call(
         &self,
@@ -205,7 +205,7 @@ impl Endpoint {
         connection.as_deref().filter(|connection| !connection.is_closed())?.try_send(request, true, deadline, now)
     }
 
-    /// The same for a one-way message to a grain: see [`Connection::try_tell`].
+    /// Like [`try_call`](Self::try_call), for a one-way message to a grain. See [`Connection::try_tell`].
     pub(crate) fn try_tell(
         &self,
         lane: Lane,
@@ -223,12 +223,13 @@ impl Endpoint {
         [Lane::Data, Lane::Control].into_iter().any(|lane| self.connected(lane).is_some())
     }
 
-    /// Whether an attempt to connect is under way.
+    /// Whether a connection attempt is in flight.
     pub(super) fn is_dialing(&self) -> bool {
         self.lock().as_ref().is_some_and(|dialing| dialing.lanes.iter().any(|lane| !lane.waiters.is_empty()))
     }
 
-    /// A live connection; dials if there is none. During the backoff after a failure, returns its error at once.
+    /// Returns a live connection, dialing if necessary. During the backoff after a failure, returns that error
+    /// immediately.
     pub(crate) async fn connection(
         self: &Arc<Self>,
         lane: Lane,
@@ -246,11 +247,11 @@ impl Endpoint {
         }
     }
 
-    /// Begins an attempt, unless one is under way. It goes on when its callers give up.
+    /// Starts a connection attempt, unless one is in flight. The attempt continues even if its callers stop waiting.
     fn dial(self: &Arc<Self>, lane: Lane, waiter: Waiter) {
         let mut dialing = self.lock();
         let (Some(Dialing { dialer, lanes }), Some(address)) = (&mut *dialing, &self.address) else { return };
-        // An attempt may just have ended.
+        // An attempt may have just succeeded.
         if let Some(connection) = self.connected(lane) {
             return drop(waiter.send(Ok(connection)));
         }
@@ -306,7 +307,7 @@ impl Endpoint {
         }
     }
 
-    /// Closes the connections, and dials no more.
+    /// Closes the connections and stops dialing.
     pub(super) fn close(&self, reason: &str) {
         *self.lock() = None;
         for connection in &self.connections {
@@ -325,7 +326,7 @@ impl Endpoint {
     }
 }
 
-/// Before the next attempt, after so many failures before this one.
+/// The upper limit of the next backoff, given the number of earlier failures.
 fn longest_pause(failures: u32) -> Duration {
     LONGEST_PAUSE.min(FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures)))
 }
@@ -337,7 +338,7 @@ fn pick<T>([data, control]: [T; 2], lane: Lane) -> T {
     }
 }
 
-/// A connection stays open without its handles, so the last user closes it.
+/// Dropping a connection handle does not close the connection, so the endpoint has to.
 impl Drop for Endpoint {
     fn drop(&mut self) {
         self.close("the connection is not used any more");

@@ -11,7 +11,7 @@ use crate::{Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, 
 
 const LONG: Duration = Duration::from_secs(30);
 
-/// A host on which the name `svc` stands for the given address.
+/// A host on which the name `svc` resolves to the given address.
 #[derive(Debug)]
 struct Named(MemoryHost, &'static str);
 
@@ -46,7 +46,7 @@ async fn a_peer_is_known_by_the_address_that_it_tells() {
     }
 }
 
-/// Panics at every second attempt, and fails at the others.
+/// A network whose connection attempts alternately panic and fail.
 #[derive(Debug, Default)]
 struct Broken(AtomicUsize);
 
@@ -57,7 +57,7 @@ impl Network for Broken {
 
     fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async {
-            assert!(!self.0.fetch_add(1, Ordering::Relaxed).is_multiple_of(2), "as it does");
+            assert!(!self.0.fetch_add(1, Ordering::Relaxed).is_multiple_of(2), "injected panic");
             Err(io::ErrorKind::NetworkDown.into())
         })
     }
@@ -105,7 +105,7 @@ async fn a_reconnected_client_is_not_forgotten() {
     member.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
-/// A host whose dials to one address hang while it is cut.
+/// A host whose connection attempts to one address hang while the flag is set.
 #[derive(Debug)]
 struct Cut(MemoryHost, &'static str, Arc<AtomicBool>);
 
@@ -147,7 +147,7 @@ async fn a_dead_member_learns_of_it_in_a_handshake() {
         <[_; 3]>::try_from(nodes).unwrap_or_else(|_| unreachable!());
     let deadline = Instant::now() + LONG;
     while [&a_knows, &b_knows, &c_knows].iter().any(|context| context.topology().members().len() < 3) {
-        assert!(Instant::now() < deadline, "never three");
+        assert!(Instant::now() < deadline, "the cluster did not reach three members");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     cut.store(true, Ordering::SeqCst);
@@ -174,8 +174,8 @@ async fn a_dead_member_learns_of_it_in_a_handshake() {
             }
         }
     };
-    let reason = tokio::time::timeout(LONG, stops).await.expect("it serves on");
-    assert!(reason.contains("; for ") && reason.ends_with("s more"), "why, and for how long: {reason}");
+    let reason = tokio::time::timeout(LONG, stops).await.expect("the evicted member keeps running");
+    assert!(reason.contains("; for ") && reason.ends_with("s more"), "lacks the cause or duration: {reason}");
     for cluster in [a, b, c] {
         drop(cluster.shutdown(Shutdown::immediate()).await);
     }

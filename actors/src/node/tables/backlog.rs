@@ -1,6 +1,6 @@
-//! Messages whose grain has ended before it handled them. They wait here for its next activation, in their order.
+//! Messages whose activation ended before handling them. They wait here, in order, for the next activation.
 //!
-//! A call comes here only behind a one-way message: otherwise it is refused, and its caller sends it again.
+//! A call is added only behind a one-way message. Otherwise it is refused, and its caller retries.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem::take;
@@ -16,7 +16,7 @@ use crate::runtime::sync::lock;
 /// The waiting messages of a node, by grain.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
-    /// Grains with waiting messages. Nearly always none, and then nothing is locked.
+    /// The number of grains with waiting messages. It is nearly always zero, which lets readers skip the lock.
     grains: AtomicUsize,
     queues: Mutex<Queues>,
 }
@@ -30,42 +30,42 @@ struct Queues {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// An activation had taken them in: they are older than all others.
+    /// Messages that an activation had accepted. They are older than all others.
     returned: Vec<Late>,
     refused: Vec<Late>,
-    /// One-way messages for which there was no room.
+    /// The number of one-way messages dropped because the backlog was full.
     lost: usize,
-    /// Whether a task delivers them.
+    /// Whether a task is delivering this queue.
     is_served: bool,
 }
 
-/// A message, and since when it waits.
+/// A message and the time at which it began to wait.
 pub(crate) type Late = (Instant, Envelope);
 
 impl Backlog {
-    /// Messages that may wait on one node. Further ones are lost.
+    /// The maximum number of waiting messages on a node. Further messages are dropped.
     pub(crate) const MESSAGES: usize = 100_000;
 
-    /// Their bytes, unless a single one has more.
+    /// The maximum total size of the waiting messages. The last message admitted may exceed it.
     pub(crate) const BYTES: usize = 64 * 1024 * 1024;
 
-    /// Whether messages of the grain wait. Later ones then have to wait behind them.
+    /// Whether the grain has waiting messages. If so, later messages must queue behind them.
     #[inline]
     pub(crate) fn has(&self, grain: &ClusterIdentity) -> bool {
         self.grains.load(Ordering::Acquire) > 0 && lock(&self.queues).of.contains_key(grain)
     }
 
-    /// Whether nothing waits.
+    /// Whether no grain has waiting messages.
     pub(crate) fn is_empty(&self) -> bool {
         self.grains.load(Ordering::Acquire) == 0
     }
 
-    /// Adds a message that the grain has refused, or that comes behind such a one.
+    /// Adds a message that the activation refused, or that must queue behind such a message.
     pub(crate) fn add(&self, grain: &Arc<ClusterIdentity>, message: Envelope) {
         self.insert(grain, [message], |queue| &mut queue.refused);
     }
 
-    /// Adds messages that an activation had taken in.
+    /// Adds messages that an activation had accepted but not handled.
     pub(crate) fn give_back(&self, grain: &Arc<ClusterIdentity>, messages: impl IntoIterator<Item = Envelope>) {
         self.insert(grain, messages, |queue| &mut queue.returned);
     }
@@ -90,7 +90,7 @@ impl Backlog {
             }
             *count += 1;
             *bytes += message.data.len();
-            // One that comes back again and again is given up in time.
+            // Keep the original time, so that a message that is returned repeatedly still expires.
             let since = message.reply.late_since().unwrap_or(now);
             if message.is_one_way() {
                 message.reply = ReplyTo::late(since);
@@ -100,15 +100,16 @@ impl Backlog {
         self.grains.store(of.len(), Ordering::Release);
     }
 
-    /// Whether the grain has messages that no task delivers yet. The caller has to start one.
+    /// Returns true if the grain has messages but no delivery task. The caller must then start one.
     pub(crate) fn needs_service(&self, grain: &ClusterIdentity) -> bool {
         let mut queues = lock(&self.queues);
         queues.of.get_mut(grain).is_some_and(|queue| !std::mem::replace(&mut queue.is_served, true))
     }
 
-    /// Brings `messages` up to date, which were taken before and not delivered. Returns how many there was no room for.
+    /// Merges new messages into `messages`, the undelivered rest of earlier takes. Returns the number of messages that
+    /// were dropped because the backlog was full.
     ///
-    /// If nothing is left, the wait is over: the next message goes straight to the grain.
+    /// If no messages remain, the queue is removed, and the next message goes directly to the grain.
     pub(crate) fn take(&self, grain: &ClusterIdentity, messages: &mut VecDeque<Late>) -> usize {
         let mut queues = lock(&self.queues);
         let Queues { of, messages: count, bytes } = &mut *queues;
@@ -161,7 +162,7 @@ mod tests {
         assert_eq!(names(&taken), ["a", "b", "c", "d"]);
 
         taken.clear();
-        assert!(backlog.has(&grain), "they may come back");
+        assert!(backlog.has(&grain), "delivered messages may be returned");
         backlog.take(&grain, &mut taken);
         assert!(!backlog.has(&grain) && backlog.is_empty());
     }

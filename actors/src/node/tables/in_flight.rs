@@ -3,28 +3,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::runtime::sharded::Sharded;
 
-/// Counts the calls of one instance of a node that have not ended, so that it can wait for them before it ends itself.
+/// Counts the in-flight calls of a node instance, so that its shutdown can wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
     parts: Sharded<Part>,
     closed: AtomicBool,
 }
 
-/// A call may end on another thread than it began on. Each counts in its own part, so only the sums match.
+/// A call may start on one thread and end on another, so only the sums over all shards match.
 #[derive(Debug, Default)]
 struct Part {
     begun: AtomicU64,
     ended: AtomicU64,
 }
 
-/// One call.
+/// The guard of one in-flight call.
 pub(crate) struct Entered<'a>(&'a InFlight);
 
 impl InFlight {
-    /// None once it is closed.
+    /// Registers a call. Returns `None` after [`close`](Self::close).
     #[inline]
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
-        // Counted first: a call that finds it open is seen by whoever closes it.
+        // Increment before checking, so that the closing thread sees every call that was admitted.
         self.parts.local().begun.fetch_add(1, SeqCst);
         Some(Entered(self)).filter(|_| !self.is_closed())
     }
@@ -39,7 +39,7 @@ impl InFlight {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        // Ends first: a call whose end is counted has its begin counted, too, and so hides no other.
+        // Read `ended` first: every end that is counted then has its start counted too, and cannot hide another call.
         let ended: u64 = self.parts.iter().map(|part| part.ended.load(SeqCst)).sum();
         ended == self.parts.iter().map(|part| part.begun.load(SeqCst)).sum::<u64>()
     }

@@ -3,29 +3,29 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Until when this node surely lives for the other members, as its membership says. Grains begin nothing after that:
-/// the process may have stood still, and others may run its grains.
+/// The time until which other members cannot have evicted this node, according to its membership protocol. Grains start
+/// no work after that: the process may have stalled, and other members may have activated them.
 pub(crate) struct Lease(watch::Sender<Instant>);
 
 impl Lease {
     const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-    /// One without end, until it is [set](Self::set).
+    /// Creates a lease that does not expire until it is [set](Self::set).
     pub(crate) fn new() -> Self {
         Self(watch::Sender::new(Instant::now() + Self::ENDLESS))
     }
 
-    /// To be asked with the present time, immediately before something begins. `known` is what the caller was told of
-    /// the end before, so that it seldom has to look here.
+    /// Whether the lease is valid. Call this with the current time, immediately before starting work. `known` caches
+    /// the expiry, so that the shared value is rarely read.
     #[inline]
     pub(crate) fn holds(&self, now: Instant, known: &mut Option<Instant>) -> bool {
         known.is_some_and(|end| now < end) || now < *known.insert(*self.0.borrow())
     }
 
-    /// Waits until it holds. If the node is dead, this never ends.
+    /// Waits until the lease is valid. Never returns if the node was evicted.
     pub(crate) async fn held(&self) {
         if !self.holds(Instant::now(), &mut None) {
-            // The sender is here.
+            // Cannot fail, because `self` owns the sender.
             drop(self.0.subscribe().wait_for(|end| Instant::now() < *end).await);
         }
     }

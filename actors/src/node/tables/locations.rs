@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::call::ActivationHandle;
 use crate::node::peers::Endpoint;
 
-/// An activation and the way to it, as of the last lookup.
+/// An activation and the route to it, as of the last lookup.
 #[derive(Debug, Clone)]
 pub(crate) enum Pid {
     Local { activation: ActivationId, handle: Arc<dyn ActivationHandle> },
@@ -31,7 +31,7 @@ impl Pid {
     }
 }
 
-/// An activation in the cache. References to a grain share it, and learn from it when the cache has forgotten it.
+/// A cached activation. Grain references share it, and check its state to detect that it was invalidated.
 #[derive(Debug)]
 pub(crate) struct Place {
     pub(crate) pid: Pid,
@@ -40,12 +40,12 @@ pub(crate) struct Place {
 }
 
 const KNOWN: u8 = 0;
-/// Known, and recorded as a [`Recipient`].
+/// Valid, and recorded as a [`Recipient`].
 const RECIPIENT: u8 = 1;
 const FORGOTTEN: u8 = 2;
 
 impl Place {
-    /// Whether the cache still has it.
+    /// Whether this is still in the cache.
     #[inline]
     pub(crate) fn is_known(&self) -> bool {
         self.state.load(Ordering::Relaxed) != FORGOTTEN
@@ -77,12 +77,12 @@ impl Recipient {
     }
 }
 
-/// Activations by the 64-bit hash of their identity, which callers have at hand. Of two identities with one hash, the
-/// later takes the place, and the other is looked up again.
+/// Activations by the 64-bit hash of their identity, which callers have precomputed. On a collision, the later identity
+/// replaces the earlier one, which is then looked up again.
 #[derive(Debug)]
 pub(crate) struct PidCache {
     entries: DashMap<u64, Entry, FnvBuildHasher>,
-    /// Spreads the hashes, so that names cannot be made up that all get places next to each other.
+    /// Randomizes the keys, so that crafted names cannot cluster in the table.
     seed: u64,
     len: AtomicUsize,
     capacity: usize,
@@ -101,7 +101,7 @@ struct Entry {
 struct Recipients {
     /// At most one for each member.
     list: Vec<Recipient>,
-    /// The entry has been without a place and unused since the last [sweep](PidCache::sweep).
+    /// The entry has had no cached PID and no new recipient since the last [sweep](PidCache::sweep).
     is_stale: bool,
 }
 
@@ -118,7 +118,7 @@ impl Entry {
         self.place.is_none() && self.recipients().is_empty()
     }
 
-    /// Forgets the place if `condition` holds for it, and returns whether it did.
+    /// Invalidates the cached PID if `condition` holds for it, and returns whether it did.
     fn forget_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
         let place = self.place.take_if(|place| condition(&place.pid));
         place.inspect(|place| place.state.store(FORGOTTEN, Ordering::Relaxed)).is_some()
@@ -159,7 +159,7 @@ impl PidCache {
         self.entries.get(&self.place(hash)).filter(|entry| *entry.identity == *identity)?.place.clone()
     }
 
-    /// Forgets an activation, unless the identity has another one by now.
+    /// Invalidates an activation, unless another one has replaced it.
     pub(crate) fn remove(&self, hash: u64, activation: ActivationId) {
         let removed = self.entries.remove_if_mut(&self.place(hash), |_, entry| {
             entry.forget_if(|pid| pid.activation() == activation);
@@ -232,7 +232,7 @@ impl PidCache {
         members
     }
 
-    /// Removes the entries that have had no place since the previous sweep.
+    /// Removes the entries that have had no cached PID since the previous sweep.
     pub(crate) fn sweep(&self) {
         self.retain(|entry| {
             let is_cached = entry.place.is_some();
@@ -241,7 +241,7 @@ impl PidCache {
         });
     }
 
-    /// Forgets all activations of a member, and says how many.
+    /// Invalidates all activations on a member, and returns their number.
     pub(crate) fn forget_member(&self, member: MemberId) -> usize {
         let is_there = |pid: &Pid| matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == member);
         let mut forgotten = 0;
@@ -260,7 +260,7 @@ impl PidCache {
         self.next_sequence.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes the entry of an identity, which is created if necessary. A full table first drops one entry in sixteen.
+    /// Updates the entry of an identity, creating it if necessary. A full table first evicts one entry in sixteen.
     fn upsert(&self, hash: u64, identity: Arc<ClusterIdentity>, change: impl FnOnce(&mut Entry)) {
         if self.len.load(Ordering::Relaxed) >= self.capacity && !self.entries.contains_key(&self.place(hash)) {
             let mut place = 0_usize;

@@ -48,7 +48,7 @@ pub(crate) struct QueueKey {
     grain: Arc<ClusterIdentity>,
 }
 
-/// The time at which the caller began a message, and a tiebreaker. A retry returns to its original position.
+/// The time at which the caller first tried to send, and a tiebreaker. A retry returns to its original position.
 pub(crate) type Position = (Instant, RequestId);
 
 /// A message in a queue.
@@ -90,7 +90,7 @@ pub(crate) struct Dequeued {
     pub(crate) tried: Option<ActivationId>,
 }
 
-/// A message that is in a mailbox or in a connection.
+/// A message that has been handed to a mailbox or a connection.
 pub(crate) enum Begun {
     /// A one-way message.
     Told,

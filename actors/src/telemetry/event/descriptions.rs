@@ -1,4 +1,6 @@
-//! Which events go into the journal, and in which words. Those of single activations and connections do not.
+//! The texts of event log entries. Events of individual activations and connections are not logged.
+//!
+//! A text follows the name of a member or the word "it", so it must begin with a verb.
 
 use gristmill_core::MemberStatus;
 
@@ -7,37 +9,39 @@ use crate::telemetry::statistics::Level::{Error, Info, Warning};
 use crate::telemetry::statistics::Note;
 use crate::telemetry::statistics::Subject::{Grains, Members, Operators};
 
+// The admin server finds these two entries by their text, including those from 0.1.1 nodes. Do not reword them.
+const ISOLATED_EVENT: &str = "reaches no member";
+const HANDOVER_PENDING_EVENT: &str = "lets calls wait";
+
 impl Events {
-    /// What has happened to this node.
-    pub(super) fn note(&self, event: &ClusterEvent) {
+    /// Adds an event of this node to the event log.
+    pub(super) fn record(&self, event: &ClusterEvent) {
         use ClusterEvent as E;
         let note = match event {
             E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, "has joined", ""),
-            E::Fenced { reason, .. } => Note::new(Members, Error, "has stopped its grains", reason),
-            E::Isolated => Note::new(Members, Error, "reaches no member", ""),
-            E::IsolationEnded => Note::new(Members, Info, "reaches a member again", ""),
+            E::Fenced { reason, .. } => Note::new(Members, Error, "was fenced and stopped its grains", reason),
+            E::Isolated => Note::new(Members, Error, ISOLATED_EVENT, ""),
+            E::IsolationEnded => Note::new(Members, Info, "is no longer isolated", ""),
             E::EvictionsHalted { suspects } => {
-                Note::new(Members, Error, "declares no member dead", format!("{suspects} are suspected at once"))
+                Note::new(Members, Error, "paused evictions", format!("{suspects} members are suspected at once"))
             }
-            E::EvictionsResumed { .. } => {
-                Note::new(Members, Info, "declares members dead again", "fewer are suspected")
-            }
-            E::TopologyApplyFailed { reason, .. } => Note::new(Members, Warning, "did not apply a topology", reason),
+            E::EvictionsResumed { .. } => Note::new(Members, Info, "resumed evictions", "fewer members are suspected"),
+            E::TopologyApplyFailed { reason, .. } => Note::new(Members, Warning, "failed to apply a topology", reason),
             E::OtherSettings { member, differences } => {
-                Note::new(Members, Warning, format!("has other settings than {member}"), differences)
+                Note::new(Members, Warning, format!("has different settings from {member}"), differences)
             }
             E::OtherStorage { member } => Note::new(
                 Grains,
                 Error,
-                format!("has another storage than {member}"),
+                format!("uses a different storage backend from {member}"),
                 "grains that move lose their state",
             ),
             E::PartFailed { part, reason } => Note::new(Members, Error, "has failed", format!("{part}: {reason}")),
             E::Ordered { operation, user, reason } => {
                 let text = match operation {
-                    Operation::Drain => format!("was told by {user} to drain"),
-                    Operation::Host => format!("was told by {user} to host again"),
-                    Operation::End(grain) => format!("was told by {user} to end {grain}"),
+                    Operation::Drain => format!("was asked by {user} to drain"),
+                    Operation::Host => format!("was asked by {user} to resume hosting"),
+                    Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
                 };
                 Note::new(Operators, Info, text, reason)
             }
@@ -46,19 +50,19 @@ impl Events {
                 return self.log.add_rarely(Note::new(Grains, Warning, "cannot deliver a reminder", why));
             }
             E::HandoverPending { identities, .. } => {
-                let why = format!("{identities} grains may still run on other members");
-                return self.log.add_rarely(Note::new(Grains, Warning, "lets calls wait", why));
+                let why = format!("{identities} grains may still be active on other members");
+                return self.log.add_rarely(Note::new(Grains, Warning, HANDOVER_PENDING_EVENT, why));
             }
             E::ConnectionRefused { from, reason } => {
                 let why = format!("from {from}: {reason}");
-                return self.log.add_rarely(Note::new(Members, Warning, "has refused a connection", why));
+                return self.log.add_rarely(Note::new(Members, Warning, "refused a connection", why));
             }
             _ => return,
         };
         self.log.add(note);
     }
-
-    /// What has happened to a member. The member list calls this, since only it knows what is news.
+    /// Adds a membership event to the event log. The member list calls this, because only it knows which changes are
+    /// new.
     pub(crate) fn note_membership(&self, event: &ClusterEvent) {
         use MemberStatus::{Dead, Joining, Leaving, Removed, Suspect, Up};
         let (member, note) = match event {
@@ -70,7 +74,7 @@ impl Events {
                 (_, Suspect) => (member, Note::new(Members, Warning, "is suspected", "it does not answer probes")),
                 (Some(Suspect), Up) => (member, Note::new(Members, Info, "has refuted a suspicion", "")),
                 (_, Up) => (member, Note::new(Members, Info, "has joined", "")),
-                (_, Leaving) => (member, Note::new(Members, Info, "leaves", "")),
+                (_, Leaving) => (member, Note::new(Members, Info, "is leaving", "")),
                 (_, Removed) => (member, Note::new(Members, Info, "has left", "")),
             },
             _ => return,

@@ -1,4 +1,4 @@
-//! Counts the calls of a node by kind, without a lock: each kind has a slot for good, and each thread a part of it.
+//! Lock-free call counters by kind. Each kind has a permanent slot, whose counters are sharded by thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher as _;
@@ -17,10 +17,10 @@ use crate::runtime::sync::lock;
 use crate::telemetry::statistics::histogram::BOUNDS;
 use crate::telemetry::statistics::{CallCounts, Minute, push_within};
 
-/// Twice as many as a member has kinds. Further kinds are not counted.
+/// Twice the maximum number of kinds on a member. Further kinds are not counted.
 const SLOTS: usize = 2_048;
 
-/// Stands for all kinds that no member hosts. Their names may come from strangers, and must not fill the slots.
+/// The label for all kinds that no member hosts. Their names may be untrusted input, and must not fill the slots.
 const UNKNOWN: &str = "(unknown)";
 
 const MINUTE: u64 = 60_000;
@@ -40,7 +40,7 @@ pub(crate) struct Tally {
     parts: Sharded<Part>,
 }
 
-/// The counters of one kind for some threads.
+/// One shard of a kind's counters.
 #[derive(Debug, Default)]
 struct Part {
     outcomes: [AtomicU64; Outcome::ALL.len()],
@@ -50,7 +50,7 @@ struct Part {
 
 #[derive(Debug, Default)]
 struct History {
-    /// The running minute, with the totals at its begin.
+    /// The current minute, with the totals at its start.
     begun: Minute,
     ended: VecDeque<Minute>,
 }
@@ -62,7 +62,7 @@ impl Default for Calls {
 }
 
 impl Calls {
-    /// The counters of a grain's kind. The caller keeps `known` for the next time; at first it is `usize::MAX`.
+    /// Returns the counters of a grain's kind. `known` caches the slot index, and is initially `usize::MAX`.
     #[inline]
     pub(crate) fn tally(
         &self,
@@ -92,13 +92,13 @@ impl Calls {
         None
     }
 
-    /// By kind, without those of the library.
+    /// Returns the totals by kind, excluding reserved kinds.
     pub(crate) fn totals(&self) -> BTreeMap<String, CallCounts> {
         let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_own(&slot.kind));
         slots.map(|slot| (slot.kind.to_string(), slot.read())).collect()
     }
 
-    /// Copies the counters if another minute has begun.
+    /// Takes a snapshot of the counters if a new minute has begun.
     pub(super) fn end_minute(&self, now: u64) {
         let (mut history, at) = (lock(&self.history), now - now % MINUTE);
         if history.begun.at != at {
@@ -109,7 +109,7 @@ impl Calls {
         }
     }
 
-    /// The minutes with calls that began at this time or later. The last one may still run.
+    /// Returns the minutes that began at `from` or later and had calls. The last one may be incomplete.
     pub(crate) fn minutes_from(&self, from: u64) -> Vec<Minute> {
         let history = lock(&self.history);
         let running = history.running(&self.totals());
@@ -140,7 +140,7 @@ impl Tally {
         sum
     }
 
-    /// A one-way message has no time.
+    /// Counts a call. `time` is its latency, or `None` for a one-way message.
     #[inline]
     pub(crate) fn add(&self, outcome: Outcome, time: Option<Duration>) {
         let part = self.parts.local();

@@ -6,57 +6,58 @@ use crate::telemetry::statistics::{push_within, shortened, time_of_day};
 
 const KEPT: usize = 1_000;
 
-/// What happens all the time is written down once in so many milliseconds.
+/// The minimum interval between entries for a recurring event, in milliseconds.
 const RARELY: u64 = 10 * 60_000;
 
-/// An event in words, such as "shop-2:7711" "is dead", because "its host refuses connections".
+/// An event log entry, such as "shop-2:7711" "is dead" because "its host refuses connections".
+#[doc(alias = "event log entry")]
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct Note {
-    /// Counts the notes of its node, from 1.
+    /// The sequence number in the log of its node, starting at 1.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// When its node learned of it.
+    /// The time at which the node recorded the event, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub at: u64,
     #[prost(enumeration = "Subject", tag = "3")]
     subject: i32,
     #[prost(enumeration = "Level", tag = "4")]
     level: i32,
-    /// The address of the member that it is about; empty for the node that tells it.
+    /// The address of the member concerned, or empty if the entry is about the reporting node.
     #[prost(string, tag = "5")]
     pub about: String,
-    /// What has happened, without the subject. The wording may change.
+    /// A description of the event, without the grammatical subject. The wording may change.
     #[prost(string, tag = "6")]
     pub text: String,
-    /// The reason; may be empty.
+    /// The reason. May be empty.
     #[prost(string, tag = "7")]
     pub why: String,
 }
 
-/// What a [`Note`] is about.
+/// The category of an [event log entry](Note).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, prost::Enumeration)]
 #[non_exhaustive]
 #[repr(i32)]
 pub enum Subject {
-    /// Joins, leaves, suspicions, pauses, connections and settings.
+    /// Joins, leaves, suspicions, stalls, connections and settings.
     Members = 0,
-    /// Handovers, storages and reminders.
+    /// Handovers, storage backends and reminders.
     Grains = 1,
-    /// What an [`Operator`](crate::Operator) has ordered.
+    /// [`Operator`](crate::Operator) commands.
     Operators = 2,
 }
 
-/// How much a [`Note`] matters.
+/// The severity of an [event log entry](Note).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[non_exhaustive]
 #[repr(i32)]
 pub enum Level {
     /// Part of normal operation.
     Info = 0,
-    /// Worth a look.
+    /// May need attention.
     Warning = 1,
-    /// Calls fail or wait, or data is at risk.
+    /// Calls are failing or blocked, or data is at risk.
     Error = 2,
 }
 
@@ -76,7 +77,7 @@ impl Note {
     }
 }
 
-/// The last notes of a node.
+/// The most recent event log entries of a node.
 #[derive(Debug, Default)]
 pub(crate) struct EventLog(Mutex<VecDeque<Note>>);
 
@@ -87,7 +88,7 @@ impl EventLog {
         push_within(&mut notes, KEPT, Note { number, at: time_of_day(), ..note });
     }
 
-    /// For what repeats, and would push everything else out.
+    /// Adds an entry unless one with the same text is recent, so that a recurring event does not evict all others.
     pub(crate) fn add_rarely(&self, note: Note) {
         let since = time_of_day().saturating_sub(RARELY);
         let is_known = lock(&self.0).iter().rev().take_while(|it| it.at > since).any(|it| it.text == note.text);
@@ -96,7 +97,7 @@ impl EventLog {
         }
     }
 
-    /// Oldest first.
+    /// Returns the entries after a sequence number, oldest first.
     pub(crate) fn after(&self, number: u64) -> Vec<Note> {
         lock(&self.0).iter().filter(|note| note.number > number).cloned().collect()
     }

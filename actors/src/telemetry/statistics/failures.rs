@@ -10,51 +10,51 @@ use crate::call::reserved::is_own;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::{push_within, shortened, time_of_day};
 
-/// Failures that are kept, and as many refusals.
+/// The maximum number of failures kept. Rejections have a separate list of the same size.
 const KEPT: usize = 256;
 
-/// Among so many of the newest a failure is looked for, to count it as a repetition. Reports have more than these.
+/// The number of recent entries that are searched for a duplicate. Reports include more entries than this.
 const REPEATS_AMONG: usize = 16;
 
-/// After so many milliseconds it is no repetition.
+/// The maximum interval between failures that share an entry, in milliseconds.
 const REPEATS_WITHIN: u64 = 60_000;
 
-/// A call that has ended with an error, or several with the same grain, method and outcome.
+/// A call that ended with an error, or several such calls with the same grain, method and outcome.
 #[derive(Clone, PartialEq, prost::Message)]
 #[non_exhaustive]
 pub struct Failure {
     /// The grain that was called.
     #[prost(message, required, tag = "1")]
     pub grain: ClusterIdentity,
-    /// The method or the name of the message; empty for an activation or a commit.
+    /// The method or message name. Empty for an activation or a commit.
     #[prost(string, tag = "2")]
     pub method: String,
     #[prost(enumeration = "Outcome", tag = "3")]
     outcome: i32,
-    /// The last error, up to 500 characters.
+    /// The most recent error message, truncated to 500 characters.
     #[prost(string, tag = "4")]
     pub text: String,
-    /// How often it has happened, at least.
+    /// A lower bound on the number of occurrences.
     #[prost(uint64, tag = "5")]
     pub times: u64,
-    /// When it happened first.
+    /// The time of the first occurrence, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub since: u64,
-    /// When it happened last.
+    /// The time of the last occurrence, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "7")]
     pub at: u64,
 }
 
-/// The last errors of this node's grains, and of its calls that no grain has answered.
+/// The recent errors of this node's grains, and of its calls that got no reply from a grain.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     failures: Mutex<VecDeque<Failure>>,
-    /// Apart, since they are everyday business and would push the others out.
+    /// Kept separately, because rejections are routine and would evict the failures.
     refusals: Mutex<VecDeque<Failure>>,
 }
 
 impl Failures {
-    /// Never waits: of several at the same moment, one is kept.
+    /// Records a failure without blocking. It is dropped if the list is locked.
     #[cold]
     pub(crate) fn add(&self, grain: &ClusterIdentity, method: &str, outcome: Outcome, error: &dyn Display) {
         if is_own(&grain.kind) || grain.validate().is_err() {
@@ -74,7 +74,7 @@ impl Failures {
         push_within(&mut list, KEPT, Failure { grain, method, outcome, text, times: 1, since: at, at });
     }
 
-    /// Newest first: at most so many failures, and as many refusals.
+    /// Returns up to `limit` failures and up to `limit` rejections, newest first.
     pub(crate) fn last(&self, most: usize, wanted: impl Fn(&Failure) -> bool) -> Vec<Failure> {
         let mut last = Vec::new();
         for list in [&self.failures, &self.refusals] {
