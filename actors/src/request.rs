@@ -5,6 +5,7 @@
 
 mod attempt;
 mod delivery;
+mod error;
 mod flush;
 mod message;
 mod observed;

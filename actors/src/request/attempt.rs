@@ -1,12 +1,9 @@
 //! One attempt to hand a message to a cached activation, or to the connection of its member.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
-use gristmill_core::request::{Failure, NotDeliveredReason};
+use gristmill_core::request::Failure;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{CallError, Lane, Outcome, Request, Target};
@@ -14,15 +11,13 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::GrainRef;
+use super::error::Stop;
 use super::message::Outgoing;
-use super::resolve::resolve;
-use super::send_queue::{Reason, Ticket};
-use super::{GrainRef, RequestError, serve_backlog};
+use super::redeliver::serve_backlog;
 use crate::call::{
-    ActivationHandle, Answered, Deadline, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo,
-    Unanswered,
+    ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
 };
-use crate::node::settings::OnEviction;
 use crate::node::{Begun, Node, Pid, Place};
 
 /// The state that all attempts of a call share.
@@ -59,39 +54,6 @@ impl Attempts<'_> {
             kept.store(Some(place));
         }
         begun
-    }
-
-    /// Continues after [`begin`](Self::begin) has failed. The message has its position when this returns.
-    #[cold]
-    pub(super) fn begin_slowly(&mut self, node: &Node, why: NotBegun, now: Instant) -> Attempt {
-        let is_call = matches!(self.expect, Expect::Reply);
-        let reason = match why {
-            NotBegun::Stopped(Stop::Final(error)) => return Attempt::Failed(Stop::Final(error)),
-            NotBegun::Stopped(Stop::Failed(failure)) if is_call && is_full_mailbox(&failure) => {
-                return Attempt::Failed(failure.into());
-            }
-            // The queue repeats a failed attempt, and keeps later messages behind it.
-            NotBegun::Stopped(Stop::Failed(_)) | NotBegun::Blocked => Reason::Blocked,
-            NotBegun::Unknown => {
-                let mut lookup = self.grain.look_up(is_call);
-                // The directory of this node usually answers at once, so a first call needs no queue.
-                match (&mut lookup).now_or_never() {
-                    None => Reason::Lookup(lookup),
-                    Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
-                        Some(Ok(begun)) => return Attempt::Begun(begun),
-                        Some(Err(_)) | None => {
-                            if let Ok(Pid::Local { handle, .. }) = &found {
-                                // After an early answer the first message starts the activation, but it may be
-                                // cancelled now.
-                                handle.begin();
-                            }
-                            Reason::Lookup(Box::pin(std::future::ready(found)))
-                        }
-                    },
-                }
-            }
-        };
-        Attempt::Queued(self.enqueue(reason, now))
     }
 
     /// Waits for the reply to a message that was sent.
@@ -175,39 +137,10 @@ impl Attempts<'_> {
     }
 }
 
-/// A lookup of a grain. It has no deadline; dropping it withdraws it.
-pub(super) type Lookup = BoxFuture<'static, Result<Pid, Stop>>;
-
-impl GrainRef {
-    /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
-    pub(super) fn look_up(&self, early: bool) -> Lookup {
-        let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
-        Box::pin(async move {
-            identity.validate().map_err(|error| Stop::Final(error.into()))?;
-            match resolve(&node, identity, early).await {
-                Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
-                // The node may rejoin before the deadline.
-                None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
-                    Err(not_reached("this node was cut off and is about to rejoin").into())
-                }
-                None if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
-                None => Err(Stop::Final(RequestError::NotRunning)),
-            }
-        })
-    }
-}
-
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Expect {
     Reply,
     Nothing,
-}
-
-/// The state of an attempt.
-pub(super) enum Attempt {
-    Queued(Ticket),
-    Begun(Begun),
-    Failed(Stop),
 }
 
 /// The reason why a message was not sent immediately.
@@ -217,53 +150,6 @@ pub(super) enum NotBegun {
     /// Earlier messages are waiting, or there is no connection with capacity.
     Blocked,
     Stopped(Stop),
-}
-
-/// The reason why an attempt produced no reply.
-pub(super) enum Stop {
-    /// Another attempt may follow.
-    Failed(Failure),
-    Final(RequestError),
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
-}
-
-impl From<Unanswered> for Stop {
-    fn from(unanswered: Unanswered) -> Self {
-        match unanswered {
-            Unanswered::Rejected(GrainError { code: ErrorCode::Unavailable, message, .. }) => {
-                Self::Failed(Failure::NotDelivered(NotDeliveredReason::TryAgain, message))
-            }
-            Unanswered::Rejected(error) => Self::Final(RequestError::Rejected(error)),
-            Unanswered::Failed(failure) => Self::Failed(failure),
-        }
-    }
-}
-
-impl From<CallError> for Stop {
-    fn from(error: CallError) -> Self {
-        Self::Failed(match error {
-            CallError::TooLarge { bytes, limit } => return Self::Final(RequestError::TooLarge { bytes, limit }),
-            CallError::NotSent { .. } => not_reached(error),
-            CallError::Expired { sent } => Failure::DeadlinePassed { sent },
-            CallError::Overloaded => Failure::NotDelivered(NotDeliveredReason::Overloaded, String::new()),
-            other => Failure::UnknownOutcome(other.to_string()),
-        })
-    }
-}
-
-/// Whether a message was not sent because the mailbox of a local grain is full. A full connection reports the same
-/// reason, but only at the deadline.
-pub(super) const fn is_full_mailbox(failure: &Failure) -> bool {
-    matches!(failure, Failure::NotDelivered(NotDeliveredReason::Overloaded, _))
-}
-
-pub(super) fn not_reached(why: impl ToString) -> Failure {
-    Failure::NotDelivered(NotDeliveredReason::Unreachable, why.to_string())
 }
 
 /// The placeholder reply for a one-way message.

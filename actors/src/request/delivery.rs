@@ -13,9 +13,10 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
-use super::attempt::{Attempt, Attempts, Expect, local_reply, remote_reply, told};
+use super::attempt::{Attempts, Expect, local_reply, remote_reply, told};
 use super::message::Outgoing;
 use super::observed::Observed;
+use super::retry::Attempt;
 use super::send_queue::Reason;
 use super::{GrainRef, RequestError};
 use crate::call::{Answered, Earlier, Reply, Running};

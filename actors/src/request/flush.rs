@@ -26,7 +26,9 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{GrainRef, serve_backlog};
+use super::GrainRef;
+use super::redeliver::serve_backlog;
+use crate::call::reserved::FLUSH;
 use crate::call::{Envelope, Origin, ReplyTo};
 use crate::node::{Node, Pid, not_delivered};
 use crate::runtime::timer::deadline_in;

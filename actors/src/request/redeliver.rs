@@ -10,10 +10,10 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::attempt::{Stop, not_reached};
-use super::flush::FLUSH;
+use super::error::{Stop, not_reached};
 use super::{GrainRef, RequestError};
 use crate::call::Envelope;
+use crate::call::reserved::FLUSH;
 use crate::node::context::ClusterContext;
 use crate::node::{Late, Node, Pid};
 use crate::runtime::timer::deadline_after;

@@ -1,20 +1,45 @@
 //! Locates a grain that is not in the PID cache.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
 use gristmill_core::placement::{Location, Unresolved};
+use gristmill_core::request::Failure;
 use gristmill_messages::ClusterIdentity;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
+use super::GrainRef;
+use super::error::{Stop, not_reached};
+use crate::call::request_error::RequestError;
+use crate::node::settings::OnEviction;
 use crate::node::{Node, Pid, PidCacheMessage};
+
+/// A lookup of a grain. It has no deadline; dropping it withdraws it.
+pub(super) type Lookup = BoxFuture<'static, Result<Pid, Stop>>;
+
+impl GrainRef {
+    /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
+    pub(super) fn look_up(&self, early: bool) -> Lookup {
+        let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
+        Box::pin(async move {
+            identity.validate().map_err(|error| Stop::Final(error.into()))?;
+            match resolve(&node, identity, early).await {
+                Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
+                // The node may rejoin before the deadline.
+                None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
+                    Err(not_reached("this node was cut off and is about to rejoin").into())
+                }
+                None if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
+                None => Err(Stop::Final(RequestError::NotRunning)),
+            }
+        })
+    }
+}
 
 /// Locates an activation, through the directory if this node is the owner, or else by asking the owner. Returns `None`
 /// if this node has stopped. See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
-pub(super) async fn resolve(
-    node: &Arc<Node>,
-    identity: Arc<ClusterIdentity>,
-    early: bool,
-) -> Option<Result<Pid, Unresolved>> {
+async fn resolve(node: &Arc<Node>, identity: Arc<ClusterIdentity>, early: bool) -> Option<Result<Pid, Unresolved>> {
     let parts = node.parts()?;
     if node.view.load().owner(&identity).is_some_and(|owner| owner.id == node.me.id) {
         let (request, located) = parts.directory.locate(node, Arc::clone(&identity), early);

@@ -2,17 +2,59 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use tokio::time::{Instant, timeout};
 
-use super::attempt::{Attempt, Attempts, Expect, Stop};
-use super::send_queue::Reason;
+use super::attempt::{Attempts, Expect, NotBegun};
+use super::error::{Stop, is_full_mailbox};
+use super::send_queue::{Reason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
 use crate::call::{ErrorCode, KEYED, Reply};
-use crate::node::{Dequeued, Retries};
+use crate::node::{Begun, Dequeued, Node, Pid, Retries};
 use crate::runtime::sync::lock;
 
+/// The state of an attempt.
+pub(super) enum Attempt {
+    Queued(Ticket),
+    Begun(Begun),
+    Failed(Stop),
+}
+
 impl Attempts<'_> {
+    /// Continues after [`begin`](Self::begin) has failed. On return, the order of the message is fixed.
+    #[cold]
+    pub(super) fn begin_slowly(&mut self, node: &Node, why: NotBegun, now: Instant) -> Attempt {
+        let is_call = matches!(self.expect, Expect::Reply);
+        let reason = match why {
+            NotBegun::Stopped(Stop::Final(error)) => return Attempt::Failed(Stop::Final(error)),
+            NotBegun::Stopped(Stop::Failed(failure)) if is_call && is_full_mailbox(&failure) => {
+                return Attempt::Failed(failure.into());
+            }
+            // The queue repeats a failed attempt, and keeps later messages behind it.
+            NotBegun::Stopped(Stop::Failed(_)) | NotBegun::Blocked => Reason::Blocked,
+            NotBegun::Unknown => {
+                let mut lookup = self.grain.look_up(is_call);
+                // The directory of this node usually answers at once, so a first call needs no queue.
+                match (&mut lookup).now_or_never() {
+                    None => Reason::Lookup(lookup),
+                    Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
+                        Some(Ok(begun)) => return Attempt::Begun(begun),
+                        Some(Err(_)) | None => {
+                            if let Ok(Pid::Local { handle, .. }) = &found {
+                                // After an early answer the first message starts the activation, but it may be
+                                // cancelled now.
+                                handle.begin();
+                            }
+                            Reason::Lookup(Box::pin(std::future::ready(found)))
+                        }
+                    },
+                }
+            }
+        };
+        Attempt::Queued(self.enqueue(reason, now))
+    }
+
     /// Completes the first attempt, which was made at `begun`, and retries as needed.
     pub(super) async fn complete(mut self, mut attempt: Attempt, begun: Instant) -> Result<Reply, RequestError> {
         let (mut retries, mut view) = (self.retries(), None);

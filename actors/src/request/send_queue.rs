@@ -17,8 +17,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::attempt::{Attempts, Expect, Lookup, Stop, is_full_mailbox, not_reached};
+use super::attempt::{Attempts, Expect};
+use super::error::{Stop, is_full_mailbox, not_reached};
 use super::message::Encoded;
+use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
 use crate::call::Earlier;
 use crate::node::{Begun, Dequeued, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
