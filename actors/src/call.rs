@@ -22,7 +22,7 @@ pub(crate) use self::activation::{
 };
 pub use self::error::{ErrorCode, GrainError};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
-pub(crate) use self::running::{Deadline, Earlier, Origin, Running};
+pub(crate) use self::running::{Deadline, EarlierCommits, Origin, Running};
 use self::trace::w3c;
 
 /// A protobuf message that is sent with its name, for example to a topic. Implemented for every type that implements

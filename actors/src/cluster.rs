@@ -1,12 +1,17 @@
-//! Layer 9: one node of a cluster, from its start to its end.
+//! Layer 9: the life cycle of a node.
 //!
-//! [`ClusterActor`] is the root: spawn it like any ractor actor and ask it for a [`ClusterContext`], or call
-//! [`ClusterActor::start_member`], which does both. It starts the parts in the order listener, gossip, member list,
-//! placement, PID cache, delivery, provider; its start is complete when the node has joined. If a part fails, those
-//! that were started are stopped again. A graceful shutdown first drains the grains. Then the parts stop in the
-//! opposite order, within a bounded time even if no peer answers.
+//! [`ClusterActor`] is the root of the supervision tree. Spawn it like any ractor actor and ask it for a
+//! [`ClusterContext`], or call [`ClusterActor::start_member`], which does both.
+//!
+//! It starts the parts of the node in this order: remoting, background tasks, gossip, member list, placement, PID
+//! cache, delivery, provider. The node then joins the cluster. Finally, a member with a storage backend starts storage
+//! and, unless it is drained, reminders. If a part fails, those that have started are stopped.
+//!
+//! A graceful shutdown first drains the grains. The remaining parts then stop in reverse order, within a bounded time
+//! even if no peer responds.
 
 mod actor;
+mod background;
 pub(crate) mod config;
 mod instance;
 mod rejoin;
@@ -37,27 +42,27 @@ pub struct ClusterActor;
 pub struct ClusterArguments {
     config: ClusterConfig,
     role: Role,
-    end: End,
+    end: ExitStatus,
 }
 
-/// How a node has ended; empty while it runs.
-type End = Arc<SetOnce<Result<(), ShutdownError>>>;
+/// The final result of a node; unset while it runs.
+type ExitStatus = Arc<SetOnce<Result<(), ShutdownError>>>;
 
 impl ClusterArguments {
-    /// For a member, which listens, hosts grains and owns keys.
+    /// Arguments for a member, which listens for connections and hosts grains.
     #[must_use]
     pub fn member(config: ClusterConfig) -> Self {
         Self::new(config, Role::Member)
     }
 
-    /// For a client, which calls, publishes and subscribes, but does not listen and owns no keys.
+    /// Arguments for a client, which calls, publishes and subscribes, but neither listens nor hosts grains.
     #[must_use]
     pub fn client(config: ClusterConfig) -> Self {
         Self::new(config, Role::Client)
     }
 
     fn new(config: ClusterConfig, role: Role) -> Self {
-        Self { config, role, end: End::default() }
+        Self { config, role, end: ExitStatus::default() }
     }
 }
 
@@ -65,11 +70,11 @@ impl ClusterArguments {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ClusterMessage {
-    /// Asks for the handle to the node.
+    /// Requests a context for the node.
     Context(RpcReplyPort<ClusterContext>),
-    /// Shuts the node down, then stops the actor. The answer comes when the port is free.
+    /// Shuts the node down, then stops the actor. The reply is sent once the port has been released.
     Shutdown(Shutdown, RpcReplyPort<Result<(), ShutdownError>>),
-    /// From the node's own parts.
+    /// Sent by the node's own actors and tasks.
     #[doc(hidden)]
     Internal(Internal),
 }
@@ -79,24 +84,24 @@ local_message!(ClusterMessage);
 /// Can only be created by this crate.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Internal(News);
+pub struct Internal(NodeSignal);
 
 #[derive(Debug)]
-enum News {
-    /// This node was fenced: it shuts down at once or rejoins, as configured.
+enum NodeSignal {
+    /// This node was fenced: it shuts down immediately or rejoins, as configured.
     Fenced,
-    /// An operator has ordered another instance.
+    /// An operator command requires a new node instance.
     Change(Change),
-    /// The task that rejoins has ended.
+    /// The rejoin task has finished.
     Rejoined,
-    /// The task that stops all parts has ended.
+    /// The shutdown task has finished.
     Stopped,
-    /// The server for health checks has panicked.
+    /// The health check server has panicked.
     Panicked(TaskPanic),
 }
 
 impl ClusterMessage {
-    const FENCED: Self = Self::Internal(Internal(News::Fenced));
+    const FENCED: Self = Self::Internal(Internal(NodeSignal::Fenced));
 }
 
 /// How a node shuts down.
@@ -106,27 +111,28 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// Announces that this node leaves, and drains its grains. Then it refuses new calls of its own, and waits for
-    /// those under way. Both together take at most `grace`. It stops about a second later
-    /// ([`leave_linger`](gristmill_core::membership::Config::leave_linger)), when the other members know.
+    /// Announces that this node is leaving and drains its grains, then rejects new outgoing calls and waits for those
+    /// in flight. Together these steps take at most `grace`. The node stops about a second later
+    /// ([`leave_linger`](gristmill_core::membership::Config::leave_linger)), once the other members know that it has
+    /// left.
     #[must_use]
     pub const fn graceful(grace: Duration) -> Self {
         Self { grace: Some(grace) }
     }
 
-    /// Stops at once without telling the other members, but frees all resources of this process. It ends a graceful
-    /// shutdown that is under way.
+    /// Stops immediately without notifying the other members, but releases all local resources. It interrupts a
+    /// graceful shutdown that is in progress.
     #[must_use]
     pub const fn immediate() -> Self {
         Self { grace: None }
     }
 }
 
-/// A running node. Dropping it leaves the node running; [`shutdown`](Self::shutdown) ends it.
+/// A handle to a running node. Dropping it leaves the node running; call [`shutdown`](Self::shutdown) to stop it.
 #[derive(Debug)]
 pub struct Cluster {
     actor: ActorRef<ClusterMessage>,
-    end: End,
+    end: ExitStatus,
 }
 
 impl Cluster {
@@ -136,21 +142,23 @@ impl Cluster {
         &self.actor
     }
 
-    /// Shuts the node down and returns how it has ended, as [`ended`](Self::ended) does, also when it had ended before.
-    /// If the future is dropped, the shutdown continues.
+    /// Shuts the node down and returns the same result as [`ended`](Self::ended), even if it had already stopped. If
+    /// the future is dropped, the shutdown continues.
     ///
     /// # Errors
-    /// The node has ended by itself, or not in order.
+    /// Fails if the node had stopped on its own, or did not shut down cleanly.
     pub async fn shutdown(&self, how: Shutdown) -> Result<(), ShutdownError> {
-        // Fails if the node has ended.
+        // Fails if the node has already stopped.
         drop(self.actor.call(|reply| ClusterMessage::Shutdown(how, reply), None).await);
         self.ended().await
     }
 
-    /// Waits until the node has ended: after a shutdown, or by itself, for example because it was evicted. Cancel safe.
+    /// Waits until the node has stopped, either after a shutdown or on its own, for example after an eviction. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// The node has ended by itself, or not in order.
+    /// Fails if the node stopped on its own, or did not shut down cleanly.
+    #[doc(alias = "terminated")]
     pub async fn ended(&self) -> Result<(), ShutdownError> {
         self.end.wait().await.clone()
     }
@@ -160,15 +168,15 @@ impl ClusterActor {
     /// Starts a member and returns when it has joined. Dropping the future cancels the start.
     ///
     /// # Errors
-    /// Why it did not start. All its parts were stopped again, and its port is free.
+    /// See [`StartError`]. After an error, all parts have been stopped and the port has been released.
     pub async fn start_member(config: ClusterConfig) -> Result<(Cluster, ClusterContext), StartError> {
         Self::start(ClusterArguments::member(config)).await
     }
 
-    /// Starts a client and returns when it knows the members. Dropping the future cancels the start.
+    /// Starts a client and returns when it has received the topology. Dropping the future cancels the start.
     ///
     /// # Errors
-    /// Why it did not start. All its parts were stopped again.
+    /// See [`StartError`]. After an error, all parts have been stopped.
     pub async fn start_client(config: ClusterConfig) -> Result<(Cluster, ClusterContext), StartError> {
         Self::start(ClusterArguments::client(config)).await
     }
@@ -185,12 +193,12 @@ impl ClusterActor {
         })?;
         match actor.call(ClusterMessage::Context, None).await {
             Ok(ractor::rpc::CallResult::Success(context)) => Ok((Cluster { actor, end }, context)),
-            Ok(_) | Err(_) => Err(failed("it ended while it started".into())),
+            Ok(_) | Err(_) => Err(failed("it stopped during startup".into())),
         }
     }
 }
 
-/// Why a node did not start. All its parts were stopped again, so it is safe to retry.
+/// The reason that a node failed to start. All its parts have been stopped, so it is safe to retry.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -202,10 +210,10 @@ pub enum StartError {
     Listen {
         /// The configured address.
         address: String,
-        /// The error of the network.
+        /// The network error.
         source: std::io::Error,
     },
-    /// The provider did not start.
+    /// The discovery provider failed to start.
     #[error("the provider did not start: {0}")]
     Provider(#[from] ProviderError),
     /// The member did not join the cluster.
@@ -214,23 +222,26 @@ pub enum StartError {
     /// No member answered a client.
     #[error("no member answered: {0}")]
     NoMember(String),
-    /// Live members that this one has not joined use its storage, and would run the same grains: their cluster needs
-    /// this member's seeds to be right, or this member a storage of its own.
+    /// The storage backend is owned by live members that this one has not joined, so both would run the same grains.
+    /// Correct this member's seeds, or give it a separate backend.
     #[error(
-        "the storage is in use by {by}, which this member has not joined: use another one, or the seeds of that cluster"
+        "the storage is in use by {by}, which this member has not joined: use another database, or that cluster's seeds"
     )]
     StorageInUse {
-        /// The name of their cluster, and some addresses.
+        /// The name of the owning cluster, and some of its addresses.
         by: String,
     },
-    /// Members that host the same kinds have another storage. Grains that move between them would find nothing, or
-    /// something old.
-    #[error("{member} hosts the same grains with another storage: give this member the same file or database")]
+    /// Members that host the same kinds use a different storage backend. Grains that move between them would find
+    /// missing or stale state.
+    #[error(
+        "{member} hosts the same grains on a different storage backend: give all members the same file or database"
+    )]
     OtherStorage {
         /// The address of one of them.
         member: String,
     },
-    /// A part of the node failed while it started: a bug in this library.
+    /// A part of the node failed to start. For `"remoting"` the usual cause is unusable certificate files, and for
+    /// `"storage"` a failed check of the backend's configuration. Any other case is a bug in this library.
     #[error("{part} did not start: {reason}")]
     Part {
         /// The name of the part.
@@ -240,11 +251,12 @@ pub enum StartError {
     },
 }
 
-/// Why a node has ended by itself, or not in order. All its parts have ended, and its port is free.
+/// The reason that a node stopped on its own, or did not shut down cleanly. Except after [`Aborted`](Self::Aborted),
+/// all its parts have stopped and its port has been released.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShutdownError {
-    /// The node had to stop its grains: see [`OnEviction::Stop`](crate::OnEviction::Stop). Start it again.
+    /// The node was fenced and had to stop its grains: see [`OnEviction::Stop`](crate::OnEviction::Stop). Restart it.
     #[error("fenced: {0}")]
     Fenced(FenceReason),
     /// A part of the node has failed, because of a bug in this library or a panic in a storage backend.
@@ -255,17 +267,17 @@ pub enum ShutdownError {
         /// The cause, as text.
         reason: String,
     },
-    /// As [`StartError::StorageInUse`], noticed later because the storage did not answer during the start.
+    /// Like [`StartError::StorageInUse`], but detected later because the backend was unavailable during startup.
     #[error(
-        "the storage is in use by {by}, which this member has not joined: use another one, or the seeds of that cluster"
+        "the storage is in use by {by}, which this member has not joined: use another database, or that cluster's seeds"
     )]
     StorageInUse {
-        /// The name of their cluster, and some addresses.
+        /// The name of the owning cluster, and some of its addresses.
         by: String,
     },
-    /// Grains were still running at the end of the grace period, or when a graceful shutdown was ended by an immediate
+    /// Grains were still running when the grace period expired, or when an immediate shutdown interrupted a graceful
     /// one. They were stopped without `on_deactivate`.
-    #[error("{grains} grains were cut off")]
+    #[error("{grains} grains were stopped forcibly")]
     CutOff {
         /// The number of these grains.
         grains: usize,
@@ -276,8 +288,8 @@ pub enum ShutdownError {
         /// The name of the part.
         part: &'static str,
     },
-    /// The runtime has ended without a [`Cluster::shutdown`], or the root actor was killed or has panicked. No grain
-    /// was drained and no other node was told. The parts end by themselves; the port is free a moment later.
-    #[error("it was not shut down: its runtime has ended, or the root actor was killed")]
+    /// The runtime was dropped without a [`Cluster::shutdown`], or the root actor was killed or panicked. No grain was
+    /// drained and no other node was notified. The parts stop on their own, and release the port shortly afterwards.
+    #[error("the node was not shut down: its runtime was dropped, or the root actor was killed")]
     Aborted,
 }

@@ -1,19 +1,19 @@
-//! Layer 7: grains: what users write, and what runs them.
+//! Layer 7: the API for writing grains, and the runtime that executes them.
 //!
-//! A grain is an actor that exists by name: a message to a [`ClusterIdentity`] finds it activated on the member that
-//! owns the identity. An activation handles one message at a time. It runs in a light cell:
+//! A grain is a virtual actor: a message to a [`ClusterIdentity`] activates it on the member that owns the identity. An
+//! activation handles one message at a time. It runs in a lightweight cell:
 //!
 //! ```text
 //!   Activating ──► Warm ◄──► Cold          Warm: a task runs turns, or waits for messages
 //!        │           │         │           Cold: no task, no queue memory; the next message makes it warm
 //!        │           ▼         │
-//!        │        Draining ◄───┘           Draining: refuses new messages, handles what is queued,
+//!        │        Draining ◄───┘           Draining: rejects new messages, handles the queued ones,
 //!        │           │                               then runs `on_deactivate`
-//!        └────────► Gone                   Gone: only now may the identity be activated again
+//!        └────────► Gone                   Gone: only now can the identity be activated again
 //! ```
 //!
-//! The rest of a node knows a cell only by its [`ActivationHandle`](crate::call::ActivationHandle). [`Kind::actor`] hosts a ractor actor behind
-//! the same handle.
+//! The rest of a node accesses a cell only through its [`ActivationHandle`](crate::call::ActivationHandle).
+//! [`Kind::actor`] hosts a ractor actor behind the same trait.
 
 mod cell;
 pub(crate) mod durable;
@@ -53,43 +53,43 @@ pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
 ///
-/// A grain that moves to another member starts there when its former activation has ended. After a partition or a long
-/// stall two activations may overlap; "Activations" in `docs/semantics.md` says when.
+/// A grain that moves to another member is activated there after its previous activation has ended. After a partition
+/// or a long stall, two activations may overlap; see "Activations" in `docs/semantics.md`.
 ///
-/// The node that activates it calls, in this order: the kind's factory, [`on_activate`](Self::on_activate), then
-/// [`receive`](Self::receive) for each message, and [`on_deactivate`](Self::on_deactivate) at the end of a drained
-/// instance. A panic in any of them is caught; see [`OnPanic`].
+/// The hosting member calls, in this order: the kind's factory, [`on_activate`](Self::on_activate),
+/// [`receive`](Self::receive) for each message, and [`on_deactivate`](Self::on_deactivate) if the grain is deactivated
+/// gracefully. A panic in any of them is caught; see [`OnPanic`].
 pub trait Grain: Send + 'static {
-    /// Runs before the first message. An error, or a panic, fails the activation and is told to every waiting caller.
-    /// After [`Unavailable`](crate::ErrorCode) or `Aborted`, which includes state that could not be loaded, the callers
-    /// first try again, as after an overload.
+    /// Runs before the first message. An error or a panic fails the activation, and is reported to every waiting
+    /// caller. If the error is [`Unavailable`](crate::ErrorCode) or `Aborted`, which includes a failure to load state,
+    /// the callers retry first, as they do after an overload.
     fn on_activate(&mut self, context: &GrainContext) -> impl Future<Output = Result<(), GrainError>> + Send {
         let _ = context;
         async { Ok(()) }
     }
 
-    /// Handles one message. The next one waits until the future is done. Do not block the thread, which other grains
-    /// and the node itself need: use [`spawn_blocking`](tokio::task::spawn_blocking).
+    /// Handles one message. The next message waits until the future completes. Do not block the thread, which is shared
+    /// with other grains and the node itself: use [`spawn_blocking`](tokio::task::spawn_blocking).
     ///
-    /// An `Err` is the grain's own answer: the caller gets it as [`RequestError::Rejected`](crate::RequestError). The
-    /// call is retried only if its code is [`Unavailable`](crate::ErrorCode). A caller that gives up does not cancel a
-    /// turn that has begun.
+    /// An `Err` is the grain's reply: the caller receives it as [`RequestError::Rejected`](crate::RequestError). The
+    /// call is retried only if the error code is [`Unavailable`](crate::ErrorCode). A caller that stops waiting does
+    /// not cancel a turn that has started.
     fn receive(
         &mut self,
         call: Call<'_>,
         context: &GrainContext,
     ) -> impl Future<Output = Result<Reply, GrainError>> + Send;
 
-    /// Runs when the activation ends in an orderly way, after the last message. Nothing waits for what it starts.
-    /// The next activation begins when it has returned, and finds what it has saved. Do not save state only here: it
-    /// does not run after a panic or a crash, nor when the drain deadline of a shutdown has passed.
+    /// Runs after the last message when the grain is deactivated gracefully. Tasks that it starts are not awaited. The
+    /// next activation starts after it returns, and sees what it saved. Do not rely on it to save state: it does not
+    /// run after a panic or a crash, or once the drain deadline of a shutdown has passed.
     fn on_deactivate(&mut self, reason: DeactivationReason, context: &GrainContext) -> impl Future<Output = ()> + Send {
         let _ = (reason, context);
         async {}
     }
 }
 
-/// What a grain knows about itself and its surroundings. Lives as long as the activation.
+/// A grain's identity and its access to the cluster. It lives as long as the activation.
 #[derive(Debug)]
 pub struct GrainContext {
     pub(crate) identity: Arc<ClusterIdentity>,
@@ -97,23 +97,23 @@ pub struct GrainContext {
     pub(crate) epoch: ActivationEpoch,
     pub(crate) cluster: ClusterContext,
     since: Instant,
-    background: Arc<Mutex<Background>>,
-    /// Runs its transactions, once it has a [`State`](crate::State) or a [`Turn`](crate::Turn).
+    background: Arc<Mutex<SpawnedTasks>>,
+    /// Runs the grain's transactions. Created on first use of a [`State`](crate::State) or a [`Turn`](crate::Turn).
     driver: OnceLock<Arc<Driver>>,
-    /// [`ACTIVATES`], [`STOPS`] or [`ACTIVE`].
-    begin: AtomicU8,
+    /// [`ACTIVATING`], [`STOP_DEFERRED`] or [`ACTIVE`].
+    phase: AtomicU8,
 }
 
-/// It has not activated yet.
-const ACTIVATES: u8 = 0;
-/// It was told to stop before it had activated, and handles one message before it does.
-const STOPS: u8 = 1;
-/// It stops as soon as it is told to.
+/// The activation has not completed yet.
+const ACTIVATING: u8 = 0;
+/// `stop` was called during activation. The grain handles one message first.
+const STOP_DEFERRED: u8 = 1;
+/// `stop` takes effect immediately.
 const ACTIVE: u8 = 2;
 
-/// What a grain has [spawned](GrainContext::spawn).
+/// The tasks that a grain has [spawned](GrainContext::spawn).
 #[derive(Debug, Default)]
-struct Background {
+struct SpawnedTasks {
     tasks: Option<Box<JoinSet<()>>>,
     ended: bool,
 }
@@ -133,61 +133,63 @@ impl GrainContext {
             since: Instant::now(),
             background: Arc::default(),
             driver: OnceLock::new(),
-            begin: AtomicU8::new(ACTIVATES),
+            phase: AtomicU8::new(ACTIVATING),
         }
     }
 
-    /// The name by which this grain is called.
+    /// The identity (kind and name) of this grain.
     #[must_use]
     pub fn identity(&self) -> &ClusterIdentity {
         &self.identity
     }
 
-    /// The activation on this member; another one has another id.
+    /// The id of this activation, which is unique on its member.
     #[must_use]
     pub const fn activation(&self) -> ActivationId {
         self.activation
     }
 
-    /// A number that grows with each activation of this identity, whichever member of the cluster runs it.
+    /// A number that increases with each activation of this identity, on any member of the cluster.
     ///
-    /// It is a fencing token for databases of your own; [`State`](crate::State) does not need it. After a partition or
-    /// a long stall, an older activation may still run and write. Keep the epoch beside the data, so that the database
-    /// refuses that. It fits a `BIGINT` column:
+    /// Use it as a fencing token for external databases; [`State`](crate::State) does not need it. After a partition or
+    /// a long stall, an older activation may still be running and writing. Store the epoch with the data so that the
+    /// database rejects such writes. It fits in a `BIGINT` column:
     ///
     /// ```sql
-    /// -- In `on_activate`: load the state, and shut out older activations. $1 is context.epoch().get().cast_signed().
+    /// -- In `on_activate`: load the state, and fence older activations. $1 is context.epoch().get().cast_signed().
     /// UPDATE accounts SET epoch = $1 WHERE id = $2 AND epoch <= $1 RETURNING balance;
     /// -- In `receive`: save the state. If no row changes, a later activation has loaded it: call `context.stop()`, and
-    /// -- return `ErrorCode::Aborted`, so that the caller can try again.
+    /// -- return `ErrorCode::Aborted`, so that the caller can retry.
     /// UPDATE accounts SET balance = $3 WHERE id = $2 AND epoch <= $1;
     /// ```
     ///
-    /// "Activations" in `docs/semantics.md` says how exact this is when members have crashed.
+    /// See "Activations" in `docs/semantics.md` for the guarantees after members have crashed.
     #[must_use]
     pub const fn epoch(&self) -> ActivationEpoch {
         self.epoch
     }
 
-    /// The time of day, by which reminders and calls for later come. Use it instead of [`SystemTime::now`]: in a test
-    /// it follows tokio's paused time, and `TestCluster::jump` moves it ahead.
+    /// The wall-clock time that scheduled calls and reminders use. Prefer it to [`SystemTime::now`]: in tests it
+    /// follows Tokio's paused clock, and `TestCluster::jump` advances it.
+    #[doc(alias("now", "wall clock"))]
     #[must_use]
     pub fn time_of_day(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + since_1970()
     }
 
-    /// The cluster, to call other grains with.
+    /// The cluster context, for calling other grains.
     ///
-    /// A grain handles one message at a time. So a call that leads back to a grain that waits for it fails at once,
-    /// with [`RequestError::CallCycle`](crate::RequestError). Not noticed are two grains that call each other for
-    /// different callers, and a way back through `on_activate`: they block each other until the deadline.
+    /// Grains are not reentrant. A call that leads back to a grain that is waiting for it fails immediately with
+    /// [`RequestError::CallCycle`](crate::RequestError). Two cases are not detected, and deadlock until the deadline:
+    /// two grains that call each other on behalf of different callers, and a cycle through `on_activate`.
     #[must_use]
     pub const fn cluster(&self) -> &ClusterContext {
         &self.cluster
     }
 
-    /// Runs work beside the messages of this grain, and cancels it when the activation ends, before `on_deactivate`.
-    /// The activation is not idle meanwhile. The work cannot touch the state of the grain, but can send it messages:
+    /// Spawns a background task that runs concurrently with the grain's turns. The task is cancelled on deactivation,
+    /// before `on_deactivate`, and the grain is not idle while it runs. It cannot access the grain's state, but can
+    /// send it messages:
     ///
     /// ```
     /// use std::time::Duration;
@@ -222,7 +224,8 @@ impl GrainContext {
     /// }
     /// ```
     ///
-    /// Calls from the work inherit nothing. The handle can [abort](AbortHandle::abort) it.
+    /// Calls from the task do not inherit a deadline or trace context. The returned handle can
+    /// [abort](AbortHandle::abort) the task.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         let (mut background, runtime) = (lock(&self.background), &self.cluster.node().runtime);
         if background.ended {
@@ -233,16 +236,17 @@ impl GrainContext {
         tasks.spawn_on(work, runtime)
     }
 
-    /// Reads your own tables, in `on_activate` or in a method. It waits for the commits of this grain that are under
-    /// way, so it sees what earlier turns have [executed](crate::Turn::execute), but nothing of the running one.
+    /// Runs a read-only SQL query on your own tables, in `on_activate` or in a method. It waits for the grain's pending
+    /// commits, so it sees the statements that earlier turns have [executed](crate::Turn::execute), but not those of
+    /// the current turn.
     ///
     /// # Errors
-    /// [`StorageError::Statement`] if it is wrong or would change something; else see [`StorageError`].
+    /// [`StorageError::Statement`] if the statement is invalid or would modify data; otherwise see [`StorageError`].
     pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.driver().ok_or(StorageError::NoStorage)?.select(&sql).await.map_err(read_error)
     }
 
-    /// The context of one turn, which has begun.
+    /// Creates the context that a [`Turn`](crate::Turn) dereferences to.
     pub(crate) fn for_turn(&self) -> Self {
         Self {
             identity: Arc::clone(&self.identity),
@@ -252,7 +256,7 @@ impl GrainContext {
             since: self.since,
             background: Arc::clone(&self.background),
             driver: self.driver.clone(),
-            begin: AtomicU8::new(ACTIVE),
+            phase: AtomicU8::new(ACTIVE),
         }
     }
 
@@ -266,13 +270,13 @@ impl GrainContext {
         self.cluster.span(side, &self.identity, &message.message, relation)
     }
 
-    /// Writes down an error of this grain, for operators.
-    fn failed(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
+    /// Records an error of this grain in the telemetry and in the span.
+    fn record_error(&self, method: &str, span: Option<&CallSpan>, outcome: Outcome, error: &dyn Display) {
         self.cluster.instance().telemetry.failure(&self.identity, method, outcome, error);
         span.inspect(|span| span.failed(outcome, error));
     }
 
-    /// None if the member has no storage.
+    /// Returns the driver, creating it on first use. `None` if the member has no storage backend.
     pub(crate) fn driver(&self) -> Option<&Arc<Driver>> {
         if let Some(driver) = self.driver.get() {
             return Some(driver);
@@ -282,61 +286,63 @@ impl GrainContext {
         Some(self.driver.get_or_init(|| Arc::new(Driver::new(storage, cluster, grain, (self.activation, self.epoch)))))
     }
 
-    /// None as long as it has not used the storage.
+    /// Returns the driver if the grain has used the storage backend.
     #[inline]
     pub(crate) fn known_driver(&self) -> Option<&Arc<Driver>> {
         self.driver.get()
     }
 
-    /// Whether something that was spawned has not ended.
-    pub(crate) fn works(&self) -> bool {
+    /// Returns `true` if a spawned task is still running.
+    pub(crate) fn has_tasks(&self) -> bool {
         lock(&self.background).tasks.as_mut().is_some_and(|tasks| {
             while tasks.try_join_next().is_some() {}
             !tasks.is_empty()
         })
     }
 
-    /// As [`cancel_work`](Self::cancel_work), and from now on nothing is spawned.
-    pub(crate) async fn end_work(&self) {
+    /// Like [`cancel_tasks`](Self::cancel_tasks), and prevents further spawns.
+    pub(crate) async fn shut_down_tasks(&self) {
         lock(&self.background).ended = true;
-        self.cancel_work().await;
+        self.cancel_tasks().await;
     }
 
-    /// Cancels what was spawned, and waits until it has ended.
-    pub(crate) async fn cancel_work(&self) {
+    /// Cancels the spawned tasks and waits for them to finish.
+    pub(crate) async fn cancel_tasks(&self) {
         let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;
         }
     }
 
-    /// Ends this activation once it has handled what is queued. The next message to the identity activates it anew.
+    /// Deactivates this grain after it has handled its queued messages. The next message activates it again.
     ///
-    /// In `on_activate`, or in the `pre_start` of an actor, it first handles the message that has activated it. If that
-    /// has expired, it ends within 10 s.
+    /// If this is called in `on_activate`, or in the `pre_start` of a hosted actor, the grain first handles the message
+    /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     pub fn stop(&self) {
-        // Otherwise that message would go to the next activation, which stops, too, and so on.
-        if self.change(ACTIVATES, STOPS) == ACTIVE {
+        // Stopping at once would pass that message to the next activation, which would stop too, and so on.
+        if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
             self.cluster.deactivate(self.activation);
         }
     }
 
-    /// It can handle messages.
+    /// Reports that the activation is ready to handle messages.
     pub(crate) fn activated(&self) {
-        self.change(ACTIVATES, ACTIVE);
+        self.change_phase(ACTIVATING, ACTIVE);
         self.cluster.activated(self.activation);
     }
 
-    /// It has handled its first message, or none has come for a while. That of another member comes only after the
-    /// activation.
-    pub(crate) fn has_begun(&self) {
-        if self.begin.load(Ordering::Relaxed) == STOPS && self.change(STOPS, ACTIVE) == STOPS {
+    /// Applies a `stop` that was called during activation. Called after the first message, or after a while without
+    /// one, because a message from another member arrives only after the activation has completed.
+    pub(crate) fn apply_deferred_stop(&self) {
+        if self.phase.load(Ordering::Relaxed) == STOP_DEFERRED
+            && self.change_phase(STOP_DEFERRED, ACTIVE) == STOP_DEFERRED
+        {
             self.cluster.deactivate(self.activation);
         }
     }
 
-    /// Returns what it was.
-    fn change(&self, from: u8, to: u8) -> u8 {
-        self.begin.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).unwrap_or_else(|other| other)
+    /// Changes the phase if it is `from`, and returns the previous phase.
+    fn change_phase(&self, from: u8, to: u8) -> u8 {
+        self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).unwrap_or_else(|other| other)
     }
 }

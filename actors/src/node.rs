@@ -28,19 +28,19 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::inbox::{Inbox, PLACES, PeerRequest, not_delivered};
+pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
-    Answered, Applied, DeliveryMessage, GossipMessage, MemberListMessage, NotFollowed, NotJoined, PidCacheMessage,
-    PlacementMessage, Published, Update, Values,
+    Applied, DeliveryMessage, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
+    Published, TopologyAnswer, TopologyRequestError, Update, Values,
 };
-pub(crate) use self::tables::backlog::{Backlog, Late};
+pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
 pub(crate) use self::tables::lease::Lease;
-pub(crate) use self::tables::locations::{Pid, PidCache, Place};
+pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
 pub(crate) use self::tables::send_queue::{
-    Begun, Dequeued, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
+    Dequeued, Dispatched, Front, Position, QueueKey, Queued, Retries, SendQueues, Unsent,
 };
 use crate::call::request_error::RequestError;
 use crate::call::reserved::DRAINED;
@@ -119,9 +119,9 @@ pub(crate) struct Node {
     isolated: ArcSwapOption<String>,
     stopping: AtomicBool,
     /// Set if the node hands over its grains before stopping, as in a graceful shutdown.
-    pub(crate) drains: AtomicBool,
+    pub(crate) is_draining: AtomicBool,
     /// Set if a new instance will follow this one, because the member is draining or resuming hosting.
-    pub(crate) returns: AtomicBool,
+    pub(crate) is_restarting: AtomicBool,
     /// The next instance of this node, with another id.
     successor: OnceLock<Arc<Node>>,
 }
@@ -190,7 +190,7 @@ impl Node {
         config: Settings,
         peers: Peers,
         events: Events,
-        records: Arc<Statistics>,
+        statistics: Arc<Statistics>,
     ) -> Self {
         let (metrics, without_storage) = (config.metrics, config.storage.is_none());
         Self {
@@ -207,9 +207,9 @@ impl Node {
             activations: DashMap::default(),
             peers,
             runtime: Handle::current(),
-            telemetry: Telemetry::new(metrics, events, records),
+            telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
-            returns: AtomicBool::new(false),
+            is_restarting: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),
             storage_warnings: ArcSwap::default(),
@@ -224,7 +224,7 @@ impl Node {
             storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),
             stopping: AtomicBool::new(false),
-            drains: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
             successor: OnceLock::new(),
         }
     }
@@ -285,7 +285,7 @@ impl Node {
     }
 
     /// Stops every grain like [`fence`](Self::fence), because live members of another cluster use the storage backend.
-    pub(crate) fn leave_storage_to(self: &Arc<Self>, others: String) {
+    pub(crate) fn halt_for_storage_conflict(self: &Arc<Self>, others: String) {
         self.storage_used_by.get_or_init(|| others);
         self.halt();
     }
@@ -308,7 +308,7 @@ impl Node {
     }
 
     /// Records that the system actors are about to stop.
-    pub(crate) fn stops(&self) {
+    pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::SeqCst);
     }
 

@@ -1,4 +1,4 @@
-//! Layer 6: performs what the machines of [`gristmill_core::transaction`] decide, and reads what is stored.
+//! Layer 6: performs the effects of the state machines in [`gristmill_core::transaction`], and queries stored data.
 
 mod calls;
 mod delete;
@@ -10,4 +10,4 @@ pub(crate) mod notify;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
-pub(crate) use self::driver::{Driver, Keyed, OpenTurn, TurnEnd};
+pub(crate) use self::driver::{Driver, KeyedStep, OpenTurn, TurnEnd};

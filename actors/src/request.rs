@@ -37,9 +37,9 @@ pub(crate) use self::redeliver::serve_backlog;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::trace::w3c;
-use crate::call::{Earlier, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running};
+use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, NamedMessage, Origin, Reply, ReplyTo, Running};
 use crate::node::context::ClusterContext;
-use crate::node::{Pid, Place};
+use crate::node::{CachedPid, Pid};
 use crate::runtime::timer::deadline_in;
 
 impl ClusterContext {
@@ -107,7 +107,7 @@ pub struct GrainRef {
     /// The encoded identity, computed for the first one-way message.
     name: OnceLock<Box<[u8]>>,
     hash: u64,
-    /// The cached slot of its kind in the [call counters](crate::telemetry::statistics::Calls::tally).
+    /// The cached slot of its kind in the [call counters](crate::telemetry::statistics::Calls::counters).
     slot: AtomicUsize,
     /// If `None`, the timeout is inherited or the default.
     timeout: Option<Duration>,
@@ -117,7 +117,7 @@ pub struct GrainRef {
     /// The [trace context](w3c). If empty, it is inherited.
     trace: SmolStr,
     /// The last known activation. `None` in a reference for a single call.
-    kept: Option<ArcSwapOption<Place>>,
+    cached_pid: Option<ArcSwapOption<CachedPid>>,
 }
 
 impl Clone for GrainRef {
@@ -129,7 +129,7 @@ impl Clone for GrainRef {
             slot: AtomicUsize::new(self.slot.load(Ordering::Relaxed)),
             key: self.key.clone(),
             trace: self.trace.clone(),
-            kept: self.kept.as_ref().map(|kept| ArcSwapOption::new(kept.load_full())),
+            cached_pid: self.cached_pid.as_ref().map(|cached_pid| ArcSwapOption::new(cached_pid.load_full())),
             ..*self
         }
     }
@@ -137,7 +137,7 @@ impl Clone for GrainRef {
 
 impl GrainRef {
     pub(crate) fn for_many_calls(cluster: ClusterContext, identity: ClusterIdentity) -> Self {
-        Self { kept: Some(ArcSwapOption::empty()), ..Self::for_one_call(cluster, identity) }
+        Self { cached_pid: Some(ArcSwapOption::empty()), ..Self::for_one_call(cluster, identity) }
     }
 
     pub(crate) fn for_one_call(cluster: ClusterContext, identity: ClusterIdentity) -> Self {
@@ -159,7 +159,7 @@ impl GrainRef {
             key: None,
             trace: SmolStr::default(),
             cluster,
-            kept: None,
+            cached_pid: None,
         }
     }
 
@@ -309,7 +309,7 @@ impl GrainRef {
     }
 
     pub(crate) async fn tell(&self, message: impl Outgoing) -> Result<(), RequestError> {
-        if self.tell_at_once(&message) {
+        if self.try_tell(&message) {
             return Ok(());
         }
         self.deliver(&message, Expect::Nothing, false).await.map(drop)
@@ -317,19 +317,19 @@ impl GrainRef {
 
     /// Sends a one-way message to a cached activation, if its mailbox or connection has capacity. This path has no
     /// deadline, because reading the clock would be a large part of its cost.
-    fn tell_at_once(&self, outgoing: &impl Outgoing) -> bool {
+    fn try_tell(&self, outgoing: &impl Outgoing) -> bool {
         let node = self.cluster.node();
         if node.config.propagator.is_some() || node.in_flight.is_closed() {
             return false;
         }
-        let kept = self.kept.as_ref().map(ArcSwapOption::load);
-        let place = kept.as_ref().and_then(|kept| kept.as_deref());
+        let cached_pid = self.cached_pid.as_ref().map(ArcSwapOption::load);
+        let cached = cached_pid.as_ref().and_then(|cached_pid| cached_pid.as_deref());
         let is_next = || node.backlog.is_empty() && !node.send_queues.has(self.hash, &self.identity);
         let may = || is_next() && self.key.is_none() && Running::earlier().is_none();
-        let Some(place) = place.filter(|place| place.is_known() && may()) else { return false };
+        let Some(cached) = cached.filter(|cached| cached.is_known() && may()) else { return false };
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
         let context = Running::context_for(self.cluster.id(), &self.identity, false, &self.trace).unwrap_or_default();
-        let told = match &place.pid {
+        let is_sent = match &cached.pid {
             Pid::Local { handle, .. } => {
                 let origin = Origin { deadline: None, context };
                 handle.deliver(Envelope { message, data, origin, reply: ReplyTo::default() }).is_ok()
@@ -337,25 +337,25 @@ impl GrainRef {
             Pid::Remote { endpoint, activation } => {
                 let target = Target::Activation(*activation);
                 let request = gristmill_transport::Request { target, message, data, context };
-                let told = matches!(endpoint.try_tell(Lane::Data, &request, self.name(), None), Some(Ok(_)));
-                if told && !place.is_recipient() {
-                    node.pids.add_recipient(self.hash, &self.identity, &place.pid);
+                let is_sent = matches!(endpoint.try_tell(Lane::Data, &request, self.name(), None), Some(Ok(_)));
+                if is_sent && !cached.is_recipient() {
+                    node.pids.add_recipient(self.hash, &self.identity, &cached.pid);
                 }
-                told
+                is_sent
             }
         };
-        if told {
+        if is_sent {
             node.telemetry.metrics.requests.add_one();
-            self.tally(node, outgoing.name()).inspect(|tally| tally.add(Outcome::Sent, None));
+            self.counters(node, outgoing.name()).inspect(|counters| counters.add(Outcome::Sent, None));
         }
-        told
+        is_sent
     }
 }
 
 /// Waits until the earlier commits of a grain are stored.
-pub(crate) async fn stored(mut earlier: watch::Receiver<Earlier>) -> Result<(), RequestError> {
-    match earlier.wait_for(|earlier| *earlier != Earlier::Waits).await.as_deref() {
-        Ok(Earlier::Stored) => Ok(()),
+pub(crate) async fn stored(mut earlier: watch::Receiver<EarlierCommits>) -> Result<(), RequestError> {
+    match earlier.wait_for(|earlier| *earlier != EarlierCommits::Pending).await.as_deref() {
+        Ok(EarlierCommits::Stored) => Ok(()),
         _ => {
             let problem = "an earlier change of the calling grain was not stored";
             Err(RequestError::Rejected(GrainError::new(ErrorCode::Aborted, problem)))

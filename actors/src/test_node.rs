@@ -48,9 +48,9 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let cluster = config.settings.name.clone();
     let peer = LocalPeer { cluster, member: me.id, address: Some(me.address.clone()), secret: Default::default() };
     let local = Local::new(peer, config.transport.clone()).unwrap();
-    let remoting = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
+    let peers = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
     let (settings, events) = (config.settings.clone(), config.events.clone());
-    Arc::new(Node::new(me, Role::Member, settings, remoting, events, Arc::default()))
+    Arc::new(Node::new(me, Role::Member, settings, peers, events, Arc::default()))
 }
 
 /// System actors that drop their messages.

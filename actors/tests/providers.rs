@@ -1,5 +1,5 @@
-//! What every provider promises: one suite, which each shipped provider passes.
-#![allow(clippy::unwrap_used, clippy::expect_used)] // a test may fail where it stands
+//! The contract suite for discovery providers, which each built-in provider passes.
+#![allow(clippy::unwrap_used, clippy::expect_used)] // test helpers may panic
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ async fn start(builder: ClusterConfigBuilder) -> (Cluster, ClusterContext) {
     ClusterActor::start_member(builder.build().unwrap()).await.unwrap()
 }
 
-async fn agree(contexts: &[&ClusterContext], members: usize) {
+async fn await_members(contexts: &[&ClusterContext], members: usize) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !contexts.iter().all(|context| context.topology().members().len() == members) {
         assert!(Instant::now() < deadline, "{:?}", contexts.iter().map(|c| c.topology()).collect::<Vec<_>>());
@@ -37,36 +37,36 @@ async fn agree(contexts: &[&ClusterContext], members: usize) {
     }
 }
 
-/// `provider` makes one for each node of a cluster.
+/// Runs the suite. `provider` creates the provider of each node.
 async fn contract<P: ClusterProvider + Clone>(provider: impl Fn() -> P) {
     let network = MemoryNetwork::new();
 
-    // The first forms a cluster; the others and a client find it.
+    // The first member forms a cluster; the others and a client discover it.
     let (a, at_a) = start(config(&network, "a").provider(provider())).await;
     let own = provider();
     let (c, at_c) = start(config(&network, "c").provider(own.clone())).await;
     let (b, at_b) = start(config(&network, "b").provider(provider())).await;
-    agree(&[&at_a, &at_b, &at_c], 3).await;
+    await_members(&[&at_a, &at_b, &at_c], 3).await;
     let client = config(&network, "client").provider(provider()).build().unwrap();
     let (client, outside) = ClusterActor::start_client(client).await.unwrap();
     assert_eq!(outside.topology().members().len(), 3);
 
-    // After a shutdown, or two, a provider can be started again.
+    // A provider can be restarted after one or more shutdowns.
     c.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
-    agree(&[&at_a, &at_b, &outside], 2).await;
+    await_members(&[&at_a, &at_b, &outside], 2).await;
     own.shutdown(true).await.unwrap();
     own.shutdown(false).await.unwrap();
     let (c, at_c) = start(config(&network, "c").provider(own)).await;
-    agree(&[&at_a, &at_b, &at_c, &outside], 3).await;
+    await_members(&[&at_a, &at_b, &at_c, &outside], 3).await;
 
     for node in [client, b, c, a] {
         node.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
     }
 
-    // After the end of the cluster, the next nodes form another.
+    // After the cluster has shut down, new nodes form another.
     let (a, at_a) = start(config(&network, "a").provider(provider())).await;
     let (b, at_b) = start(config(&network, "b").provider(provider())).await;
-    agree(&[&at_a, &at_b], 2).await;
+    await_members(&[&at_a, &at_b], 2).await;
     for node in [b, a] {
         node.shutdown(Shutdown::immediate()).await.unwrap();
     }
@@ -86,7 +86,7 @@ async fn a_static_list_passes_the_suite() {
 
 // proves CX-3.1
 #[tokio::test]
-async fn a_registry_in_memory_passes_the_suite() {
+async fn memory_provider_passes_the_suite() {
     let registry = MemoryProvider::new();
     contract(|| registry.node()).await;
 }
@@ -102,7 +102,7 @@ async fn one_provider_serves_one_node_at_a_time() {
     running.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
-/// Reports addresses when the test says so, and notices the end of its node.
+/// Reports addresses on demand, and records when its node stops.
 #[derive(Debug, Clone, Default)]
 struct Late {
     discovery: Arc<std::sync::Mutex<Option<Discovery>>>,
@@ -131,11 +131,11 @@ async fn late_reports_merge_two_clusters() {
     let (b, at_b) = start(config(&network, "b").provider(provider.clone())).await;
     assert_eq!((at_a.topology().members().len(), at_b.topology().members().len()), (1, 1));
     provider.discovery.lock().unwrap().as_ref().unwrap().report(vec!["a:7".into()]);
-    agree(&[&at_a, &at_b], 2).await;
+    await_members(&[&at_a, &at_b], 2).await;
     b.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
     let deadline = Instant::now() + Duration::from_secs(30);
     while !provider.stopped.load(Ordering::SeqCst) {
-        assert!(Instant::now() < deadline, "the provider does not notice the end of the node");
+        assert!(Instant::now() < deadline, "the provider was not notified that the node stopped");
         tokio::task::yield_now().await;
     }
     a.shutdown(Shutdown::graceful(GRACE)).await.unwrap();

@@ -1,5 +1,5 @@
 //! A node as a ractor actor, and ractor actors as grains.
-#![allow(clippy::unwrap_used, clippy::expect_used)] // a test may fail where it stands
+#![allow(clippy::unwrap_used, clippy::expect_used)] // test helpers may panic
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Adds to the sum of a [`Hosted`] actor, and is the answer.
+/// Adds to the sum of a [`Hosted`] actor. The reply has the same type.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Count {
     #[prost(uint64, tag = "1")]
@@ -29,7 +29,7 @@ impl prost::Name for Count {
     const PACKAGE: &'static str = "test";
 }
 
-/// What the actor and its test share.
+/// The state that the actor shares with its test.
 #[derive(Debug, Default)]
 struct Shared {
     refuses: AtomicBool,
@@ -41,9 +41,9 @@ struct Shared {
 #[derive(Clone)]
 struct Hosted(Arc<Shared>, Arc<Semaphore>);
 
-struct Hand(HostedCall);
+struct Incoming(HostedCall);
 
-impl From<HostedCall> for Hand {
+impl From<HostedCall> for Incoming {
     fn from(call: HostedCall) -> Self {
         Self(call)
     }
@@ -55,13 +55,17 @@ struct Counted {
     context: Arc<GrainContext>,
 }
 
-/// Some amounts are orders. 0: panic. 1,000: wait. 2,000: answer with the next. 3,000: stop. 4,000: fail.
+/// Some amounts are commands. 0: panic. 1,000: wait. 2,000: reply with the next call. 3,000: stop. 4,000: fail.
 impl Actor for Hosted {
-    type Msg = Hand;
+    type Msg = Incoming;
     type State = Counted;
     type Arguments = Arc<GrainContext>;
 
-    async fn pre_start(&self, _: ActorRef<Hand>, context: Arc<GrainContext>) -> Result<Counted, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        _: ActorRef<Incoming>,
+        context: Arc<GrainContext>,
+    ) -> Result<Counted, ActorProcessingErr> {
         if self.0.refuses.load(Ordering::SeqCst) {
             return Err("told not to start".into());
         }
@@ -69,7 +73,12 @@ impl Actor for Hosted {
         Ok(Counted { sum: 0, later: Vec::new(), context })
     }
 
-    async fn handle(&self, _: ActorRef<Hand>, Hand(call): Hand, state: &mut Counted) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<Incoming>,
+        Incoming(call): Incoming,
+        state: &mut Counted,
+    ) -> Result<(), ActorProcessingErr> {
         let (count, answer) = call.open(|call, answer| (call.decode::<Count>(), answer));
         let by = match count {
             Ok(Count { by }) => by,
@@ -99,7 +108,7 @@ impl Actor for Hosted {
         Ok(())
     }
 
-    async fn post_stop(&self, _: ActorRef<Hand>, _: &mut Counted) -> Result<(), ActorProcessingErr> {
+    async fn post_stop(&self, _: ActorRef<Incoming>, _: &mut Counted) -> Result<(), ActorProcessingErr> {
         self.0.stopped.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
@@ -125,7 +134,7 @@ async fn count(context: &ClusterContext, by: u64) -> Result<u64, RequestError> {
 async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -143,19 +152,19 @@ async fn ractor_actors_behave_like_grains() {
     let refused = context.request::<_, Count>(("hosted", "a"), ()).await.unwrap_err();
     assert!(matches!(refused, RequestError::Rejected(GrainError { code: ErrorCode::Unimplemented, .. })), "{refused}");
 
-    // An answer may be given later.
+    // A reply may be deferred.
     let (later, now) = tokio::join!(count(&context, 2_000), async {
         tokio::task::yield_now().await;
         count(&context, 1).await
     });
     assert_eq!((later, now), (Ok(4), Ok(4)));
 
-    // A stop handles what is queued, and the next message makes another activation.
+    // A stopping actor handles its queued messages, and the next message starts a new activation.
     assert_eq!(count(&context, 3_000).await, Ok(3_004));
     eventually("it has stopped", || shared.stopped.load(Ordering::SeqCst) == 1).await;
     assert_eq!(count(&context, 5).await, Ok(5));
 
-    // A panic or an error is answered, and ends only the activation.
+    // A panic or an error fails the call, and ends only the activation.
     for by in [0, 4_000] {
         assert!(matches!(count(&context, by).await, Err(RequestError::UnknownOutcome { .. })));
     }
@@ -170,7 +179,7 @@ async fn ractor_actors_behave_like_grains() {
             tokio::spawn(async move { count(&context, 1_000).await })
         })
         .collect();
-    eventually("some find no room", || context.metrics().unwrap().retries > before + 2).await;
+    eventually("the mailbox is full", || context.metrics().unwrap().retries > before + 2).await;
     gate.add_permits(4);
     let mut sums = Vec::new();
     for waiting in waiting {
@@ -259,7 +268,7 @@ async fn a_node_is_an_ordinary_actor() {
     ended.await.unwrap();
     assert_eq!(context.members().await.unwrap_err(), NotRunning);
 
-    // Stopped as an actor, it shuts down too.
+    // Stopping the actor also shuts down the node.
     let config = config(None);
     let mut events = config.events();
     let (node, ended) = Actor::spawn(None, ClusterActor, ClusterArguments::member(config)).await.unwrap();
@@ -281,7 +290,7 @@ async fn killing_the_root_aborts_the_node() {
     assert_eq!(cluster.ended().await, Err(ShutdownError::Aborted));
     let deadline = Instant::now() + Duration::from_secs(30);
     while context.members().await != Err(NotRunning) {
-        assert!(Instant::now() < deadline, "its parts still run");
+        assert!(Instant::now() < deadline, "the system actors are still running");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     let mut last = None;

@@ -124,7 +124,7 @@ async fn calls_are_methods_on_any_member() {
         assert_eq!(context.request::<_, i64>(("account", "alice"), 5_i64).await.unwrap(), 5, "untyped calls work too");
         assert_eq!(alice.last().await.unwrap(), entry("untyped", 5));
         alice.forget().await.unwrap();
-        let Err(RequestError::Rejected(error)) = alice.last().await else { panic!("it has forgotten") };
+        let Err(RequestError::Rejected(error)) = alice.last().await else { panic!("the entries were not cleared") };
         assert_eq!(error.code, ErrorCode::NotFound);
         alice.grain().deactivate().await.unwrap();
     }
@@ -139,7 +139,7 @@ async fn an_older_member_does_not_know_a_new_method() {
     let (host, context) = start(vec![old::Wooden::kind(|| old::Wooden)], vec![]).await;
     let front = new::DoorClient::new(&context, "front");
     assert_eq!(front.open().await, Ok(true));
-    let Err(RequestError::Rejected(error)) = front.close().await else { panic!("the grain does not know it") };
+    let Err(RequestError::Rejected(error)) = front.close().await else { panic!("the call was not rejected") };
     assert_eq!(error.code, ErrorCode::Unimplemented);
     let text = format!(
         "the grains `door` on {} do not know the call `close`: they may be an older version",

@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::call::reserved::{BEGIN, TICKET, WAKE};
+use crate::call::reserved::{RESERVED_PREFIX, TICKET, WAKE};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -40,7 +40,7 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
 
     /// Called periodically to free memory that an idle grain does not need. Returns whether the idle timeout of its
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
-    fn sweep(&self, every: Duration) -> bool;
+    fn sweep(&self, interval: Duration) -> bool;
 
     /// Fails the local calls whose deadline has passed, and returns the next deadline. Placement calls this when the
     /// handle asks for it.
@@ -98,13 +98,13 @@ impl Envelope {
 
     /// Whether this is a reserved message of the library.
     #[inline]
-    pub(crate) fn is_own(&self) -> bool {
-        self.message.as_bytes().first() == Some(&BEGIN)
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.message.as_bytes().first() == Some(&RESERVED_PREFIX)
     }
 
     /// Whether the message need not be redelivered, because the next activation scans for durable calls anyway.
     pub(crate) fn is_hint(&self) -> bool {
-        self.is_own() && [TICKET, WAKE].contains(&&*self.message)
+        self.is_reserved() && [TICKET, WAKE].contains(&&*self.message)
     }
 
     /// The deadline, if the caller is on this node.
@@ -140,10 +140,10 @@ pub(crate) enum Unanswered {
 
 /// The reply channel of a call, empty for a one-way message. Dropping it reports an unknown outcome to the caller.
 #[derive(Debug, Default)]
-pub(crate) struct ReplyTo(Option<Way>);
+pub(crate) struct ReplyTo(Option<ReplyChannel>);
 
 #[derive(Debug)]
-enum Way {
+enum ReplyChannel {
     Local(oneshot::Sender<Answered>),
     Remote(Responder),
     /// No channel: a one-way message that has been waiting for the next activation since this time.
@@ -152,20 +152,20 @@ enum Way {
 
 impl ReplyTo {
     pub(crate) const fn local(caller: oneshot::Sender<Answered>) -> Self {
-        Self(Some(Way::Local(caller)))
+        Self(Some(ReplyChannel::Local(caller)))
     }
 
     pub(crate) const fn remote(caller: Responder) -> Self {
-        Self(Some(Way::Remote(caller)))
+        Self(Some(ReplyChannel::Remote(caller)))
     }
 
     /// Marks a one-way message that has been waiting for the next activation since this time.
     pub(crate) const fn late(since: Instant) -> Self {
-        Self(Some(Way::Late(since)))
+        Self(Some(ReplyChannel::Late(since)))
     }
 
     pub(crate) const fn late_since(&self) -> Option<Instant> {
-        if let Some(Way::Late(since)) = &self.0 { Some(*since) } else { None }
+        if let Some(ReplyChannel::Late(since)) = &self.0 { Some(*since) } else { None }
     }
 
     /// Takes the channel, leaving this empty.
@@ -174,38 +174,38 @@ impl ReplyTo {
     }
 
     pub(crate) const fn is_none(&self) -> bool {
-        matches!(self.0, None | Some(Way::Late(_)))
+        matches!(self.0, None | Some(ReplyChannel::Late(_)))
     }
 
     /// Whether the caller has stopped waiting.
     #[inline]
     pub(crate) fn is_cancelled(&self) -> bool {
         match &self.0 {
-            Some(Way::Local(caller)) => caller.is_closed(),
-            Some(Way::Remote(caller)) => caller.is_cancelled(),
-            Some(Way::Late(_)) | None => false,
+            Some(ReplyChannel::Local(caller)) => caller.is_closed(),
+            Some(ReplyChannel::Remote(caller)) => caller.is_cancelled(),
+            Some(ReplyChannel::Late(_)) | None => false,
         }
     }
 
     /// Whether the caller is on this node, where [`ActivationHandle::expire`] enforces its deadline.
     pub(crate) const fn is_local(&self) -> bool {
-        matches!(self.0, Some(Way::Local(_)))
+        matches!(self.0, Some(ReplyChannel::Local(_)))
     }
 
     #[inline(always)]
     pub(crate) fn answer(mut self, answer: Result<Reply, GrainError>) {
         match (self.0.take(), answer) {
             // Sending fails if the caller has stopped waiting.
-            (Some(Way::Local(caller)), answer) => {
+            (Some(ReplyChannel::Local(caller)), answer) => {
                 drop(caller.send(answer.map_err(|error| Box::new(Unanswered::Rejected(error)))));
             }
-            (Some(Way::Remote(caller)), Ok(Reply { message, data })) => {
+            (Some(ReplyChannel::Remote(caller)), Ok(Reply { message, data })) => {
                 caller.respond(Outcome::Response { message, data });
             }
-            (Some(Way::Remote(caller)), Err(GrainError { code, message, details })) => {
+            (Some(ReplyChannel::Remote(caller)), Err(GrainError { code, message, details })) => {
                 caller.respond(Outcome::Rejected { code: code.as_str().into(), message, details });
             }
-            (Some(Way::Late(_)) | None, _) => {}
+            (Some(ReplyChannel::Late(_)) | None, _) => {}
         }
     }
 
@@ -215,8 +215,8 @@ impl ReplyTo {
 
     pub(crate) fn fail(mut self, failure: Failure) {
         match self.0.take() {
-            Some(Way::Local(caller)) => drop(caller.send(Err(Box::new(Unanswered::Failed(failure))))),
-            Some(Way::Remote(caller)) => caller.respond(match failure {
+            Some(ReplyChannel::Local(caller)) => drop(caller.send(Err(Box::new(Unanswered::Failed(failure))))),
+            Some(ReplyChannel::Remote(caller)) => caller.respond(match failure {
                 Failure::NotDelivered(reason, detail) => Outcome::NotDelivered { reason: reason.into(), detail },
                 Failure::UnknownOutcome(detail) => Outcome::UnknownOutcome { detail },
                 // A remote caller handles lookups and its deadline on its own node.
@@ -224,7 +224,7 @@ impl ReplyTo {
                     Outcome::NotDelivered { reason: Reason::Stopping, detail: String::new() }
                 }
             }),
-            Some(Way::Late(_)) | None => {}
+            Some(ReplyChannel::Late(_)) | None => {}
         }
     }
 }

@@ -135,7 +135,7 @@ impl GrainError {
     }
 
     /// Whether a new activation may succeed after this error made one fail.
-    pub(crate) const fn may_pass(&self) -> bool {
+    pub(crate) const fn is_transient(&self) -> bool {
         matches!(self.code, ErrorCode::Unavailable | ErrorCode::Aborted)
     }
 

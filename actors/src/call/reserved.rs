@@ -17,7 +17,7 @@ pub(crate) const DELETE: &str = "+delete";
 /// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog.
 pub(crate) const FLUSH: &str = "+flush";
 
-pub(super) const BEGIN: u8 = b'+';
+pub(super) const RESERVED_PREFIX: u8 = b'+';
 
 /// A call with an idempotency key. It runs once, however often it is sent.
 #[derive(Clone, PartialEq, Message)]
@@ -42,7 +42,7 @@ pub(crate) const INDEXES: &str = gristmill_storage::internal::INDEX_PREFIX;
 /// The only kind of a drained member.
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
-pub(crate) fn is_own(kind: &str) -> bool {
+pub(crate) fn is_reserved(kind: &str) -> bool {
     [TOPIC_KIND, SWEEPER_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct Running {
     /// The origin of the current message.
     pub(crate) origin: Origin,
     /// The commits of earlier turns, if any were pending when this turn began.
-    pub(crate) earlier: Option<watch::Receiver<Earlier>>,
+    pub(crate) earlier: Option<watch::Receiver<EarlierCommits>>,
     /// The span of the current message.
     pub(crate) span: Option<Box<CallSpan>>,
     pub(crate) grain: Arc<ClusterIdentity>,
@@ -63,12 +63,12 @@ pub(crate) struct Running {
 
 /// The status of the commits of a grain's earlier turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Earlier {
+pub(crate) enum EarlierCommits {
     /// The commits are in flight.
-    Waits,
+    Pending,
     Stored,
     /// A commit failed, which invalidates all turns that ran after it.
-    Void,
+    Failed,
 }
 
 thread_local! {
@@ -125,7 +125,7 @@ impl Running {
 
     /// Commits that must finish before the running grain sends anything.
     #[inline]
-    pub(crate) fn earlier() -> Option<watch::Receiver<Earlier>> {
+    pub(crate) fn earlier() -> Option<watch::Receiver<EarlierCommits>> {
         RUNNING.with_borrow(|running| running.as_ref()?.earlier.clone())
     }
 

@@ -12,7 +12,7 @@ use tracing::span::EnteredSpan;
 use tracing::{Span, info_span};
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_own;
+use crate::call::reserved::is_reserved;
 
 /// Propagates the W3C trace context of `tracing` spans across processes, for distributed tracing.
 ///
@@ -83,7 +83,7 @@ impl CallSpan {
         relation: Relation<'_>,
         inherited: fn() -> String,
     ) -> Option<Box<Self>> {
-        if is_own(&grain.kind) || method.starts_with('+') {
+        if is_reserved(&grain.kind) || method.starts_with('+') {
             return None;
         }
         macro_rules! span {

@@ -8,48 +8,48 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, cut_off};
-use crate::cluster::rejoin::{Next, Rejoin};
+use crate::cluster::instance::{Instance, check_forced_stops};
+use crate::cluster::rejoin::{Rejoin, RejoinResult};
 use crate::cluster::{
-    ClusterActor, ClusterArguments, ClusterMessage, End, Internal, News, Shutdown, ShutdownError, StartError,
+    ClusterActor, ClusterArguments, ClusterMessage, ExitStatus, Internal, NodeSignal, Shutdown, ShutdownError,
+    StartError,
 };
 use crate::node::context::ClusterContext;
 use crate::node::settings::OnEviction;
 use crate::node::{Change, Role};
 use crate::runtime::tasks::Tasks;
-use crate::system::admin::health;
-use crate::system::admin::health::Health;
+use crate::system::admin::health::{Health, HealthPhase};
 use crate::telemetry::event::{ClusterEvent, Events};
 
-/// The state of a [`ClusterActor`], which is private to it.
+/// The opaque state of a [`ClusterActor`].
 #[derive(Debug)]
 pub struct ClusterState {
-    phase: Phase,
-    /// Was ordered between two lives.
+    phase: NodePhase,
+    /// A change that was requested between two node instances.
     next_change: Option<Change>,
     context: ClusterContext,
     events: Events,
     health: Health,
-    /// Answers health checks.
+    /// The health check server.
     checks: Tasks,
-    end: End,
-    /// Answered when the node has ended.
+    end: ExitStatus,
+    /// Shutdown requests, which are answered when the node has stopped.
     waiting: Vec<RpcReplyPort<Result<(), ShutdownError>>>,
 }
 
 #[derive(Debug)]
-enum Phase {
+enum NodePhase {
     Running(Box<Instance>),
-    /// Between two lives, until [`News::Rejoined`]. The guards are those of [`Rejoin`].
+    /// Between two node instances, until [`NodeSignal::Rejoined`]. The guards cancel the tokens of [`Rejoin`].
     Rejoining {
-        next: JoinHandle<Next>,
+        next: JoinHandle<RejoinResult>,
         old: MemberId,
         end: DropGuard,
-        hurry: DropGuard,
+        grace_expired: DropGuard,
     },
-    /// Until [`News::Stopped`]; dropping the guard cuts a drain short.
-    Ending(JoinHandle<Result<(), ShutdownError>>, Option<DropGuard>),
-    Over,
+    /// Until [`NodeSignal::Stopped`]. Dropping the guard interrupts the drain.
+    Stopping(JoinHandle<Result<(), ShutdownError>>, Option<DropGuard>),
+    Stopped,
 }
 
 #[async_trait]
@@ -63,18 +63,18 @@ impl Actor for ClusterActor {
         myself: ActorRef<ClusterMessage>,
         ClusterArguments { config, role, end }: ClusterArguments,
     ) -> Result<ClusterState, ActorProcessingErr> {
-        let events = config.events.another();
+        let events = config.events.for_new_node();
         let config = ClusterConfig { events: events.clone(), ..config };
         let health = config.health();
-        health.set(health::Phase::Starting);
+        health.set(HealthPhase::Starting);
         let failed = |error: StartError| {
-            health.set(health::Phase::Ended);
+            health.set(HealthPhase::Ended);
             events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
             Err(error.into())
         };
         let mut checks = Tasks::default();
         if let Some(address) = &config.health_checks {
-            let report = |panic| ClusterMessage::Internal(Internal(News::Panicked(panic)));
+            let report = |panic| ClusterMessage::Internal(Internal(NodeSignal::Panicked(panic)));
             match config.network.listen(address.as_str()).await {
                 Ok(listener) => checks.spawn("health check server", health.clone().serve(listener), &myself, report),
                 Err(source) => return failed(StartError::Listen { address: address.to_string(), source }),
@@ -91,12 +91,12 @@ impl Actor for ClusterActor {
         }
         events.publish(ClusterEvent::Started { member: instance.node.me.id });
         let context = ClusterContext::new(Arc::clone(&instance.node));
-        health.set(health::Phase::Running(context.clone()));
+        health.set(HealthPhase::Running(context.clone()));
         if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
-            tracing::info!("this node has found no other member and formed a new cluster");
+            tracing::info!("this node found no other member and formed a new cluster");
         }
         Ok(ClusterState {
-            phase: Phase::Running(Box::new(instance)),
+            phase: NodePhase::Running(Box::new(instance)),
             next_change: None,
             context,
             events,
@@ -121,13 +121,13 @@ impl Actor for ClusterActor {
                 state.waiting.push(reply);
                 state.shut_down(&myself, how, Ok(()));
             }
-            ClusterMessage::Internal(Internal(news)) => match news {
-                News::Fenced if state.rejoins() => state.rejoin(myself, None),
-                News::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
-                News::Change(change) => state.change(myself, change),
-                News::Rejoined => state.rejoined(myself).await,
-                News::Stopped => myself.stop(None),
-                News::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
+            ClusterMessage::Internal(Internal(signal)) => match signal {
+                NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, None),
+                NodeSignal::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
+                NodeSignal::Change(change) => state.change(myself, change),
+                NodeSignal::Rejoined => state.rejoined(myself).await,
+                NodeSignal::Stopped => myself.stop(None),
+                NodeSignal::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
             },
         }
         Ok(())
@@ -138,14 +138,14 @@ impl Actor for ClusterActor {
         myself: ActorRef<ClusterMessage>,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        // It may have been stopped as an actor.
+        // The actor may have been stopped directly, without a shutdown.
         state.shut_down(&myself, Shutdown::immediate(), Ok(()));
-        let how = match std::mem::replace(&mut state.phase, Phase::Over) {
-            Phase::Ending(stopped, _) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
+        let how = match std::mem::replace(&mut state.phase, NodePhase::Stopped) {
+            NodePhase::Stopping(stopped, _) => stopped.await.unwrap_or(Err(ShutdownError::Aborted)),
             _ => Err(ShutdownError::Aborted),
         };
         state.checks.shutdown().await;
-        state.over(how.clone());
+        state.finish(how.clone());
         for reply in state.waiting.drain(..) {
             drop(reply.send(how.clone()));
         }
@@ -158,7 +158,7 @@ impl Actor for ClusterActor {
         event: SupervisionEvent,
         state: &mut ClusterState,
     ) -> Result<(), ActorProcessingErr> {
-        if let (SupervisionEvent::ActorFailed(cell, error), Phase::Running(instance)) = (event, &state.phase) {
+        if let (SupervisionEvent::ActorFailed(cell, error), NodePhase::Running(instance)) = (event, &state.phase) {
             let part = instance.part(&cell).unwrap_or("unknown");
             state.part_failed(&myself, part, error.to_string());
         }
@@ -167,75 +167,77 @@ impl Actor for ClusterActor {
 }
 
 impl ClusterState {
-    /// Whether an eviction leads to another instance. While the node rejoins, it is a stale one.
+    /// Whether an eviction leads to a rejoin. An eviction that is reported during a rejoin is stale.
     fn rejoins(&self) -> bool {
         match &self.phase {
-            Phase::Running(instance) => {
+            NodePhase::Running(instance) => {
                 instance.node.fenced().is_some() && instance.node.config.on_eviction == OnEviction::Rejoin
             }
-            Phase::Rejoining { .. } => true,
-            Phase::Ending(..) | Phase::Over => false,
+            NodePhase::Rejoining { .. } => true,
+            NodePhase::Stopping(..) | NodePhase::Stopped => false,
         }
     }
 
     fn change(&mut self, myself: ActorRef<ClusterMessage>, change: Change) {
         match &self.phase {
-            Phase::Running(instance) if instance.node.hosts() != change.hosts && instance.node.fenced().is_none() => {
-                instance.node.returns.store(true, Ordering::SeqCst);
+            NodePhase::Running(instance)
+                if instance.node.hosts() != change.hosts && instance.node.fenced().is_none() =>
+            {
+                instance.node.is_restarting.store(true, Ordering::SeqCst);
                 self.rejoin(myself, Some(change));
             }
-            // Others know the next instance before this actor does.
-            Phase::Rejoining { .. } => self.next_change = Some(change),
-            Phase::Running(instance) if instance.node.fenced().is_some() => self.next_change = Some(change),
-            Phase::Running(_) | Phase::Ending(..) | Phase::Over => {}
+            // Other nodes learn of the next instance before this actor does.
+            NodePhase::Rejoining { .. } => self.next_change = Some(change),
+            NodePhase::Running(instance) if instance.node.fenced().is_some() => self.next_change = Some(change),
+            NodePhase::Running(_) | NodePhase::Stopping(..) | NodePhase::Stopped => {}
         }
     }
 
-    /// After an eviction, or for a change. Runs in a task, so that a shutdown can end it.
+    /// Rejoins after an eviction, or to apply a change. Runs in a task, so that a shutdown can cancel it.
     fn rejoin(&mut self, root: ActorRef<ClusterMessage>, change: Option<Change>) {
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Running(instance) if change.is_some() || instance.node.fenced().is_some() => {
-                let (told, old) = (Told(root.clone(), News::Rejoined), instance.node.me.id);
-                let rejoin = Rejoin { root, end: CancellationToken::new(), hurry: CancellationToken::new() };
-                let (end, hurry) = (rejoin.end.clone().drop_guard(), rejoin.hurry.clone().drop_guard());
+        self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
+            NodePhase::Running(instance) if change.is_some() || instance.node.fenced().is_some() => {
+                let (notifier, old) = (NotifyOnDrop(root.clone(), NodeSignal::Rejoined), instance.node.me.id);
+                let rejoin = Rejoin { root, end: CancellationToken::new(), grace_expired: CancellationToken::new() };
+                let (end, grace_expired) = (rejoin.end.clone().drop_guard(), rejoin.grace_expired.clone().drop_guard());
                 let next = tokio::spawn(async move {
-                    let _told = told;
+                    let _notifier = notifier;
                     match change {
                         Some(change) => rejoin.after_drain(instance, change).await,
                         None => rejoin.after_eviction(instance).await,
                     }
                 });
-                Phase::Rejoining { next, old, end, hurry }
+                NodePhase::Rejoining { next, old, end, grace_expired }
             }
             phase => phase,
         };
     }
 
     async fn rejoined(&mut self, myself: ActorRef<ClusterMessage>) {
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Rejoining { next, old, .. } => match next.await {
+        self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
+            NodePhase::Rejoining { next, old, .. } => match next.await {
                 Ok(Ok(Some(next))) => {
                     next.node.telemetry.event(ClusterEvent::Rejoined { old, new: next.node.me.id });
-                    Phase::Running(next)
+                    NodePhase::Running(next)
                 }
-                // It has panicked: only a shutdown cancels it, which has taken this instance.
-                Ok(_) | Err(_) => Phase::Over,
+                // The task panicked: only a shutdown cancels it, and that would have left this phase.
+                Ok(_) | Err(_) => NodePhase::Stopped,
             },
             phase => phase,
         };
         match &self.phase {
-            Phase::Running(instance) => {
-                if let Some(part) = instance.ended_part() {
-                    self.part_failed(&myself, part, "it ended while the node joined again".into());
+            NodePhase::Running(instance) => {
+                if let Some(part) = instance.stopped_part() {
+                    self.part_failed(&myself, part, "it stopped while the node was rejoining".into());
                 } else if instance.node.fenced().is_some() {
-                    // Before this instance was known here.
+                    // The instance was fenced before this actor received it.
                     drop(myself.cast(ClusterMessage::FENCED));
                 } else if let Some(change) = self.next_change.take() {
                     self.change(myself, change);
                 }
             }
-            Phase::Over => myself.stop(None),
-            Phase::Rejoining { .. } | Phase::Ending(..) => {}
+            NodePhase::Stopped => myself.stop(None),
+            NodePhase::Rejoining { .. } | NodePhase::Stopping(..) => {}
         }
     }
 
@@ -244,41 +246,41 @@ impl ClusterState {
         self.shut_down(myself, Shutdown::immediate(), Err(ShutdownError::PartFailed { part, reason }));
     }
 
-    /// Ends the node in a task, so that an immediate shutdown can cut short a graceful one. `cause` is why it was not
-    /// asked to end.
+    /// Stops the node in a task, so that an immediate shutdown can interrupt a graceful one. `cause` is the failure
+    /// that triggered the shutdown, if any.
     fn shut_down(&mut self, myself: &ActorRef<ClusterMessage>, how: Shutdown, cause: Result<(), ShutdownError>) {
-        let hurried = CancellationToken::new();
-        self.context.node().returns.store(false, Ordering::SeqCst);
-        let instance = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Running(instance) => std::future::ready(Ok(Some(instance))).boxed(),
-            Phase::Rejoining { mut next, end, hurry, .. } => {
+        let interrupt = CancellationToken::new();
+        self.context.node().is_restarting.store(false, Ordering::SeqCst);
+        let instance = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
+            NodePhase::Running(instance) => std::future::ready(Ok(Some(instance))).boxed(),
+            NodePhase::Rejoining { mut next, end, grace_expired, .. } => {
                 drop(end);
-                let grace = tokio::time::timeout(how.grace.unwrap_or_default(), hurried.clone().cancelled_owned());
-                // Cancelled, it stops all parts, unless it has just rejoined.
+                let grace = tokio::time::timeout(how.grace.unwrap_or_default(), interrupt.clone().cancelled_owned());
+                // The cancelled rejoin task stops all parts, unless it has just succeeded.
                 async move {
                     tokio::select! {
                         next = &mut next => return next.unwrap_or(Ok(None)),
-                        _ = grace => drop(hurry),
+                        _ = grace => drop(grace_expired),
                     }
                     next.await.unwrap_or(Ok(None))
                 }
                 .boxed()
             }
-            Phase::Ending(stopped, drain) => {
-                self.phase = Phase::Ending(stopped, drain.filter(|_| how.grace.is_some()));
+            NodePhase::Stopping(stopped, drain) => {
+                self.phase = NodePhase::Stopping(stopped, drain.filter(|_| how.grace.is_some()));
                 return;
             }
-            Phase::Over => return,
+            NodePhase::Stopped => return,
         };
-        let told = Told(myself.clone(), News::Stopped);
-        let drain = how.grace.map(|_| hurried.clone().drop_guard());
+        let notifier = NotifyOnDrop(myself.clone(), NodeSignal::Stopped);
+        let drain = how.grace.map(|_| interrupt.clone().drop_guard());
         let stopped = tokio::spawn(async move {
-            let _told = told;
+            let _notifier = notifier;
             let Some(mut instance) = instance.await? else { return cause };
             let drained = match how.grace {
-                Some(grace) => match hurried.run_until_cancelled(instance.drain(grace)).await {
+                Some(grace) => match interrupt.run_until_cancelled(instance.drain(grace)).await {
                     Some(drained) => drained,
-                    None => cut_off(instance.node.activations.len()),
+                    None => check_forced_stops(instance.node.activations.len()),
                 },
                 None => Ok(()),
             };
@@ -289,12 +291,12 @@ impl ClusterState {
                 node.storage_used_by().map_or(Ok(()), |by| Err(ShutdownError::StorageInUse { by: by.clone() }));
             cause.and(fenced).and(displaced).and(drained).and(stopped)
         });
-        self.phase = Phase::Ending(stopped, drain);
+        self.phase = NodePhase::Stopping(stopped, drain);
     }
 
-    /// Publishes how the node has ended; only the first call counts.
-    fn over(&self, how: Result<(), ShutdownError>) {
-        self.health.set(health::Phase::Ended);
+    /// Publishes the final result of the node. Only the first call takes effect.
+    fn finish(&self, how: Result<(), ShutdownError>) {
+        self.health.set(HealthPhase::Ended);
         self.events.publish_last(match &how {
             Ok(()) => ClusterEvent::Shutdown,
             Err(error) => ClusterEvent::ShutdownFailed { reason: error.to_string() },
@@ -303,19 +305,19 @@ impl ClusterState {
     }
 }
 
-/// Tells the root that a task has ended, even if it panicked.
-struct Told(ActorRef<ClusterMessage>, News);
+/// Notifies the root actor when a task finishes, even if it panics.
+struct NotifyOnDrop(ActorRef<ClusterMessage>, NodeSignal);
 
-impl Drop for Told {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        drop(self.0.cast(ClusterMessage::Internal(Internal(std::mem::replace(&mut self.1, News::Stopped)))));
+        drop(self.0.cast(ClusterMessage::Internal(Internal(std::mem::replace(&mut self.1, NodeSignal::Stopped)))));
     }
 }
 
 impl Drop for ClusterState {
-    /// After a kill, a panic or the end of the runtime there was no shutdown. A client needs none.
+    /// Reports that there was no shutdown, after a kill, a panic or a dropped runtime. A client needs no shutdown.
     fn drop(&mut self) {
-        self.over(match self.context.node().role {
+        self.finish(match self.context.node().role {
             Role::Member => Err(ShutdownError::Aborted),
             Role::Client => Ok(()),
         });

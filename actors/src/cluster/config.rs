@@ -1,4 +1,4 @@
-//! The configuration of a node. A [`ClusterConfig`] is always valid: the builder has checked it.
+//! The configuration of a node. A [`ClusterConfig`] is always valid, because the builder validates it.
 
 mod host;
 
@@ -21,7 +21,7 @@ use crate::node::index::AnyIndex;
 use crate::node::settings::{OnEviction, Settings, Timing};
 use crate::node::store::Store;
 use crate::system::admin::health::Health;
-use crate::system::provider::address::{HOST_AND_PORT, is_certain, is_host_and_port, is_loopback, meant};
+use crate::system::provider::address::{HOST_AND_PORT, is_connectable, is_host_and_port, is_loopback, normalize};
 use crate::system::provider::{ClusterProvider, SeedNodes};
 use crate::system::storage::finder::Finder;
 use crate::system::topic;
@@ -47,12 +47,12 @@ pub struct ClusterConfig {
     pub(crate) transport: TransportConfig,
     pub(crate) events: Events,
     pub(crate) health: Health,
-    /// Where health checks are answered.
+    /// The address of the health check server.
     pub(crate) health_checks: Option<Address>,
 }
 
 impl ClusterConfig {
-    /// The configuration of a node of the cluster `name`. Nodes with another name are refused.
+    /// Returns a builder for a node of the cluster `name`. Nodes with a different cluster name are refused.
     pub fn builder(name: impl Into<String>) -> ClusterConfigBuilder {
         ClusterConfigBuilder {
             config: Self {
@@ -98,14 +98,14 @@ impl ClusterConfig {
         &self.settings.name
     }
 
-    /// The events of the node, beginning with its start or failed start.
+    /// Subscribes to the events of the node, including its startup or startup failure.
     #[must_use]
     pub fn events(&self) -> EventStream {
         self.events.subscribe()
     }
 
-    /// Tells whether the node lives and serves, also while it starts. Of several nodes with this configuration, it
-    /// tells about the last one.
+    /// Returns a handle for liveness and readiness checks, which also works during startup. If several nodes use this
+    /// configuration, it reports on the last one started.
     #[must_use]
     pub fn health(&self) -> Health {
         self.health.clone()
@@ -132,7 +132,7 @@ impl fmt::Debug for ClusterConfig {
 #[must_use = "a builder does nothing until it is built"]
 pub struct ClusterConfigBuilder {
     config: ClusterConfig,
-    /// Those of the provider, if it has any.
+    /// The addresses passed to [`seeds`](Self::seeds), kept for validation.
     seeds: Vec<Address>,
     blank_secret: bool,
     short_secret: bool,
@@ -145,33 +145,34 @@ impl ClusterConfigBuilder {
     /// The address at which a member listens, as `host:port`; default `127.0.0.1:0`. Port 0 means any free port.
     /// Clients do not listen.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
-        self.config.listen = meant(&address.into()).as_str().into();
+        self.config.listen = normalize(&address.into()).as_str().into();
         self
     }
 
-    /// The address at which other members reach this one. Default: the one that was bound, or the host's own if that
-    /// was `0.0.0.0` or `[::]`.
+    /// The address at which other members reach this one. Default: the bound address, or the host's own address if the
+    /// member listens on `0.0.0.0` or `[::]`.
     pub fn advertise(mut self, address: impl Into<Address>) -> Self {
-        self.config.advertise = Some(meant(address.into().as_str()));
+        self.config.advertise = Some(normalize(address.into().as_str()));
         self
     }
 
-    /// Answers the health checks of a container platform at this address, from the start on: `GET /alive` whether the
-    /// process should go on, `GET /ready` whether the node [serves](Health::ready). An empty one is none, the default.
+    /// Serves HTTP health checks at this address, from the beginning of startup: `GET /livez` for
+    /// [liveness](Health::alive) and `GET /readyz` for [readiness](Health::ready). `/alive` and `/ready` also work. An
+    /// empty address disables the server, which is the default.
     pub fn health_checks(mut self, address: impl Into<String>) -> Self {
-        self.config.health_checks = Some(meant(&address.into())).filter(|address| !address.as_str().is_empty());
+        self.config.health_checks = Some(normalize(&address.into())).filter(|address| !address.as_str().is_empty());
         self
     }
 
-    /// Joins through these [`SeedNodes`], each as `host:port`; the same on all members, the seeds included. The first
-    /// running one forms the cluster when there is none. One name may stand for all members. One text may have several
-    /// addresses, with commas.
+    /// Joins through these [`SeedNodes`], each given as `host:port`. Use the same list on all members, including the
+    /// seeds. If no cluster exists, the first running seed forms one. A DNS name may resolve to all members, and a
+    /// string may contain several comma-separated addresses.
     pub fn seeds<A: Into<Address>>(self, addresses: impl IntoIterator<Item = A>) -> Self {
         let seeds = SeedNodes::new(addresses);
         Self { seeds: seeds.addresses().to_vec(), ..self.provider(seeds) }
     }
 
-    /// Finds the other members. Default: [`SeedNodes`] without any seed, so that the node forms a cluster of its own.
+    /// The discovery provider. Default: [`SeedNodes`] without seeds, so the node forms its own cluster.
     pub fn provider(mut self, provider: impl ClusterProvider) -> Self {
         self.config.provider = Arc::new(provider);
         self.seeds.clear();
@@ -184,15 +185,17 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// This member's share of the keys, relative to others; default 1.
+    /// This member's share of the grains, relative to other members; default 1.
     pub const fn weight(mut self, weight: NonZeroU32) -> Self {
         self.config.weight = weight;
         self
     }
 
-    /// The shared secret of the cluster's nodes. Connections are encrypted with it, apart from those with
-    /// [old nodes](Self::require_encryption), and each handshake proves it without sending it. An empty one is none;
-    /// one of spaces and newlines alone is refused, and one of fewer than 16 bytes gets a warning in the log.
+    /// The secret that all nodes of the cluster share. It encrypts connections, except those with [nodes of version
+    /// 0.1.0](Self::require_encryption), and authenticates each handshake without being sent.
+    ///
+    /// An empty secret counts as none. One that contains only whitespace is rejected, and one shorter than 16 bytes
+    /// logs a warning.
     pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = secret.as_ref();
         self.blank_secret = !secret.is_empty() && secret.trim_ascii().is_empty();
@@ -201,23 +204,27 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The secret that the cluster had before, with which nodes are accepted, too. To change the secret, restart each
-    /// node with both, and then with the new one alone. An empty or blank one is none. Protocol 4 cannot use it.
+    /// The previous secret, which is also accepted during secret rotation. To rotate the secret, restart each node with
+    /// both, and then with only the new one. An empty or blank secret counts as none. Protocol 4 (version 0.1.0) cannot
+    /// use it.
+    #[doc(alias = "secret rotation")]
     pub fn former_secret(mut self, secret: impl AsRef<[u8]>) -> Self {
         let secret = Some(secret.as_ref()).filter(|secret| !secret.trim_ascii().is_empty());
         self.config.security.former_secret = secret.map(Secret::new).unwrap_or_default();
         self
     }
 
-    /// Encrypts all connections, and accepts nodes by their certificates. With a [`secret`](Self::secret) as well,
-    /// either is enough. The node does not start with files that its peers would refuse.
+    /// Encrypts all connections and authenticates nodes by their certificates (mTLS). If a [`secret`](Self::secret) is
+    /// set too, a peer needs only one of the two. The node does not start with certificate files that its peers would
+    /// refuse.
+    #[doc(alias = "mTLS")]
     pub fn certificates(mut self, certificates: Certificates) -> Self {
         self.config.security.certificates = Some(certificates);
         self
     }
 
-    /// Refuses nodes of protocol 4, which does not encrypt. Set it unless such nodes still run: a stranger that claims
-    /// to be one gets a proof from which a weak secret can be guessed.
+    /// Refuses nodes that use protocol 4 (version 0.1.0), which is not encrypted. Set this unless such nodes are still
+    /// running: an attacker who poses as one obtains a proof that lets them brute-force a weak secret offline.
     pub const fn require_encryption(mut self) -> Self {
         self.config.security.requires_encryption = true;
         self
@@ -236,7 +243,7 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// What happens in a partition; default [`Downing::KeepMajority`]. All members need the same value.
+    /// The split-brain strategy; default [`Downing::KeepMajority`]. All members need the same value.
     pub const fn downing(mut self, downing: Downing) -> Self {
         self.config.settings.downing = downing;
         self
@@ -248,7 +255,7 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The limits of connections and frames; default [`TransportConfig::lan`].
+    /// The limits for connections and frames; default [`TransportConfig::lan`].
     pub const fn transport(mut self, transport: TransportConfig) -> Self {
         self.config.transport = transport;
         self
@@ -266,8 +273,9 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// Where grains keep their [`State`](crate::State) and their reminders; default: nowhere. All members of a cluster
-    /// need the same storage, and no other cluster may use it.
+    /// The storage backend for the [`State`](crate::State) and the reminders of grains; default: none. All members of a
+    /// cluster must use the same database, and no other cluster may use it.
+    #[doc(alias = "persistence")]
     pub fn storage(mut self, storage: impl GrainStorage) -> Self {
         self.config.settings.storage = Some(Store::new(storage));
         self
@@ -282,7 +290,7 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// How many events a subscriber may be behind before it loses the oldest; default 1,024.
+    /// The number of events by which a subscriber may lag before it loses the oldest; default 1,024.
     pub const fn event_buffer(mut self, events: NonZeroUsize) -> Self {
         self.event_buffer = events.get();
         self
@@ -294,20 +302,21 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The version of your program, such as `env!("CARGO_PKG_VERSION")`, for [reports](crate::system::admin::report). Default: none.
+    /// The version of your program, such as `env!("CARGO_PKG_VERSION")`, for [reports](crate::report). Default: none.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.config.settings.version = version.into();
         self
     }
 
-    /// Makes a span for each call of this node, and one for each message that its grains handle. They have the level
-    /// `INFO` and the target `gristmill::trace`. Default: no spans, and a trace context is only passed on.
+    /// Creates a tracing span for each call that this node makes, and for each message that its grains handle. The
+    /// spans have the level `INFO` and the target `gristmill::trace`. Default: no spans; a trace context is only
+    /// propagated.
     pub fn traces(mut self, propagator: impl Propagator) -> Self {
         self.config.settings.propagator = Some(Arc::new(propagator));
         self
     }
 
-    /// Replaces TCP, for example by a [`MemoryNetwork`](crate::MemoryNetwork) in tests. The builder then does not
+    /// Replaces TCP, for example with a [`MemoryNetwork`](crate::MemoryNetwork) in tests. The builder then does not
     /// require a [`secret`](Self::secret).
     pub fn network(mut self, network: Arc<dyn Network>) -> Self {
         self.config.network = network;
@@ -315,10 +324,10 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// Checks the configuration.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// The first invalid field.
+    /// Returns the first invalid field.
     pub fn build(self) -> Result<ClusterConfig, ConfigError> {
         let Self { mut config, seeds, blank_secret, short_secret, insecure, custom_network, event_buffer } = self;
         let Settings { name, timing, request_timeout, .. } = &config.settings;
@@ -332,20 +341,25 @@ impl ClusterConfigBuilder {
         {
             check(field, address, is_host_and_port(address), HOST_AND_PORT)?;
             let rule = "other members cannot connect to it: name a host and a port, or leave it out";
-            check(field, address, is_certain(address), rule)?;
+            check(field, address, is_connectable(address), rule)?;
         }
         if let Some(address) = &config.health_checks {
             check("health_checks", address, is_host_and_port(address), HOST_AND_PORT)?;
         }
         let is_local = is_loopback(&listen) && advertise.is_none_or(is_loopback);
-        check("secret", "", !blank_secret, "it has only spaces or newlines: is the file or variable filled?")?;
+        check(
+            "secret",
+            "",
+            !blank_secret,
+            "it contains only whitespace: check the file or variable that it comes from",
+        )?;
         let has_secret = config.secret.as_ref().is_some_and(|secret| !secret.is_empty());
         let encrypts = has_secret || config.security.certificates.is_some();
         let rule = "it needs a secret or certificates";
         check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
         check("former_secret", "set", encrypts || config.security.former_secret.is_empty(), rule)?;
         if short_secret {
-            tracing::warn!("a secret of fewer than 16 bytes can be guessed: make one with `openssl rand -hex 16`");
+            tracing::warn!("a secret shorter than 16 bytes can be guessed: generate one with `openssl rand -hex 16`");
         }
         let is_secure = is_local || insecure || custom_network || encrypts;
         check(
@@ -359,7 +373,7 @@ impl ClusterConfigBuilder {
             let name = kind.name().as_str();
             check("kind", name, is_name(name), NAME_RULE)?;
             check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
-            check("kind", name, name != SWEEPER_KIND, "this name is reserved for stored calls")?;
+            check("kind", name, name != SWEEPER_KIND, "this name is reserved for durable calls")?;
             check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
             check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
@@ -387,14 +401,19 @@ impl ClusterConfigBuilder {
     }
 }
 
-/// Adds the kinds that tell other members which indexes this one has.
+/// Adds the marker kinds that advertise this member's indexes to other members.
 fn add_markers(ClusterConfig { settings, kinds, .. }: &mut ClusterConfig) -> Result<(), ConfigError> {
     settings.indexes = kinds.iter().flat_map(|kind| kind.indexes.clone()).collect();
     for AnyIndex { id, .. } in &settings.indexes {
         let (marker, hosts) = (id.marker(), |name: &str| kinds.iter().any(|kind| kind.name().as_str() == name));
-        check("index", id, settings.storage.is_some(), "the member needs a storage for it")?;
+        check("index", id, settings.storage.is_some(), "the member needs a storage backend for it")?;
         let is_valid = !id.name.is_empty() && !id.name.contains(['/', '\0']) && is_name(marker.as_str());
-        check("index", id, is_valid, "it needs a name without a slash, of at most 111 bytes with that of the kind")?;
+        check(
+            "index",
+            id,
+            is_valid,
+            "it needs a name without a slash, of at most 111 bytes including the kind's name",
+        )?;
         check("index", id, !hosts(marker.as_str()), "each index of a kind needs a name of its own")?;
         check("index", id, kinds.len() < Topology::MAX_KINDS, "a member has at most 1,022 kinds and indexes")?;
         kinds.push(Kind::new(marker, || Finder));
@@ -416,16 +435,16 @@ fn is_name(name: &str) -> bool {
     (1..=128).contains(&name.len())
 }
 
-/// An invalid configuration. The caller's fault; nothing was started.
+/// An invalid configuration. Nothing was started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {value:?}: {rule}")]
 #[non_exhaustive]
 pub struct ConfigError {
-    /// The field, named as its builder method.
+    /// The name of the field's builder method.
     pub field: &'static str,
     /// Its value.
     pub value: String,
-    /// The rule that it breaks.
+    /// The rule that the value violates.
     pub rule: &'static str,
 }
 

@@ -5,23 +5,22 @@ use std::time::{Duration, SystemTime};
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
 use gristmill_transport::{Local, LocalPeer};
-use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use ractor::{Actor, ActorCell, ActorRef, ActorStatus, SpawnErr};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call::reserved::DRAINED;
+use crate::cluster::background::{TaskFailure, TaskMonitor, keep_awake};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
-use crate::cluster::{ClusterMessage, Internal, News, ShutdownError, StartError};
+use crate::cluster::{ClusterMessage, Internal, NodeSignal, ShutdownError, StartError};
 use crate::node::peers::Peers;
 use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
 };
 use crate::request::flush_connections;
-use crate::runtime::ractor_features::local_message;
-use crate::runtime::tasks::{TaskPanic, Tasks};
+use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
 use crate::system::member_list::{FollowerActor, MemberListActor};
@@ -33,13 +32,10 @@ use crate::system::topic::DeliveryActor;
 use crate::telemetry::statistics::Statistics;
 
 /// How long a part may take to stop before it is killed.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A fifth of the time in which a probe has to be answered.
-const AWAKE_EVERY: Duration = Duration::from_millis(100);
-
-/// How often a shutdown looks whether all messages are passed on, and all calls have ended.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// How often a shutdown checks whether all messages have been forwarded and all calls have completed.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node remembers for one to two of these intervals that it has sent one-way messages to an activation that is no
 /// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
@@ -47,11 +43,11 @@ const PID_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 const REMOTING: &str = "remoting";
 
-/// One instance of a node: its parts, in the order of their start.
+/// One node instance, with its parts in start order.
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) node: Arc<Node>,
-    /// With the address that was bound, for the next instance.
+    /// Contains the bound address, so that the next instance reuses it.
     pub(super) config: ClusterConfig,
     parts: Vec<(&'static str, ActorCell)>,
     /// Outlives the other parts, so that calls in flight can complete after a drain.
@@ -60,18 +56,18 @@ pub(super) struct Instance {
     storage: Option<ActorRef<StorageMessage>>,
     /// The background tasks that belong to no actor. The [`TaskMonitor`] supervises them.
     tasks: Tasks,
-    /// Holds the instance before this one, as long as that has calls under way.
-    former: JoinSet<()>,
+    /// Holds the previous instance for as long as it has calls in flight.
+    previous: JoinSet<()>,
 }
 
 impl Instance {
-    /// Opens the port and creates the node. Only remoting runs yet.
+    /// Opens the port and creates the node. Only remoting is started.
     pub(super) async fn listen(
         root: &ActorRef<ClusterMessage>,
         config: ClusterConfig,
         role: Role,
         hosts: bool,
-        records: Arc<Statistics>,
+        statistics: Arc<Statistics>,
     ) -> Result<Self, StartError> {
         let mut config = config;
         let id = new_id();
@@ -110,7 +106,7 @@ impl Instance {
         let node = Arc::new_cyclic(|node| {
             router = Arc::new(Router::new(Weak::clone(node)));
             let peers = Peers::new(Arc::clone(&config.network), local, Arc::<Router>::clone(&router));
-            Node::new(me, role, config.settings.clone(), peers, config.events.clone(), records)
+            Node::new(me, role, config.settings.clone(), peers, config.events.clone(), statistics)
         });
         let arguments = RemotingArguments { node: Arc::clone(&node), router, listener };
         let remoting = spawn_part(REMOTING, RemotingActor, arguments, root).await?;
@@ -122,13 +118,13 @@ impl Instance {
             remoting,
             storage: None,
             tasks: Tasks::default(),
-            former: JoinSet::new(),
+            previous: JoinSet::new(),
         })
     }
 
-    /// Starts the actors, and joins through the reports of the provider. After a partition, also through the `known`
-    /// addresses; `cut_off` has the former id and [the members that
-    /// counted](gristmill_core::membership::Fence::members).
+    /// Starts the actors and joins through the addresses that the provider reports, and through the `known` ones. After
+    /// an eviction, `cut_off` has the previous id and [the members from before the
+    /// partition](gristmill_core::membership::Fence::members).
     pub(super) async fn join(
         &mut self,
         root: &ActorRef<ClusterMessage>,
@@ -154,7 +150,7 @@ impl Instance {
         let (fenced, changed) = (root.clone(), root.clone());
         node.connect(node::Parts {
             fenced: Box::new(move || drop(fenced.cast(ClusterMessage::FENCED))),
-            change: Box::new(move |to| drop(changed.cast(ClusterMessage::Internal(Internal(News::Change(to)))))),
+            change: Box::new(move |to| drop(changed.cast(ClusterMessage::Internal(Internal(NodeSignal::Change(to)))))),
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
             placement: Inbox::new(placement),
@@ -166,12 +162,12 @@ impl Instance {
         parts.gossip.send(GossipMessage::Start);
         let (found, addresses) = oneshot::channel();
         let provider = Arc::clone(&self.config.provider);
-        let arguments = ProviderArguments { node: Arc::clone(&node), provider, returns: cut_off.is_some(), found };
+        let arguments = ProviderArguments { node: Arc::clone(&node), provider, is_rejoining: cut_off.is_some(), found };
         self.spawn("provider", ProviderActor, arguments, root).await?;
-        let mut seeds = addresses.await.map_err(|_| failed("provider", "it ended"))?;
+        let mut seeds = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
         seeds.extend_from_slice(known);
         let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
-        joined.ok_or_else(|| failed("member list", "it ended"))?.map_err(|error| match error {
+        joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))?.map_err(|error| match error {
             NotJoined::Member(error) => StartError::Join(error),
             NotJoined::Client(reason) => StartError::NoMember(reason),
         })?;
@@ -214,74 +210,75 @@ impl Instance {
         self.parts.iter().map(|(part, cell)| (*part, cell)).chain([(REMOTING, &*self.remoting)])
     }
 
-    /// The name of an actor's part.
+    /// Returns the part name of an actor.
     pub(super) fn part(&self, actor: &ActorCell) -> Option<&'static str> {
         self.cells().find(|(_, cell)| cell.get_id() == actor.get_id()).map(|(part, _)| part)
     }
 
-    pub(super) fn ended_part(&self) -> Option<&'static str> {
+    pub(super) fn stopped_part(&self) -> Option<&'static str> {
         let ended = |cell: &ActorCell| cell.get_status() > ActorStatus::Running;
         self.cells().find(|(_, cell)| ended(cell)).map(|(part, _)| part)
     }
 
-    /// Hands the grains over to other members, and leaves. The time of each step is bounded. Cancelled, it leaves the
-    /// rest to [`stop`](Self::stop).
+    /// Hands the grains over to other members and leaves the cluster. Each step has a timeout. If the future is
+    /// cancelled, [`stop`](Self::stop) does the rest.
     pub(super) async fn drain(&mut self, grace: Duration) -> Result<(), ShutdownError> {
         let (node, deadline) = (Arc::clone(&self.node), deadline_in(grace));
-        node.drains.store(true, Ordering::SeqCst);
-        node.stops();
+        node.is_draining.store(true, Ordering::SeqCst);
+        node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };
         parts.member_list.send(MemberListMessage::Leave);
-        let provider = self.end("provider", ProviderMessage::Shutdown).await;
+        let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
-        drop(timeout(PATIENCE.min(grace), unsubscribed).await);
-        let gossip = self.end("gossip", GossipMessage::Stop).await;
+        drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
+        let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
         let drained = parts.placement.ask(|reply| PlacementMessage::ShutDown { grace, reply });
-        let drained = match timeout(grace.saturating_add(PATIENCE), drained).await {
-            Ok(Some(grains)) => cut_off(grains),
+        let drained = match timeout(grace.saturating_add(STOP_TIMEOUT), drained).await {
+            Ok(Some(grains)) => check_forced_stops(grains),
             Ok(None) | Err(_) => Err(ShutdownError::Stuck { part: "placement" }),
         };
         // One-way messages that came too late for these grains go to the new owners.
-        let passed_on = async {
+        let forwarded = async {
             while !node.backlog.is_empty() {
-                sleep(LOOK_EVERY).await;
+                sleep(DRAIN_POLL_INTERVAL).await;
             }
             flush_connections(&node).await;
         };
-        drop(timeout(PATIENCE.min(grace), passed_on).await);
-        let reminders = self.end("reminders", ReminderMessage::Finish).await;
+        drop(timeout(STOP_TIMEOUT.min(grace), forwarded).await);
+        let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
         self.send_to_storage(StorageMessage::StopHosting);
-        // Only now: grains make calls while they end, and those of their tasks cannot be told from the application's.
-        if !node.returns.load(Ordering::SeqCst) {
+        // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
+        // the application's.
+        if !node.is_restarting.load(Ordering::SeqCst) {
             node.in_flight.close();
             self.await_calls(deadline).await;
         }
         let (reply, released) = oneshot::channel();
         self.send_to_storage(StorageMessage::Release(reply));
-        drop(timeout(PATIENCE, released).await);
-        drop(timeout(PATIENCE, parts.member_list.ask(MemberListMessage::Depart)).await);
+        drop(timeout(STOP_TIMEOUT, released).await);
+        drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
         provider.and(gossip).and(drained).and(reminders)
     }
 
-    /// Keeps the connections of the instance before this one open until its calls have ended, each by its own deadline.
-    pub(super) fn follow(&mut self, mut former: Box<Self>) {
-        self.former.spawn(async move {
-            former.await_calls(deadline_in(Duration::MAX)).await;
+    /// Keeps the previous instance's connections open until each of its calls has completed or timed out.
+    pub(super) fn retain_previous(&mut self, mut previous: Box<Self>) {
+        self.previous.spawn(async move {
+            previous.await_calls(deadline_in(Duration::MAX)).await;
         });
     }
 
-    /// Waits for the calls that were begun in this instance, or before it.
+    /// Waits for the calls that were started in this instance or an earlier one.
     pub(super) async fn await_calls(&mut self, deadline: Instant) {
         let ended = async {
-            self.former.join_next().await;
+            self.previous.join_next().await;
             while !self.node.in_flight.is_empty() {
-                sleep(LOOK_EVERY).await;
+                sleep(DRAIN_POLL_INTERVAL).await;
             }
         };
         drop(timeout_at(deadline, ended).await);
     }
 
-    /// Stops every part, in the opposite order of their start. The time of each step is bounded.
+    /// Stops all parts in reverse start order. Each step has a timeout.
     pub(super) async fn stop(&mut self) -> Result<(), ShutdownError> {
         let stopped = self.stop_actors().await;
         stopped.and(stop(REMOTING, &self.remoting).await)
@@ -289,7 +286,7 @@ impl Instance {
 
     /// Stops everything except remoting.
     pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
-        self.node.stops();
+        self.node.set_stopping();
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -301,25 +298,25 @@ impl Instance {
         result
     }
 
-    /// Closes the connections that others have opened, too.
+    /// Closes the listener and the inbound connections.
     pub(super) async fn free_port(&mut self) -> Result<(), ShutdownError> {
         let (reply, closed) = oneshot::channel();
         // If the actor has failed, its listener is gone too.
         drop(self.remoting.cast(RemotingMessage::CloseListener(reply)));
-        timeout(PATIENCE, closed).await.map(drop).map_err(|_| ShutdownError::Stuck { part: REMOTING })
+        timeout(STOP_TIMEOUT, closed).await.map(drop).map_err(|_| ShutdownError::Stuck { part: REMOTING })
     }
 
-    async fn end<M: ractor::Message>(&self, part: &str, how: M) -> Result<(), ShutdownError> {
+    async fn stop_part<M: ractor::Message>(&self, part: &str, how: M) -> Result<(), ShutdownError> {
         let Some((part, cell)) = self.parts.iter().find(|(name, _)| *name == part) else { return Ok(()) };
         drop(cell.send_message(how));
         stop(part, cell).await
     }
 }
 
-/// Stops the parts without waiting for them, if [`Instance::stop`] has not done so: the start was cancelled.
+/// Stops the parts without waiting for them, in case [`Instance::stop`] did not run because the start was cancelled.
 impl Drop for Instance {
     fn drop(&mut self) {
-        self.node.stops();
+        self.node.set_stopping();
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -332,52 +329,8 @@ impl Drop for Instance {
         if let Some(parts) = self.node.parts() {
             parts.directory.close();
         }
-        // Node and grains keep each other alive.
+        // Breaks the reference cycle between the node and its grains.
         self.node.activations.clear();
-    }
-}
-
-/// Represents the node's tasks in the supervision tree: it fails with the first panic that one of them reports.
-struct TaskMonitor;
-
-struct TaskFailure(TaskPanic);
-
-local_message!(TaskFailure);
-
-#[async_trait]
-impl Actor for TaskMonitor {
-    type Msg = TaskFailure;
-    type State = ();
-    type Arguments = ();
-
-    async fn pre_start(&self, _: ActorRef<TaskFailure>, (): ()) -> Result<(), ActorProcessingErr> {
-        Ok(())
-    }
-
-    async fn handle(
-        &self,
-        _: ActorRef<TaskFailure>,
-        panic: TaskFailure,
-        (): &mut (),
-    ) -> Result<(), ActorProcessingErr> {
-        Err(panic.0.into())
-    }
-}
-
-/// Wakes a worker of the runtime at regular intervals. If a grain blocks the worker that waited for the sockets, no
-/// other one may take over, and the node would fall silent until others declare it dead (tokio-rs/tokio#4730).
-fn keep_awake(node: &Arc<Node>) {
-    let (runtime, node) = (Handle::current(), Arc::downgrade(node));
-    if runtime.runtime_flavor() == RuntimeFlavor::MultiThread {
-        let wake = move || {
-            while node.strong_count() > 0 {
-                std::thread::sleep(AWAKE_EVERY);
-                drop(runtime.spawn(async {}));
-            }
-        };
-        if let Err(error) = std::thread::Builder::new().name("keep awake".into()).spawn(wake) {
-            tracing::warn!(%error, "a grain that blocks its thread may make this node silent");
-        }
     }
 }
 
@@ -392,15 +345,15 @@ async fn sweep_pids(node: Arc<Node>) {
     }
 }
 
-/// The first 48 bits are the time, so that the oldest member has the lowest id, give or take the difference of clocks.
-/// The rest is random.
+/// Generates a member id. The first 48 bits are the time, so that the oldest member has the lowest id, apart from clock
+/// skew. The rest is random.
 fn new_id() -> MemberId {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let random = rand::random::<u128>() & ((1 << 80) - 1);
     MemberId::new((since_epoch.as_millis() << 80) | random)
 }
 
-pub(super) fn cut_off(grains: usize) -> Result<(), ShutdownError> {
+pub(super) fn check_forced_stops(grains: usize) -> Result<(), ShutdownError> {
     if grains == 0 { Ok(()) } else { Err(ShutdownError::CutOff { grains }) }
 }
 
@@ -432,9 +385,9 @@ fn failed(part: &'static str, reason: impl ToString) -> StartError {
 }
 
 async fn stop(part: &'static str, cell: &ActorCell) -> Result<(), ShutdownError> {
-    // Fails if the actor has just ended.
+    // Fails if the actor has just stopped.
     drop(cell.drain());
-    if cell.wait(Some(PATIENCE)).await.is_ok() {
+    if cell.wait(Some(STOP_TIMEOUT)).await.is_ok() {
         return Ok(());
     }
     cell.kill();
@@ -442,125 +395,4 @@ async fn stop(part: &'static str, cell: &ActorCell) -> Result<(), ShutdownError>
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use super::*;
-    use crate::cluster::{ClusterActor, Shutdown};
-    use crate::node::settings::{OnEviction, Timing};
-    use crate::system::provider::{ClusterProvider, Discovery, ProviderFuture};
-    use crate::telemetry::event::{ClusterEvent, FenceReason};
-
-    /// Never ends the handling of a message.
-    struct Part;
-
-    impl Actor for Part {
-        type Msg = ();
-        type State = ();
-        type Arguments = ();
-
-        async fn pre_start(&self, _: ActorRef<()>, (): ()) -> Result<(), ActorProcessingErr> {
-            Ok(())
-        }
-
-        async fn handle(&self, _: ActorRef<()>, (): (), (): &mut ()) -> Result<(), ActorProcessingErr> {
-            std::future::pending().await
-        }
-    }
-
-    #[tokio::test]
-    async fn stopping_an_ended_part_is_no_error() {
-        let (actor, ended) = Actor::spawn(None, Part, ()).await.unwrap();
-        assert_eq!(stop("idle", &actor.get_cell()).await, Ok(()));
-        ended.await.unwrap();
-        assert_eq!(stop("idle", &actor.get_cell()).await, Ok(()));
-    }
-
-    // proves TG-2
-    #[tokio::test(start_paused = true)]
-    async fn a_stuck_part_is_killed_and_named() {
-        let (actor, ended) = Actor::spawn(None, Part, ()).await.unwrap();
-        actor.cast(()).unwrap();
-        let begun = Instant::now();
-        assert_eq!(stop("stuck", &actor.get_cell()).await, Err(ShutdownError::Stuck { part: "stuck" }));
-        assert_eq!(begun.elapsed().as_secs(), PATIENCE.as_secs());
-        ended.await.unwrap();
-    }
-
-    async fn is_free(address: &str) -> bool {
-        tokio::net::TcpListener::bind(address).await.is_ok()
-    }
-
-    // proves CX-4.3
-    #[tokio::test]
-    async fn a_failed_start_names_the_part_and_frees_the_port() {
-        let mut config = ClusterConfig::builder("parts").build().unwrap();
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        config.listen = listener.local_addr().unwrap().to_string();
-        drop(listener);
-        let address = config.listen.clone();
-        // The builder would refuse it.
-        config.settings.timing.gossip.interval = Duration::ZERO;
-        let mut events = config.events();
-        let error = ClusterActor::start_member(config).await.unwrap_err();
-        assert!(matches!(error, StartError::Part { part: "gossip", .. }), "{error}");
-        assert!(matches!(events.next().await, Some(ClusterEvent::StartupFailed { .. })));
-        assert!(is_free(&address).await);
-    }
-
-    /// Finds no member, is slow to stop, and does not start a second time.
-    #[derive(Debug, Default, Clone)]
-    struct Once(Arc<[AtomicUsize; 3]>);
-
-    impl Once {
-        /// How often it was started, was told to stop, and has stopped.
-        fn seen(&self) -> [usize; 3] {
-            std::array::from_fn(|at| self.0[at].load(Ordering::SeqCst))
-        }
-    }
-
-    impl ClusterProvider for Once {
-        fn start_client(&self, discovery: Discovery) -> ProviderFuture<'_> {
-            Box::pin(async move {
-                if self.0[0].fetch_add(1, Ordering::SeqCst) > 0 {
-                    discovery.closed().await;
-                }
-                discovery.report(vec![]);
-                Ok(())
-            })
-        }
-
-        fn shutdown(&self, _: bool) -> ProviderFuture<'_> {
-            Box::pin(async {
-                self.0[1].fetch_add(1, Ordering::SeqCst);
-                sleep(Duration::from_millis(50)).await;
-                self.0[2].fetch_add(1, Ordering::SeqCst);
-                Ok(())
-            })
-        }
-    }
-
-    #[tokio::test]
-    async fn a_shutdown_while_rejoining_ends_both_lives() {
-        for lives in [1, 2] {
-            let provider = Once::default();
-            let config = ClusterConfig::builder("parts")
-                .timing(Timing::test())
-                .on_eviction(OnEviction::Rejoin)
-                .provider(provider.clone());
-            let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
-            let address = context.address().clone();
-            context.node().fence(FenceReason::DeclaredDead { by: MemberId::new(1) });
-            cluster.actor().cast(ClusterMessage::FENCED).unwrap();
-            let deadline = Instant::now() + Duration::from_secs(30);
-            while provider.seen()[0] < lives || provider.seen()[1] < 1 {
-                assert!(Instant::now() < deadline, "never rejoins: {:?}", provider.seen());
-                sleep(Duration::from_millis(1)).await;
-            }
-            assert!(!is_free(address.as_str()).await, "it does not listen");
-            cluster.shutdown(Shutdown::immediate()).await.unwrap();
-            assert!(is_free(address.as_str()).await);
-            assert!(provider.seen()[2] > 0, "its first instance has not ended");
-        }
-    }
-}
+mod tests;

@@ -1,5 +1,5 @@
-//! From one instance of a member to the next, which has a new id at the same address: after an eviction, to be drained, or
-//! to host again. The kinds of an id never change, so members of any version understand all three.
+//! Replaces a member's node instance with one that has a new id and the same address. This happens after an eviction,
+//! for a drain, and to resume hosting. The kinds of an id never change, so members of any version understand all three.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::config::ClusterConfig;
-use crate::cluster::instance::{Instance, cut_off};
+use crate::cluster::instance::{Instance, check_forced_stops};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
 use crate::node::{Change, Node};
 use crate::runtime::timer::deadline_in;
@@ -19,48 +19,52 @@ use crate::system::admin::request::command::may_drain;
 use crate::telemetry::event::FenceReason;
 use crate::telemetry::statistics::{Level, Note, Subject};
 
-/// The next instance; none after a shutdown, or an error if that has cut grains off.
-pub(super) type Next = Result<Option<Box<Instance>>, ShutdownError>;
+/// The next instance. None after a shutdown, or an error if that shutdown was not clean.
+pub(super) type RejoinResult = Result<Option<Box<Instance>>, ShutdownError>;
 
 pub(super) struct Rejoin {
     pub(super) root: ActorRef<ClusterMessage>,
-    /// A shutdown has begun: no instance follows.
+    /// Cancelled when a shutdown begins: no further instance is started.
     pub(super) end: CancellationToken,
-    /// Its grace period is over.
-    pub(super) hurry: CancellationToken,
+    /// Cancelled when the grace period of that shutdown expires.
+    pub(super) grace_expired: CancellationToken,
 }
 
 impl Rejoin {
-    pub(super) async fn after_eviction(self, mut instance: Box<Instance>) -> Next {
+    pub(super) async fn after_eviction(self, mut instance: Box<Instance>) -> RejoinResult {
         let (old, config) = (Arc::clone(&instance.node), instance.config.clone());
         drop(instance.stop().await);
         drop(instance);
         Ok(self.join(&old, &config, old.hosts(), &addresses(&old)).await)
     }
 
-    /// Leaves as in a graceful shutdown, but keeps the connections that it has dialed: calls of this process go on over
-    /// them until the next instance has begun, and those under way end there.
-    pub(super) async fn after_drain(self, mut instance: Box<Instance>, Change { hosts, grace }: Change) -> Next {
+    /// Leaves as in a graceful shutdown, but keeps the outbound connections. This process sends its calls over them
+    /// until the next instance has started, and calls in flight complete on them.
+    pub(super) async fn after_drain(
+        self,
+        mut instance: Box<Instance>,
+        Change { hosts, grace }: Change,
+    ) -> RejoinResult {
         let old = Arc::clone(&instance.node);
         let (before, grains) = (addresses(&old), old.activations.len());
         let drained = self
-            .hurry
+            .grace_expired
             .run_until_cancelled(instance.drain(grace))
             .await
-            .unwrap_or_else(|| cut_off(old.activations.len()));
+            .unwrap_or_else(|| check_forced_stops(old.activations.len()));
         let ended = drained.and(instance.stop_actors().await).and(instance.free_port().await);
         if !hosts {
             record_drain(&old, grains, &ended);
         }
-        // If no other member has stayed, its own address is among the seeds, so that it may form the cluster anew.
+        // If no other member remains, its own address is among the seeds, so that it can form a new cluster.
         let known = Some(addresses(&old)).filter(|others| !others.is_empty()).unwrap_or(before);
         let Some(mut next) = self.join(&old, &instance.config, hosts, &known).await else {
             old.in_flight.close();
-            self.hurry.run_until_cancelled(instance.await_calls(deadline_in(Duration::MAX))).await;
+            self.grace_expired.run_until_cancelled(instance.await_calls(deadline_in(Duration::MAX))).await;
             return ended.map(|()| None);
         };
-        next.follow(instance);
-        // The other hosts may have been drained at the same moment.
+        next.retain_previous(instance);
+        // The other hosts may have been drained concurrently.
         if !hosts
             && may_drain(next.node.view.load().topology(), &old.me).is_err()
             && let Some(parts) = next.node.parts()
@@ -68,7 +72,7 @@ impl Rejoin {
             old.telemetry.events.log.add(Note::new(
                 Subject::Operators,
                 Level::Warning,
-                "hosts again",
+                "resumed hosting",
                 "no other host was left",
             ));
             (parts.change)(Change { hosts: true, grace });
@@ -76,24 +80,24 @@ impl Rejoin {
         Ok(Some(next))
     }
 
-    /// Retries until it has joined, or a shutdown begins.
+    /// Retries until the node has joined or a shutdown begins.
     ///
-    /// After an eviction it forms a cluster only with other members that were cut off: the side that goes on may just
-    /// be unreachable.
+    /// After an eviction, it forms a cluster only with other members of the losing side: the surviving side may just be
+    /// unreachable.
     async fn join(&self, old: &Node, config: &ClusterConfig, hosts: bool, known: &[Address]) -> Option<Box<Instance>> {
         let membership = &config.settings.timing.membership;
-        let (cut_off, mut pause) = match old.fenced() {
-            // Later than the other members of a losing side fence themselves.
+        let (cut_off, mut backoff) = match old.fenced() {
+            // Waits until the other members of the losing side have fenced themselves.
             Some(FenceReason::Partition(fence)) => {
                 (Some((old.me.id, fence.members.clone())), membership.probe_interval * 4)
             }
-            // The members that declared it dead go on.
+            // The members that declared it dead are still running.
             Some(FenceReason::DeclaredDead { .. }) => (Some((old.me.id, Vec::new())), Duration::ZERO),
             None => (None, Duration::ZERO),
         };
         loop {
-            self.end.run_until_cancelled(sleep(pause)).await?;
-            pause = membership.join_retry_max;
+            self.end.run_until_cancelled(sleep(backoff)).await?;
+            backoff = membership.join_retry_max;
             let mut next = match Instance::listen(
                 &self.root,
                 config.clone(),
@@ -105,7 +109,7 @@ impl Rejoin {
             {
                 Ok(next) => next,
                 Err(error) => {
-                    not_yet(old, &error);
+                    report_failed_attempt(old, &error);
                     continue;
                 }
             };
@@ -114,7 +118,7 @@ impl Rejoin {
                     old.succeeded_by(&next.node);
                     return Some(Box::new(next));
                 }
-                Some(Err(error)) => not_yet(old, &error),
+                Some(Err(error)) => report_failed_attempt(old, &error),
                 None => {}
             }
             drop(next.stop().await);
@@ -127,18 +131,18 @@ fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
     node.telemetry.statistics.cut_off.store(cut_off as u64, Ordering::Relaxed);
     node.telemetry.events.log.add(match ended {
         Ok(()) => {
-            Note::new(Subject::Grains, Level::Info, "was drained in order", format!("activations ended: {grains}"))
+            Note::new(Subject::Grains, Level::Info, "was drained gracefully", format!("grains deactivated: {grains}"))
         }
         Err(error) => {
-            tracing::warn!(%error, "this member was not drained in order");
-            Note::new(Subject::Grains, Level::Warning, "was not drained in order", error)
+            tracing::warn!(%error, "this member was not drained gracefully");
+            Note::new(Subject::Grains, Level::Warning, "was not drained gracefully", error)
         }
     });
 }
 
-fn not_yet(old: &Node, error: &StartError) {
-    tracing::warn!(%error, "not rejoined yet");
-    // A node that was fenced tells that already.
+fn report_failed_attempt(old: &Node, error: &StartError) {
+    tracing::warn!(%error, "failed to rejoin; retrying");
+    // A fenced node already reports itself as unhealthy.
     if old.fenced().is_none() && old.isolated().is_none() {
         old.set_isolated(Some(error.to_string()));
     }

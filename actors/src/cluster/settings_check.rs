@@ -1,6 +1,6 @@
-//! Compares the settings that all members need to share. Each gossips its own as lines of `name=value`.
+//! Compares the settings that must match on all members. Each member gossips its own as `name=value` lines.
 //!
-//! A difference stops nothing: it is there during each rolling restart that changes a setting.
+//! A mismatch is only reported, because it occurs during every rolling restart that changes a setting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::telemetry::event::ClusterEvent;
 
-/// Names and the forms of values are part of the protocol. A name that one side lacks is not compared.
+/// The names and value formats are part of the protocol. A name that one side lacks is not compared.
 pub(super) fn shared_settings(config: &ClusterConfig) -> String {
     let (settings, membership, transport) = (&config.settings, &config.settings.timing.membership, &config.transport);
     macro_rules! lines {
@@ -28,11 +28,11 @@ pub(super) fn shared_settings(config: &ClusterConfig) -> String {
     }
 }
 
-/// Tells of members with other settings, as long as the node runs.
+/// Reports members with different settings, for as long as the node runs.
 pub(super) async fn compare_settings(node: Arc<Node>, own: String) {
     let gossip = ClusterContext::new(Arc::clone(&node)).gossip();
     let Ok(mut changes) = gossip.subscribe::<String>(SETTINGS).await else { return };
-    // Fails if the node has ended.
+    // Fails if the node has stopped.
     drop(gossip.write(SETTINGS, Some(GossipValue::of(&own))).await);
     while changes.next().await.is_some()
         && let Ok(all) = gossip.get::<String>(SETTINGS).await

@@ -1,10 +1,10 @@
-//! The light cell: a grain's mailbox, and the task that runs its turns.
+//! The cell of an activation: its mailbox, and the task that runs its turns.
 //!
-//! The task exists only while there is work. Only a grain that is called again and again keeps it: the task then waits
-//! for messages until a sweep finds the grain idle.
+//! The task exists only while there is work. A grain that is called repeatedly keeps its task, which then waits for
+//! messages until a sweep finds the grain idle.
 //!
-//! Calls of this node need no timer of their own. While a caller has to wait, the placement knows the earliest deadline
-//! of the cell, and [asks](ActivationHandle::expire) for what has expired.
+//! Local calls need no timer of their own. While a caller is waiting, the placement actor tracks the cell's earliest
+//! deadline and calls [`expire`](ActivationHandle::expire) when it passes.
 
 mod mailbox;
 mod task;
@@ -24,72 +24,72 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use self::mailbox::{Work, expire};
+use self::mailbox::{WorkBatch, expire};
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
 use crate::runtime::sync::lock;
 
-/// Tasks that a grain gets before it keeps one. A grain that is called now and then goes cold at once, so that a
-/// million of those cost no million tasks.
-const BURSTS: u8 = 2;
+/// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
+/// so a million such grains do not cost a million tasks.
+const MAX_BURSTS: u8 = 2;
 
 /// The factory of a kind.
-pub(super) type Make<G> = Arc<dyn Fn() -> G + Send + Sync>;
+pub(super) type GrainFactory<G> = Arc<dyn Fn() -> G + Send + Sync>;
 
 /// One activation of a [`Grain`].
-// In this order: senders write the reference count and `inner`, while the task locks `work` in each turn. With both
-// locks in one cache line, one-way messages were a quarter slower.
+// Field order matters: senders write the reference count and `inner`, while the task locks `work` in each turn. With
+// both locks in one cache line, one-way messages are 25% slower.
 #[repr(C)]
 pub(super) struct Cell<G> {
-    inner: Mutex<Inner<G>>,
-    /// Set under the lock. The task then ends at its next poll.
+    inner: Mutex<CellState<G>>,
+    /// Set under the lock. The task then exits at its next poll.
     stopped: AtomicBool,
     this: Weak<Self>,
-    make: Make<G>,
+    make: GrainFactory<G>,
     context: GrainContext,
     settings: Arc<KindSettings>,
-    /// What the task has taken out of the mailbox; none while the grain is cold or activates. The task takes all
-    /// messages at once, so that it seldom competes with senders for `inner`, which is locked after this.
-    work: Mutex<Option<Box<Work>>>,
+    /// The messages that the task has dequeued; `None` while the grain is cold or activating. The task dequeues all
+    /// messages at once, so that it rarely contends with senders for `inner`. Lock order: `work`, then `inner`.
+    work: Mutex<Option<Box<WorkBatch>>>,
 }
 
-struct Inner<G> {
+struct CellState<G> {
     mailbox: VecDeque<Envelope>,
-    /// What the next task begins with. None while there is a task.
-    cold: Option<Start<G>>,
-    /// Of the task, once it has run.
+    /// The starting point of the next task. `None` while a task exists.
+    cold: Option<TaskStart<G>>,
+    /// The task's waker, once it has been polled.
     waker: Option<Waker>,
-    /// The task waits for work.
+    /// The task is waiting for work.
     parked: bool,
     activated: bool,
-    /// Why the grain ends as soon as its queue is empty.
+    /// If set, the grain is deactivated for this reason as soon as its queue is empty.
     drain: Option<DeactivationReason>,
-    /// When the placement looks for expired calls.
+    /// The time at which the placement actor next checks for expired calls.
     expires: Option<Instant>,
-    /// Tasks since the grain was last idle, see [`BURSTS`]; zero only while it is idle.
+    /// The number of tasks since the grain was last idle; see [`MAX_BURSTS`]. Zero only while it is idle.
     bursts: u8,
-    /// Sweeps since the last work was done.
+    /// The number of sweeps since the grain last did work.
     idle_sweeps: u32,
 }
 
-enum Start<G> {
+enum TaskStart<G> {
     Activate,
     Resume(Box<G>),
 }
 
 impl<G: Grain> Cell<G> {
-    /// The activation [begins](ActivationHandle::begin) with the first message at the latest.
-    pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: Make<G>) -> Arc<Self> {
+    /// Creates a cell. Activation starts on [`begin`](ActivationHandle::begin) or with the first message.
+    pub(super) fn new(settings: Arc<KindSettings>, context: GrainContext, make: GrainFactory<G>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             context,
             settings,
             make,
             work: Mutex::default(),
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(CellState {
                 mailbox: VecDeque::new(),
-                cold: Some(Start::Activate),
+                cold: Some(TaskStart::Activate),
                 waker: None,
                 parked: false,
                 activated: false,
@@ -102,26 +102,26 @@ impl<G: Grain> Cell<G> {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner<G>> {
+    fn lock(&self) -> MutexGuard<'_, CellState<G>> {
         lock(&self.inner)
     }
 
-    fn expire_at(&self, inner: &mut Inner<G>, deadline: Option<Instant>) {
+    fn expire_at(&self, inner: &mut CellState<G>, deadline: Option<Instant>) {
         if let Some(at) = deadline.filter(|at| inner.expires.is_none_or(|earliest| *at < earliest)) {
             inner.expires = Some(at);
             self.context.cluster.expire_at(self.context.activation, at);
         }
     }
 
-    /// Takes no more messages, and answers all callers.
-    fn close(&self) -> MutexGuard<'_, Inner<G>> {
-        let (mut place, mut inner) = (lock(&self.work), self.lock());
+    /// Stops accepting messages, and fails all waiting calls.
+    fn close(&self) -> MutexGuard<'_, CellState<G>> {
+        let (mut slot, mut inner) = (lock(&self.work), self.lock());
         self.stopped.store(true, Ordering::Release);
-        let mut work = place.take();
+        let mut work = slot.take();
         let taken = work.as_mut().map(|work| std::mem::take(&mut work.queue)).unwrap_or_default();
         let mailbox = std::mem::take(&mut inner.mailbox);
         let calls = self.give_back(taken.into_iter().chain(mailbox));
-        drop((inner, place));
+        drop((inner, slot));
         drop((work, calls));
         self.lock()
     }
@@ -134,8 +134,8 @@ impl<G: Grain> Cell<G> {
         calls.into_iter().for_each(|mut envelope| envelope.reply.take().fail(failure.clone()));
     }
 
-    /// Leaves the one-way messages to the next activation, and returns the calls, whose callers have to be told. Under
-    /// the lock, so that messages that are refused come behind them.
+    /// Hands the one-way messages over to the next activation, and returns the calls, which the caller must fail.
+    /// Called under the lock, so that messages that are rejected later are queued behind them.
     fn give_back(&self, queue: impl Iterator<Item = Envelope>) -> Vec<Envelope> {
         let (one_way, calls): (Vec<_>, _) =
             queue.filter(|envelope| !envelope.is_hint()).partition(Envelope::is_one_way);
@@ -143,8 +143,8 @@ impl<G: Grain> Cell<G> {
         calls
     }
 
-    /// Queues a message, if there are fewer than the limit.
-    fn take_in(&self, envelope: Envelope, limit: usize) -> Result<(), Refused> {
+    /// Enqueues a message unless the mailbox has reached the limit.
+    fn enqueue(&self, envelope: Envelope, limit: usize) -> Result<(), Refused> {
         let mut inner = self.lock();
         if inner.drain.is_some() || self.stopped.load(Ordering::Relaxed) {
             drop(inner);
@@ -176,7 +176,7 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Wakes the parked task, or gives a cold grain a new one.
-    fn wake(&self, mut inner: MutexGuard<'_, Inner<G>>) {
+    fn wake(&self, mut inner: MutexGuard<'_, CellState<G>>) {
         if let Some(start) = inner.cold.take() {
             inner.bursts = inner.bursts.saturating_add(1);
             drop(inner);
@@ -191,14 +191,14 @@ impl<G: Grain> Cell<G> {
     }
 }
 
-/// Wakes the task if it waits for work. Not under the lock, which the task needs at once.
-fn unpark<G>(mut inner: MutexGuard<'_, Inner<G>>) {
+/// Wakes the task if it is parked. Releases the lock first, because the task needs it immediately.
+fn unpark<G>(mut inner: MutexGuard<'_, CellState<G>>) {
     let waker = if std::mem::take(&mut inner.parked) { inner.waker.clone() } else { None };
     drop(inner);
     waker.into_iter().for_each(Waker::wake);
 }
 
-impl<G> Inner<G> {
+impl<G> CellState<G> {
     fn is_busy(&self) -> bool {
         self.cold.is_none() && !self.parked && self.bursts > 0
     }
@@ -221,11 +221,11 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
-        self.take_in(envelope, self.settings.mailbox)
+        self.enqueue(envelope, self.settings.mailbox)
     }
 
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
-        self.take_in(envelope, usize::MAX)
+        self.enqueue(envelope, usize::MAX)
     }
 
     fn drain(&self, reason: DeactivationReason) {
@@ -234,7 +234,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
         let activated = inner.activated;
         self.wake(inner);
         if !activated {
-            // Nothing has run, so the callers can try again, here or on another member.
+            // Nothing has run, so the callers can retry, here or on another member.
             self.fail_queue(&Failure::NotDelivered(NotDeliveredReason::Stopping, String::new()));
         }
     }
@@ -242,7 +242,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     fn stop(&self) {
         let mut inner = self.close();
         if inner.cold.is_none() {
-            // The task is woken in a turn, too.
+            // Wake the task even if it is in the middle of a turn.
             inner.parked = true;
             self.wake(inner);
         }
@@ -275,7 +275,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     fn sweep(&self, every: Duration) -> bool {
         let mut inner = self.lock();
         if inner.is_busy() {
-            // A long turn is not idle. Its callers are answered in time, even if it blocks the thread.
+            // A long turn is not idle. Its callers time out on schedule, even if it blocks the thread.
             inner.idle_sweeps = 0;
             let known = inner.expires;
             drop(inner);
@@ -285,15 +285,15 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             return false;
         }
         inner.idle_sweeps = inner.idle_sweeps.saturating_add(1);
-        let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.works();
+        let is_idle = self.settings.is_idle(inner.idle_sweeps, every) && !self.context.has_tasks();
         if is_idle {
-            // The next message would begin something that then ends at once.
+            // Drain now, so that the next message does not start work that is cancelled immediately.
             inner.drain.get_or_insert(DeactivationReason::Idle);
         }
         if inner.idle_sweeps > 1 {
             inner.bursts = 0;
             unpark(inner);
-            self.context.has_begun();
+            self.context.apply_deferred_stop();
         }
         is_idle
     }

@@ -1,4 +1,4 @@
-//! What the code that `#[grain]` writes calls, and the other crates of Gristmill. Not for users.
+//! Support for the code that `#[grain]` generates, and for the other Gristmill crates. Not for direct use.
 //!
 //! A typed call is named after its method, and its reply has no name.
 
@@ -14,13 +14,13 @@ use smol_str::SmolStr;
 use crate::call::request_error::RequestError;
 use crate::call::{Call, GrainError, Reply};
 use crate::grain::GrainContext;
-use crate::grain::durable::turn::{GrainCall, Turn, is_taken};
+use crate::grain::durable::turn::{GrainCall, Turn, try_capture};
 use crate::node::context::ClusterContext;
 use crate::request::{GrainRef, Typed};
 
-/// The context of a grain that a test calls directly.
+/// Creates a context for a grain that a test calls directly.
 pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> GrainContext {
-    // No real activation has this id, so that `GrainContext::stop` ends none.
+    // No real activation has this id, so `GrainContext::stop` has no effect.
     let activation = ActivationId::new(NonZeroU64::MAX);
     GrainContext::new(Arc::new(identity), activation, ActivationEpoch::new(1), cluster.clone())
 }
@@ -30,7 +30,7 @@ pub use gristmill_core::transaction::sort_maps;
 pub use crate::call::trace::w3c::is_traceparent;
 pub use gristmill_storage::internal::jump_clock;
 
-/// What a call takes and returns. Only for its error message.
+/// The argument or result of a call. This trait exists only to improve the compiler's error message.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to a grain",
     label = "not a message",
@@ -43,39 +43,39 @@ pub trait GrainMessage: Message + Default {}
 #[diagnostic::do_not_recommend]
 impl<M: Message + Default> GrainMessage for M {}
 
-/// What the caller has sent.
+/// Decodes the message of a typed call.
 ///
 /// # Errors
-/// It does not decode.
+/// The message cannot be decoded.
 #[inline]
 pub fn message<M: GrainMessage>(call: &Call<'_>) -> Result<M, GrainError> {
     Ok(call.decode_unnamed()?)
 }
 
-/// The answer to a typed call.
+/// Encodes the reply to a typed call.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 #[inline]
 pub fn reply<M: GrainMessage>(message: &M) -> Result<Reply, GrainError> {
     Ok(Reply { message: SmolStr::default(), data: Payload::encode(message) })
 }
 
-/// The answer to a call that the grain does not know.
+/// The error for a call to a method that the grain does not have.
 #[must_use]
 pub fn unknown(call: &Call<'_>, context: &GrainContext) -> GrainError {
     GrainError::unknown_call(context.identity(), context.cluster().address().as_str(), call.name())
 }
 
-/// What a method gets that takes a turn.
+/// Begins a transactional turn, for a method that takes a [`Turn`].
 ///
 /// # Errors
-/// The member has no storage.
+/// The member has no storage backend.
 pub fn turn(context: &GrainContext) -> Result<Turn, GrainError> {
     Ok(Turn::begin(context)?)
 }
 
-/// What a method of a client returns.
+/// Wraps the future that a method of a generated client returns.
 pub const fn grain_call<F>(call: F) -> GrainCall<F> {
     GrainCall::new(call)
 }
@@ -91,13 +91,13 @@ pub trait Keyed<C>: Send + Sync {
 }
 
 impl<C> dyn Keyed<C> {
-    /// The same grain, whose calls run once for this idempotency key, however often they are sent within a day.
+    /// Returns a client whose calls run once for this idempotency key, however often they are sent within a day.
     pub fn once(&self, key: impl AsRef<str>) -> C {
         self.__with_key(key.as_ref())
     }
 }
 
-/// Provides `Client::once(&client, key)`, because paths do not follow `Deref`. The macro imports it beside the client.
+/// Provides `Client::once(&client, key)`, because paths do not follow `Deref`. The macro imports it with the client.
 pub trait OnceByPath: Keyed<Self> + Sized {
     /// Takes no `self`, so that it does not make `client.once(…)` ambiguous with an extension trait of the program.
     fn once(client: &Self, key: impl AsRef<str>) -> Self {
@@ -117,7 +117,7 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     message: &M,
     idempotent: bool,
 ) -> Result<R, RequestError> {
-    if is_taken(grain.identity(), method, message) {
+    if try_capture(grain.identity(), method, message) {
         return pending().await;
     }
     let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
@@ -131,9 +131,9 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
 /// Calls a one-way method of a grain.
 ///
 /// # Errors
-/// The message was not sent, see [`RequestError`].
+/// The message was not sent; see [`RequestError`].
 pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, message: &M) -> Result<(), RequestError> {
-    if is_taken(grain.identity(), method, message) {
+    if try_capture(grain.identity(), method, message) {
         return pending().await;
     }
     match grain.canonical(method, || encode_canonical(message)) {

@@ -29,19 +29,20 @@ use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
 
-/// A message to a ractor actor that is hosted as a grain. If it is dropped unopened, the caller is told that it was not
-/// handled.
+/// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
+/// it was not handled.
 #[derive(Debug)]
 pub struct HostedCall(
-    /// None once it is opened.
-    Option<(Envelope, Place)>,
+    /// `None` once the call is opened.
+    Option<(Envelope, MailboxSlot)>,
 );
 
 local_message!(HostedCall);
 
-/// The right to answer a [`HostedCall`], now or later, from any task. Until then the actor is not idle.
+/// A handle for replying to a [`HostedCall`], now or later, from any task. The actor is not idle while it exists.
+#[doc(alias("reply port", "responder"))]
 #[derive(Debug)]
-#[must_use = "dropped, it tells the caller that the outcome is unknown"]
+#[must_use = "dropping it fails the call with an unknown outcome"]
 pub struct Answer {
     reply: ReplyTo,
     mailbox: Mailbox,
@@ -49,71 +50,71 @@ pub struct Answer {
     span: Option<Box<CallSpan>>,
 }
 
-/// What is known of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. With only the handle's
-/// left, the actor is idle.
-type Mailbox = Arc<Mail>;
+/// The shared state of an actor's mailbox. Each unopened call and each [`Answer`] holds a reference. The actor is idle
+/// when only the reference of the [`HostedHandle`] remains.
+type Mailbox = Arc<MailboxState>;
 
 #[derive(Debug)]
-struct Mail {
+struct MailboxState {
     waiting: AtomicUsize,
-    /// Messages that it ever got.
+    /// The total number of messages received.
     taken: AtomicU64,
-    ending: Arc<Ending>,
-    left: Left,
+    ending: Arc<StopState>,
+    left: SharedUnhandled,
     context: Arc<GrainContext>,
 }
 
-/// None once the next activation may begin.
-type Left = Arc<Mutex<Option<Unhandled>>>;
+/// `None` once the next activation may start.
+type SharedUnhandled = Arc<Mutex<Option<Unhandled>>>;
 
-/// The one-way messages that an actor leaves behind when it ends, by their [`Place`].
+/// The one-way messages that a stopped actor has not handled, by the sequence number of their [`MailboxSlot`].
 #[derive(Debug)]
 struct Unhandled {
-    /// Only its status shows that an actor was killed.
+    /// Only the actor's status reveals that it was killed.
     actor: ActorCell,
     messages: BTreeMap<u64, Envelope>,
 }
 
-/// A place in a mailbox, and its number.
+/// A slot in a mailbox, and its sequence number.
 #[derive(Debug)]
-struct Place(Mailbox, u64);
+struct MailboxSlot(Mailbox, u64);
 
-impl Drop for Place {
+impl Drop for MailboxSlot {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl HostedCall {
-    /// Opens the message: `handle` reads it, and keeps or uses the [`Answer`].
+    /// Opens the message: `handle` reads it, and sends the [`Answer`] or keeps it for later.
     pub fn open<T>(self, handle: impl FnOnce(Call<'_>, Answer) -> T) -> T {
         let mut this = self;
-        // Only this and `drop` take it.
-        let Some((mut envelope, place)) = this.0.take() else { unreachable!("a call is opened once") };
-        let (method, span) = (envelope.message.clone(), place.0.context.span(&envelope));
+        // Only this method and `drop` take the contents.
+        let Some((mut envelope, slot)) = this.0.take() else { unreachable!("a call is opened once") };
+        let (method, span) = (envelope.message.clone(), slot.0.context.span(&envelope));
         let _entered = span.as_deref().map(CallSpan::enter);
-        let answer = Answer { reply: envelope.reply.take(), mailbox: Arc::clone(&place.0), method, span };
-        place.0.context.has_begun();
-        drop(place);
+        let answer = Answer { reply: envelope.reply.take(), mailbox: Arc::clone(&slot.0), method, span };
+        slot.0.context.apply_deferred_stop();
+        drop(slot);
         handle(Call::new(&envelope), answer)
     }
 }
 
 impl Drop for HostedCall {
-    /// A one-way message that an actor leaves behind when it ends goes to the next activation.
+    /// Hands a one-way message that a stopping actor has not handled over to the next activation.
     fn drop(&mut self) {
-        let Some((envelope, place)) = self.0.take() else { return };
-        let Mail { ending, left, context, .. } = &*place.0;
+        let Some((envelope, slot)) = self.0.take() else { return };
+        let MailboxState { ending, left, context, .. } = &*slot.0;
         if !envelope.is_one_way() {
             return;
         }
         if let Some(Unhandled { actor, messages }) = &mut *lock(left) {
             if ending.has_begun() || actor.get_status() >= ActorStatus::Stopping {
-                messages.insert(place.1, envelope);
+                messages.insert(slot.1, envelope);
             }
             return;
         }
-        // It has outlived its activation.
+        // The message has outlived its activation.
         let GrainContext { cluster, identity, .. } = &**context;
         cluster.instance().backlog.add(identity, envelope);
         serve_backlog(cluster.instance(), identity);
@@ -121,21 +122,21 @@ impl Drop for HostedCall {
 }
 
 impl Answer {
-    /// Answers the caller.
+    /// Sends the reply to the caller.
     pub fn send(self, answer: Result<Reply, GrainError>) {
         if let Err(error) = &answer {
-            self.mailbox.context.failed(&self.method, self.span.as_deref(), Outcome::of(error), error);
+            self.mailbox.context.record_error(&self.method, self.span.as_deref(), Outcome::of(error), error);
         }
         self.reply.answer(answer);
     }
 
-    /// Tells the caller that the message was not handled.
+    /// Reports to the caller that the message was not handled.
     pub(crate) fn refuse(self, reason: NotDeliveredReason) {
         self.reply.not_delivered(reason);
     }
 }
 
-/// The handle of a hosted actor. A ractor mailbox has neither bound nor length, so messages are counted here.
+/// The handle of a hosted actor. A ractor mailbox is unbounded and has no length, so messages are counted here.
 pub(super) struct HostedHandle<A: Actor> {
     actor: ActorRef<A::Msg>,
     settings: Arc<KindSettings>,
@@ -143,17 +144,17 @@ pub(super) struct HostedHandle<A: Actor> {
     idle_sweeps: AtomicU32,
 }
 
-/// Why the actor ends. Once this is set, it gets no messages.
+/// The reason why the actor is stopping. Once it is set, no more messages are admitted.
 #[derive(Debug, Default)]
-struct Ending {
+struct StopState {
     reason: Mutex<Option<DeactivationReason>>,
-    /// Held from the admission of a message until it is in the mailbox. The end waits for it, since a message that
-    /// misses the mailbox would reach the next activation after later ones.
+    /// Held from the admission of a message until it is in the mailbox. Stopping waits for this lock, because a message
+    /// that missed the mailbox would reach the next activation after later messages.
     admission: Mutex<()>,
 }
 
-impl Ending {
-    /// None if the end has begun.
+impl StopState {
+    /// Returns `None` if the actor is stopping.
     fn admit(&self) -> Option<MutexGuard<'_, ()>> {
         Some(lock(&self.admission)).filter(|_| !self.has_begun())
     }
@@ -181,25 +182,30 @@ where
     A::Msg: From<HostedCall>,
 {
     pub(super) fn start(settings: Arc<KindSettings>, context: GrainContext, actor: A) -> Arc<Self> {
-        let (context, ending) = (Arc::new(context), Arc::<Ending>::default());
+        let (context, ending) = (Arc::new(context), Arc::<StopState>::default());
         // The caller may be on another runtime.
         let _on_the_nodes_runtime = context.cluster.node().runtime.enter();
-        let watched =
-            Watched { actor, context: Arc::clone(&context), settings: Arc::clone(&settings), ending: ending.clone() };
+        let watched = GuardedActor {
+            actor,
+            context: Arc::clone(&context),
+            settings: Arc::clone(&settings),
+            ending: ending.clone(),
+        };
         let (actor, started) = match ActorRuntime::spawn_instant(None, watched, Arc::clone(&context)) {
             Ok(spawned) => spawned,
-            // Only a taken name fails here.
-            Err(error) => unreachable!("an actor without a name did not spawn: {error}"),
+            // This fails only if the name is already registered.
+            Err(error) => unreachable!("failed to spawn an unnamed actor: {error}"),
         };
-        let left = Left::new(Mutex::new(Some(Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() })));
+        let left =
+            SharedUnhandled::new(Mutex::new(Some(Unhandled { actor: actor.get_cell(), messages: BTreeMap::new() })));
         let (ends, leaves, this) = (ending.clone(), Arc::clone(&left), Arc::clone(&context));
         tokio::spawn(async move {
             let cluster = &context.cluster;
             let started = started.await.map_err(|error| Unresolved::ActivationFailed(error.to_string()));
-            let ended = match started.and_then(|started| started.map_err(refusal)) {
+            let ended = match started.and_then(|started| started.map_err(activation_error)) {
                 Ok(running) => {
                     context.activated();
-                    // Ractor catches a panic of the actor, which ends like any other.
+                    // Ractor catches panics, so an actor that panics exits like any other.
                     let _ = running.await;
                     Ended::Deactivated(context.activation, ends.begin(DeactivationReason::Stopped))
                 }
@@ -208,22 +214,22 @@ where
                     Ended::NotActivated(context.activation, refusal)
                 }
             };
-            context.end_work().await;
-            // In one piece, and before the next activation can get later messages.
+            context.shut_down_tasks().await;
+            // Hand them over in one batch, before the next activation can receive later messages.
             let left = lock(&leaves).take().map(|left| left.messages).unwrap_or_default();
             cluster.instance().backlog.give_back(&context.identity, left.into_values());
             cluster.ended(ended);
             serve_backlog(cluster.instance(), &context.identity);
         });
         let (waiting, taken) = (AtomicUsize::new(0), AtomicU64::new(0));
-        let mail = Mail { waiting, taken, ending, left, context: this };
+        let mail = MailboxState { waiting, taken, ending, left, context: this };
         Arc::new(Self { actor, settings, mailbox: Arc::new(mail), idle_sweeps: AtomicU32::new(0) })
     }
 
-    /// Queues a message, if there are fewer than the limit.
-    fn take_in(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
-        if envelope.is_own() {
-            let problem = "an actor takes no stored calls, and no calls with a key (+once): that needs a grain";
+    /// Enqueues a message unless the mailbox has reached the limit.
+    fn enqueue(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
+        if envelope.is_reserved() {
+            let problem = "a hosted actor does not accept durable calls or idempotency keys (+once): use a grain";
             envelope.reply.take().answer(Err(GrainError::new(ErrorCode::Unimplemented, problem)));
             return Ok(());
         }
@@ -231,13 +237,13 @@ where
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         };
         let waiting = self.mailbox.waiting.fetch_add(1, Ordering::Relaxed);
-        let place = Place(Arc::clone(&self.mailbox), self.mailbox.taken.fetch_add(1, Ordering::Relaxed));
+        let slot = MailboxSlot(Arc::clone(&self.mailbox), self.mailbox.taken.fetch_add(1, Ordering::Relaxed));
         if waiting >= limit {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.idle_sweeps.store(0, Ordering::Relaxed);
-        if let Err(returned) = self.actor.cast(A::Msg::from(HostedCall(Some((envelope, place))))) {
-            // It has ended by itself. Dropping the message tells the caller.
+        if let Err(returned) = self.actor.cast(A::Msg::from(HostedCall(Some((envelope, slot))))) {
+            // The actor has stopped by itself. Dropping the message notifies the caller.
             lock(&self.mailbox.ending.reason).get_or_insert(DeactivationReason::Stopped);
             drop(returned);
         }
@@ -255,7 +261,7 @@ where
     }
 
     fn status(&self) -> ActivationStatus {
-        let (Mail { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
+        let (MailboxState { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
         let (waiting, mailbox) = (waiting.load(Ordering::Relaxed), self.settings.mailbox);
         ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy }
     }
@@ -269,17 +275,17 @@ where
     }
 
     fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
-        self.take_in(envelope, self.settings.mailbox)
+        self.enqueue(envelope, self.settings.mailbox)
     }
 
     fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
-        self.take_in(envelope, usize::MAX)
+        self.enqueue(envelope, usize::MAX)
     }
 
     fn drain(&self, reason: DeactivationReason) {
         self.mailbox.ending.begin(reason);
         if self.actor.drain().is_err() {
-            tracing::debug!("a hosted actor had ended before it was drained");
+            tracing::debug!("a hosted actor had already stopped when it was drained");
         }
     }
 
@@ -295,14 +301,14 @@ where
         }
         let idle_sweeps = self.idle_sweeps.fetch_add(1, Ordering::Relaxed).saturating_add(1);
         if idle_sweeps > 1 && self.actor.get_status() == ActorStatus::Running {
-            self.mailbox.context.has_begun();
+            self.mailbox.context.apply_deferred_stop();
         }
-        self.settings.is_idle(idle_sweeps, every) && !self.mailbox.context.works()
+        self.settings.is_idle(idle_sweeps, every) && !self.mailbox.context.has_tasks()
     }
 }
 
-/// What callers are told of an actor that did not start: as of other grains, whether another activation may.
-fn refusal(error: SpawnErr) -> Unresolved {
+/// Converts a spawn failure into the error for callers, which says whether a retry may succeed, as for other grains.
+fn activation_error(error: SpawnErr) -> Unresolved {
     let why = error.to_string();
     let SpawnErr::StartupFailed(error) = error else { return Unresolved::ActivationFailed(why) };
     let known = error
@@ -311,31 +317,31 @@ fn refusal(error: SpawnErr) -> Unresolved {
         .or_else(|error| error.downcast::<StorageError>().map(|error| GrainError::from(*error)))
         .or_else(|error| error.downcast::<RequestError>().map(|error| GrainError::from(*error)));
     match known {
-        Ok(error) if error.may_pass() => Unresolved::Unavailable(why),
+        Ok(error) if error.is_transient() => Unresolved::Unavailable(why),
         Ok(_) | Err(_) => Unresolved::ActivationFailed(why),
     }
 }
 
-/// Lets an actor begin something only while this node surely lives, ends one that takes too long, and notes that it
-/// failed, which ractor tells only to a supervisor.
-struct Watched<A> {
+/// Wraps a hosted actor. It starts a handler only while the node holds its lease, enforces timeouts, and records
+/// failures, which ractor reports only to a supervisor.
+struct GuardedActor<A> {
     actor: A,
     context: Arc<GrainContext>,
     settings: Arc<KindSettings>,
-    ending: Arc<Ending>,
+    ending: Arc<StopState>,
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Option<Duration>,
     turn: impl Future<Output = Result<T, ActorProcessingErr>>,
 ) -> Result<T, ActorProcessingErr> {
     let Some(limit) = limit else { return turn.await };
     let done = tokio::time::timeout(limit, turn).await;
-    done.unwrap_or_else(|_| Err(TookTooLong(limit).into()))
+    done.unwrap_or_else(|_| Err(HandlerTimeout(limit).into()))
 }
 
-/// Notices a kill during `post_start`, after which ractor drops the mailbox before it changes the status.
-struct EndOnDrop<'a>(Option<&'a Ending>);
+/// Detects a kill during `post_start`, after which ractor drops the mailbox before it changes the status.
+struct EndOnDrop<'a>(Option<&'a StopState>);
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
@@ -347,9 +353,9 @@ impl Drop for EndOnDrop<'_> {
 
 #[derive(Debug, thiserror::Error)]
 #[error("it took longer than {0:?}")]
-struct TookTooLong(Duration);
+struct HandlerTimeout(Duration);
 
-impl<A: Actor> Watched<A> {
+impl<A: Actor> GuardedActor<A> {
     async fn watch(
         &self,
         turn: impl Future<Output = Result<(), ActorProcessingErr>> + Send,
@@ -358,7 +364,7 @@ impl<A: Actor> Watched<A> {
         let done = AssertUnwindSafe(turn).catch_unwind().await;
         match &done {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if error.is::<TookTooLong>() => self.ending.fail(DeactivationReason::Unresponsive),
+            Ok(Err(error)) if error.is::<HandlerTimeout>() => self.ending.fail(DeactivationReason::Unresponsive),
             Ok(Err(_)) | Err(_) => self.ending.fail(DeactivationReason::Panicked),
         }
         done.unwrap_or_else(|panic| resume_unwind(panic))
@@ -366,7 +372,7 @@ impl<A: Actor> Watched<A> {
 }
 
 #[async_trait]
-impl<A: Actor> Actor for Watched<A> {
+impl<A: Actor> Actor for GuardedActor<A> {
     type Msg = A::Msg;
     type State = A::State;
     type Arguments = A::Arguments;
@@ -377,7 +383,7 @@ impl<A: Actor> Actor for Watched<A> {
         arguments: A::Arguments,
     ) -> Result<A::State, ActorProcessingErr> {
         self.context.cluster.lease().held().await;
-        within(self.settings.activation_timeout, self.actor.pre_start(myself, arguments)).await
+        with_timeout(self.settings.activation_timeout, self.actor.pre_start(myself, arguments)).await
     }
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Result<(), ActorProcessingErr> {
@@ -399,7 +405,7 @@ impl<A: Actor> Actor for Watched<A> {
         state: &mut A::State,
     ) -> Result<(), ActorProcessingErr> {
         let turn = self.actor.handle(myself, message, state);
-        self.watch(within(self.settings.turn_timeout, turn)).await
+        self.watch(with_timeout(self.settings.turn_timeout, turn)).await
     }
 
     async fn handle_supervisor_evt(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use gristmill_core::KindName;
 
 use crate::call::ActivationHandle;
-use crate::grain::cell::{Cell, Make};
+use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
 use crate::grain::settings::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext};
@@ -14,46 +14,51 @@ use crate::node::index::key::Key;
 use crate::node::index::{AnyIndex, Index};
 use crate::request::GrainClient;
 
-/// A guess: 100 KiB of small messages.
+/// About 100 KiB of small messages. Not tuned by measurement.
 const DEFAULT_MAILBOX: usize = 1_000;
 
-/// A kind of grain that a member hosts: its name, how an activation is made, and its limits.
+/// A type of grain that a member hosts: its name, its factory and its limits.
 #[derive(Clone)]
 pub struct Kind {
     name: KindName,
     settings: Arc<KindSettings>,
-    open: Arc<Open>,
+    open: Arc<HandleFactory>,
     pub(crate) indexes: Vec<AnyIndex>,
 }
 
-type Open = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
+type HandleFactory = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
 
 impl Kind {
-    /// A kind whose activations are made by `factory`.
+    /// Creates a kind whose activations are constructed by `factory`.
     #[must_use]
     pub fn new<G: Grain>(name: impl Into<KindName>, factory: impl Fn() -> G + Send + Sync + 'static) -> Self {
-        let make: Make<G> = Arc::new(factory);
-        Self::opened_by(name.into(), false, move |settings, context| Cell::new(settings, context, Arc::clone(&make)))
+        let make: GrainFactory<G> = Arc::new(factory);
+        Self::with_handle_factory(name.into(), false, move |settings, context| {
+            Cell::new(settings, context, Arc::clone(&make))
+        })
     }
 
-    /// A kind whose activations are ractor actors, made by `factory`. The [`GrainContext`] is their argument, and each
-    /// message comes as a [`HostedCall`]. An actor that panics or returns an error ends. `factory` has to return at
-    /// once: what takes time belongs into `pre_start`. Its errors are treated like those of
-    /// [`on_activate`](Grain::on_activate), if they are a [`GrainError`](crate::GrainError), or become one with `?`.
+    /// Creates a kind whose activations are ractor actors, constructed by `factory`. Each actor takes the
+    /// [`GrainContext`] as its argument, and receives each message as a [`HostedCall`]. An actor that panics or returns
+    /// an error is deactivated. `factory` must return immediately, so do slow work in `pre_start`. Errors from
+    /// `pre_start` are treated like those from [`on_activate`](Grain::on_activate) if they are a
+    /// [`GrainError`](crate::GrainError) or convert to one with `?`.
     ///
-    /// It gets each message that is taken in, also when the caller has given up meanwhile: see
-    /// [`Call::time_left`](crate::Call::time_left). An idle ractor actor takes about 7 KB, an idle [`Grain`] less than
-    /// 1 KB.
+    /// The actor receives every message that enters its mailbox, even if the caller has stopped waiting: see
+    /// [`Call::time_left`](crate::Call::time_left). An idle ractor actor uses about 7 KB, an idle [`Grain`] less than 1
+    /// KB.
     #[must_use]
     pub fn actor<A>(name: impl Into<KindName>, factory: impl Fn() -> A + Send + Sync + 'static) -> Self
     where
         A: ractor::Actor<Arguments = Arc<GrainContext>>,
         A::Msg: From<HostedCall>,
     {
-        Self::opened_by(name.into(), true, move |settings, context| HostedHandle::start(settings, context, factory()))
+        Self::with_handle_factory(name.into(), true, move |settings, context| {
+            HostedHandle::start(settings, context, factory())
+        })
     }
 
-    fn opened_by<D: ActivationHandle + 'static>(
+    fn with_handle_factory<D: ActivationHandle + 'static>(
         name: KindName,
         hosted: bool,
         open: impl Fn(Arc<KindSettings>, GrainContext) -> Arc<D> + Send + Sync + 'static,
@@ -74,57 +79,61 @@ impl Kind {
         }
     }
 
-    /// How many messages may wait for a grain. Default 1,000, a guess. The next sender retries within the budget of its
-    /// node. More messages hide a slow grain for longer, fewer refuse bursts.
+    /// Sets the mailbox capacity. The default is 1,000, which is not tuned by measurement. When the mailbox is full,
+    /// senders retry within their node's retry budget. A larger mailbox hides a slow grain for longer; a smaller one
+    /// rejects bursts.
     ///
-    /// The grain takes all of them at once, and then as many may wait again.
+    /// The grain dequeues all waiting messages as one batch, after which the mailbox can fill again.
     #[must_use]
     pub fn mailbox(mut self, messages: NonZeroUsize) -> Self {
         Arc::make_mut(&mut self.settings).mailbox = messages.get();
         self
     }
 
-    /// What a panic does. Default [`OnPanic::Deactivate`].
+    /// Sets the policy for a panic in a turn. The default is [`OnPanic::Deactivate`].
     #[must_use]
     pub fn on_panic(mut self, policy: OnPanic) -> Self {
         Arc::make_mut(&mut self.settings).on_panic = policy;
         self
     }
 
-    /// Deactivates a grain that got no message for this long, up to 10 s later. Default 60 s. `None`: never.
+    /// Sets the idle timeout: a grain that receives no message for this long is deactivated, up to 10 s later. The
+    /// default is 60 s; `None` disables it.
     ///
-    /// A grain with a [timer](GrainContext::timer) or [spawned](GrainContext::spawn) work is not idle, nor is an actor
-    /// that holds a [`HostedCall`] or an [`Answer`](crate::Answer).
+    /// A grain with a [timer](GrainContext::timer) or a [spawned](GrainContext::spawn) task is not idle, nor is a
+    /// hosted actor that holds a [`HostedCall`] or an [`Answer`](crate::Answer).
+    #[doc(alias("idle timeout", "passivation"))]
     #[must_use]
     pub fn idle_after(mut self, idle: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).idle_after = idle.into();
         self
     }
 
-    /// How long `on_activate`, or the `pre_start` of an actor, may wait for something. Then it is ended, and its
-    /// callers are told. Default 60 s, a guess. `None`: for ever, and no other activation of the identity can start
-    /// meanwhile.
+    /// Sets the timeout for `on_activate`, or for the `pre_start` of a hosted actor. When it expires, the activation is
+    /// cancelled and its callers receive an error. The default is 60 s, which is not tuned by measurement. With `None`
+    /// there is no timeout, and a hanging activation blocks all other activations of its identity.
     ///
-    /// The deadline of a caller does not end it: the next caller may find the grain active.
+    /// A caller's deadline does not cancel the activation, so the next caller may find the grain active.
     #[must_use]
     pub fn activation_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).activation_timeout = timeout.into();
         self
     }
 
-    /// How long the handling of one message may wait for something. Then the activation ends without `on_deactivate`,
-    /// since its state may be broken, and the caller gets [`RequestError::UnknownOutcome`](crate::RequestError). Queued
-    /// messages go to the next activation. Default `None`: for ever, and the grain handles nothing else meanwhile.
+    /// Sets the timeout for handling one message. When it expires, the activation ends without `on_deactivate`, because
+    /// its state may be inconsistent, and the caller receives [`RequestError::UnknownOutcome`](crate::RequestError).
+    /// Queued messages go to the next activation. The default is `None`: there is no timeout, and a hanging turn blocks
+    /// the grain.
     ///
-    /// Code that never awaits cannot be ended.
+    /// Code that never awaits cannot be interrupted.
     #[must_use]
     pub fn turn_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Self {
         Arc::make_mut(&mut self.settings).turn_timeout = timeout.into();
         self
     }
 
-    /// Keeps an index of this kind, so that its grains can be [found](crate::ClusterContext::find).
-    /// A new index is built from the stored states as soon as all members with this kind have it.
+    /// Adds an index, by which the grains of this kind can be [queried](crate::ClusterContext::find). A new index is
+    /// built from the stored states as soon as all members that host the kind declare it.
     #[must_use]
     pub fn index<C, S, K>(mut self, index: Index<C, S, K>) -> Self
     where
@@ -150,7 +159,7 @@ impl Kind {
         Arc::clone(&self.settings)
     }
 
-    /// The handle of a new activation, which has yet to [begin](ActivationHandle::begin).
+    /// Creates the handle of a new activation, which has yet to [begin](ActivationHandle::begin).
     pub(crate) fn open(&self, context: GrainContext) -> Arc<dyn ActivationHandle> {
         (self.open)(self.settings(), context)
     }

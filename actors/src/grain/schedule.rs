@@ -1,4 +1,4 @@
-//! Timers, which end with the activation, and reminders, which are stored.
+//! Timers, which end with the activation, and legacy reminders, which are persistent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +20,12 @@ use crate::telemetry::warn_throttled;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 
 impl GrainContext {
-    /// Calls a method of this activation again and again, each time a `period` after it has returned. The method takes
-    /// its turn like any other call. The activation is never idle then; the timer ends with it, or when the handle is
-    /// [aborted](AbortHandle::abort). Each call of `timer` starts another one.
+    /// Starts a timer that calls a method of this activation repeatedly, waiting `period` after each call returns. The
+    /// method runs as a normal turn. The activation is never idle while it has a timer. The timer stops when the
+    /// activation ends or the handle is [aborted](AbortHandle::abort). Each call to `timer` starts an additional timer.
     ///
-    /// In a typed grain the method is a constant of the trait, such as `Self::FLUSH` for `flush`. It takes no message,
-    /// or a [`Reminder`].
+    /// In a typed grain, name the method with its trait constant, such as `Self::FLUSH` for `flush`. The method takes
+    /// either no message or a [`Reminder`].
     pub fn timer(&self, method: &'static str, period: Duration) -> AbortHandle {
         let (cluster, activation, identity) = (self.cluster.clone(), self.activation, Arc::clone(&self.identity));
         self.spawn(async move {
@@ -37,27 +37,31 @@ impl GrainContext {
                 let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
                 let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
                 let origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
-                // If its mailbox is full, the grain misses this one.
+                // If the mailbox is full, this tick is skipped.
                 let _ = handle.deliver(Envelope { message, data, origin, reply });
                 if let Ok(Err(unanswered)) = answer.await
                     && let Unanswered::Rejected(error) = *unanswered
                 {
-                    warn_throttled!(cluster.instance(), %identity, method, %error, "a timer's call has failed");
+                    warn_throttled!(cluster.instance(), %identity, method, %error, "a timer call failed");
                 }
             }
         })
     }
 
-    /// Has a method of this grain called once, `after` this time or about a second later. The reminder is stored: it
-    /// comes also when the grain is not active, and after a restart of the whole cluster. It takes the place of the
-    /// former reminder with this method.
+    /// Legacy API: use a scheduled call ([`Turn::after`](crate::Turn::after)) instead, which commits with the grain's
+    /// state and takes effect exactly once.
     ///
-    /// The method is named as for a [`timer`](Self::timer). It is called again until it returns `Ok` within 30 s. So it
-    /// may run twice, even after a new reminder has taken the place of this one: compare the `due` of what is returned
-    /// here with that of the call. Ask for the next reminder as the last step, since an error after that is not made up
-    /// for.
+    /// Sets a reminder that calls a method of this grain once, within about a second of when `after` has elapsed. The
+    /// reminder is persistent: it fires even if the grain is inactive, and survives a restart of the whole cluster. It
+    /// replaces any previous reminder for this method.
     ///
-    /// The name is not checked, since `receive` may handle any. See [`ClusterEvent::UnknownReminder`](crate::ClusterEvent::UnknownReminder).
+    /// Name the method as for a [`timer`](Self::timer). The call is retried until it returns `Ok` within 30 s, so it
+    /// may run twice, even after a new reminder has replaced this one. To detect that, compare the `due` of the
+    /// returned reminder with that of the call. In a reminder's method, set the next reminder last, because an error
+    /// after that point is not retried.
+    ///
+    /// The method name is not validated, because `receive` may handle any name. See
+    /// [`ClusterEvent::UnknownReminder`](crate::ClusterEvent::UnknownReminder).
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -67,8 +71,12 @@ impl GrainContext {
         Ok(reminder)
     }
 
-    /// As [`remind`](Self::remind), again and again, at most once a second. What was missed in an outage is made up for
-    /// with one call. A reminder that has the same period already goes on as it is, so this can stand in `on_activate`.
+    /// Legacy API: use scheduled calls ([`Turn::after`](crate::Turn::after)) instead, and have each run schedule the
+    /// next.
+    ///
+    /// Like [`remind`](Self::remind), but periodic, at most once a second. Periods that were missed during an outage
+    /// result in a single call. An existing reminder with the same period keeps its schedule, so you can call this in
+    /// `on_activate`.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -77,7 +85,10 @@ impl GrainContext {
         self.replace_reminder(method, Some(Reminder::new(method, period, period))).await
     }
 
-    /// Ends the reminder with this method, if there is one. A call that is under way still comes.
+    /// Legacy API: for scheduled calls ([`Turn::after`](crate::Turn::after)), use
+    /// [`Turn::cancel`](crate::Turn::cancel).
+    ///
+    /// Cancels the reminder for this method, if there is one. A call that is already in flight still arrives.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -85,7 +96,10 @@ impl GrainContext {
         self.replace_reminder(method, None).await
     }
 
-    /// The reminders of this grain, in no order.
+    /// Legacy API: for scheduled calls ([`Turn::after`](crate::Turn::after)), use
+    /// [`durable_calls`](crate::ClusterContext::durable_calls).
+    ///
+    /// Lists the reminders of this grain, in no particular order.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -94,7 +108,7 @@ impl GrainContext {
         self.stored(storage.reminders(&self.identity).await)
     }
 
-    /// A failure of the storage does not count against the durable call that is running.
+    /// Records a storage failure, so that it does not count against the running durable call.
     fn stored<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         let result = if let Some(driver) = self.known_driver() { driver.record_failure(result) } else { result };
         result.map_err(after_activation)
@@ -106,14 +120,14 @@ impl GrainContext {
             let old = self.reminders().await?.into_iter().find(|old| old.method == method);
             match (&old, &new) {
                 (None, None) => return Ok(()),
-                // One that is due later was set by a clock that was wrong.
+                // An existing reminder that is due later than the new one was set by a wrong clock, so it is replaced.
                 (Some(old), Some(new)) if new.period > 0 && new.period == old.period && old.due <= new.due => {
                     return Ok(());
                 }
                 _ => {}
             }
             match storage.replace_reminder(&self.identity, method, old.map(|old| old.version), new.clone()).await {
-                // A periodic one was called meanwhile.
+                // A periodic reminder fired in the meantime.
                 Err(StorageError::StaleWriter) => {}
                 replaced => return self.stored(replaced),
             }

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-/// What happens to an activation after a panic in `receive`. The caller is answered in either case.
+/// The policy for an activation after a panic in `receive`. The caller receives an error in either case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OnPanic {
-    /// The activation ends without `on_deactivate`, since its state may be broken. The next message starts a new one.
+    /// Ends the activation without `on_deactivate`, because its state may be inconsistent. The next message starts a
+    /// new activation.
     #[default]
     Deactivate,
-    /// The activation goes on with the state that the panic left.
+    /// Keeps the activation, with its state as the panic left it.
     Keep,
 }
 
@@ -21,12 +22,12 @@ pub(crate) struct KindSettings {
     pub(crate) idle_after: Option<Duration>,
     pub(crate) activation_timeout: Option<Duration>,
     pub(crate) turn_timeout: Option<Duration>,
-    /// Whether activations are ractor actors.
+    /// Activations are hosted ractor actors.
     pub(crate) hosted: bool,
 }
 
 impl KindSettings {
-    /// Whether a grain is idle for too long that got no message for so many sweeps.
+    /// Returns `true` if a grain that received no message for this many sweeps has reached its idle timeout.
     pub(crate) fn is_idle(&self, sweeps: u32, every: Duration) -> bool {
         // The first sweep may have come right after a message.
         self.idle_after.is_some_and(|idle| every.saturating_mul(sweeps.saturating_sub(1)) >= idle)

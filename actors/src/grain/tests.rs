@@ -1,4 +1,4 @@
-//! Calls between two nodes, and what is left of them.
+//! Calls between two nodes, and their clean-up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +18,8 @@ use crate::{
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Takes one permit for each message, and none for a `bool`; if it is held, one to be activated. Answers a `String`
-/// with more than a frame holds.
+/// Acquires one permit for each message except a `bool`, and one during activation if `held` is set. Replies to a
+/// `String` with a message that exceeds the frame size.
 struct Gated {
     gate: Arc<Semaphore>,
     held: bool,
@@ -72,7 +72,7 @@ impl Pair {
     async fn until(&self, condition: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while !condition(self) {
-            assert!(Instant::now() < deadline, "never happened");
+            assert!(Instant::now() < deadline, "timed out");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
@@ -96,7 +96,7 @@ impl Pair {
         self.node(0).peers.known(self.nodes[1].1.id())?.connected(Lane::Data)
     }
 
-    /// Calls to the other node that wait for their answer.
+    /// The number of calls in flight to the other node.
     fn pending(&self) -> usize {
         self.connection().map_or(0, |connection| connection.pending_calls())
     }
@@ -129,9 +129,9 @@ async fn expired_and_dropped_calls_leave_nothing_pending() {
     assert_eq!(expired, Err(RequestError::DeadlineExceeded { after: short }));
     assert_eq!(pair.pending(), 0);
 
-    // The owner has heard all of that when it answers this, which comes after it on the same connection.
+    // This call follows on the same connection, so its reply shows that the owner has received all of the above.
     other.request::<_, ()>(true).await.unwrap();
-    // The grain still runs the first call; the others are handed back unrun, so that two permits are enough.
+    // The grain is still running the first call. The others never run, so two permits are enough.
     pair.gate.add_permits(2);
     call().await.unwrap().unwrap();
     pair.until(|pair| pair.gate.available_permits() == 0).await;
@@ -140,7 +140,7 @@ async fn expired_and_dropped_calls_leave_nothing_pending() {
 }
 
 #[tokio::test]
-async fn a_reply_that_fits_no_frame_is_not_asked_for_again() {
+async fn oversized_reply_is_not_retried() {
     let pair = Pair::start().await;
     let grain = pair.caller().grain(pair.owned_by(1, "gated").next().unwrap()).deadline(LONG).idempotent();
     pair.gate.add_permits(2);
@@ -152,7 +152,7 @@ async fn a_reply_that_fits_no_frame_is_not_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grain_that_hangs_is_ended_from_outside() {
+async fn hanging_grain_can_be_deactivated() {
     let pair = Pair::start().await;
     for owner in [0, 1] {
         let grain = pair.caller().grain(pair.owned_by(owner, "gated").next().unwrap()).deadline(LONG);
@@ -161,7 +161,7 @@ async fn a_grain_that_hangs_is_ended_from_outside() {
             let grain = grain.clone();
             async move { grain.request::<_, ()>(()).await }
         });
-        // One that comes before the call has begun does not end it.
+        // A deactivation that arrives before the call has started does not end it.
         while !hanging.is_finished() {
             tokio::time::sleep(Duration::from_secs(1)).await;
             grain.deactivate().await.unwrap();
@@ -172,7 +172,7 @@ async fn a_grain_that_hangs_is_ended_from_outside() {
     pair.stop().await;
 }
 
-/// Passes a call on to the next grain, until the last tells what it knows of its caller.
+/// Forwards a call to the next grain. The last grain returns the trace context and deadline that it received.
 struct Chain;
 
 impl Grain for Chain {
@@ -191,7 +191,7 @@ impl Grain for Chain {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_of_a_grain_inherit_from_its_caller() {
+async fn nested_calls_inherit_deadline_and_trace() {
     let kind = Kind::new("chain", || Chain);
     let network = Arc::new(MemoryNetwork::new().host("a"));
     let config = ClusterConfig::builder("test").listen("a:7").network(network).timing(Timing::test()).kind(kind);
@@ -199,7 +199,7 @@ async fn calls_of_a_grain_inherit_from_its_caller() {
     let grain = context.grain(("chain", "2")).deadline(LONG).traceparent("00-1-2-01");
     let ask = async |text: &str| grain.request::<_, String>(text.to_owned()).await;
     assert_eq!(ask("").await.unwrap(), "00-1-2-01 true");
-    assert_eq!(ask("retry").await.unwrap(), "00-1-2-01 true", "it was called again until it agreed");
+    assert_eq!(ask("retry").await.unwrap(), "00-1-2-01 true", "the call was retried until it succeeded");
     let code = |answer: Result<String, RequestError>| match answer {
         Err(RequestError::Rejected(error)) => error.code,
         other => panic!("{other:?}"),
@@ -208,7 +208,7 @@ async fn calls_of_a_grain_inherit_from_its_caller() {
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
-/// Panics before there is a future.
+/// Panics before it returns a future.
 struct Hasty;
 
 impl Grain for Hasty {
@@ -258,7 +258,7 @@ async fn thousands_of_grains_may_activate_each_other() {
     let network = Arc::new(MemoryNetwork::new().host("a"));
     let config = ClusterConfig::builder("test").listen("a:7").network(network).timing(Timing::test()).kind(kind);
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
-    // On a busy machine the first activations take too long and are given up, but not those behind them.
+    // On a busy machine the first activations time out, but the later ones do not.
     drop(context.grain(("link", "0")).deadline(LONG).notify(()).await);
     let deadline = Instant::now() + LONG;
     while activated.load(Ordering::Relaxed) < LINKS {
@@ -270,14 +270,14 @@ async fn thousands_of_grains_may_activate_each_other() {
 
 #[tokio::test]
 async fn dropped_callers_do_not_fill_the_queue_for_an_activation() {
-    const MOST: usize = 10_000;
+    const CALLS: usize = 10_000;
     for owner in [0, 1] {
         let pair = Pair::start().await;
         let grain = pair.caller().grain(pair.owned_by(owner, "held").next().unwrap());
-        for _ in 0..MOST {
+        for _ in 0..CALLS {
             let mut call = Box::pin(grain.request::<_, ()>(true));
             assert!(call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            // A task may do only so much before it yields.
+            // Yield to reset the task's cooperative scheduling budget.
             tokio::task::yield_now().await;
         }
         let short = Duration::from_millis(200);

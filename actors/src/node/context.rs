@@ -8,7 +8,6 @@ use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
-use gristmill_storage::GrainStorage;
 use tokio::time::Instant;
 
 use crate::call::Running;
@@ -125,7 +124,7 @@ impl ClusterContext {
         if let Some(reason) = node.fenced() {
             return Err(Unhealthy::Fenced(reason.clone()));
         }
-        if node.returns.load(Ordering::SeqCst) {
+        if node.is_restarting.load(Ordering::SeqCst) {
             return Err(Unhealthy::Returning);
         }
         if node.is_stopping() {

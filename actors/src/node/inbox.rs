@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 
 /// The maximum number of peer messages queued for one system actor. Further requests fail with `Overloaded`, and
 /// one-way messages are dropped. Gossip and probes tolerate the loss.
-pub(crate) const PLACES: usize = 16_384;
+pub(crate) const MAX_PEER_MESSAGES: usize = 16_384;
 
 /// Sends to a system actor of this node.
 pub(crate) struct Inbox<M> {
     actor: ActorRef<M>,
-    taken: Arc<AtomicUsize>,
+    queued: Arc<AtomicUsize>,
 }
 
 impl<M> fmt::Debug for Inbox<M> {
@@ -30,7 +30,7 @@ impl<M> fmt::Debug for Inbox<M> {
 
 impl<M: ractor::Message> Inbox<M> {
     pub(crate) fn new(actor: ActorRef<M>) -> Self {
-        Self { actor, taken: Arc::default() }
+        Self { actor, queued: Arc::default() }
     }
 
     /// Sends a local message. It is dropped if the actor has stopped.
@@ -52,22 +52,23 @@ impl<M: ractor::Message> Inbox<M> {
         request: IncomingRequest,
         message: impl FnOnce(PeerRequest) -> M,
     ) -> bool {
-        if self.taken.fetch_add(1, Ordering::Relaxed) >= PLACES {
-            self.taken.fetch_sub(1, Ordering::Relaxed);
+        if self.queued.fetch_add(1, Ordering::Relaxed) >= MAX_PEER_MESSAGES {
+            self.queued.fetch_sub(1, Ordering::Relaxed);
             request.responder.respond(not_delivered(NotDeliveredReason::Overloaded, "the actor's queue is full"));
             return false;
         }
-        let place = Place(Arc::clone(&self.taken));
-        let peer_request = PeerRequest { from: peer.member, is_client: peer.address.is_none(), request, _place: place };
+        let permit = InboxPermit(Arc::clone(&self.queued));
+        let peer_request =
+            PeerRequest { from: peer.member, is_client: peer.address.is_none(), request, _permit: permit };
         self.send(message(peer_request));
         true
     }
 }
 
 #[derive(Debug)]
-struct Place(Arc<AtomicUsize>);
+struct InboxPermit(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for InboxPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -79,7 +80,7 @@ pub(crate) struct PeerRequest {
     pub(crate) from: MemberId,
     pub(crate) is_client: bool,
     request: IncomingRequest,
-    _place: Place,
+    _permit: InboxPermit,
 }
 
 impl PeerRequest {

@@ -32,7 +32,7 @@ use crate::node::index::key::{Key, bytes_of};
 
 /// The number of leading bytes of a value that determine its order. A hash replaces the rest, so that an entry fits
 /// into a PostgreSQL index.
-const SORTED: usize = 500;
+const MAX_SORTED_BYTES: usize = 500;
 
 /// A secondary index, by which [`find`](crate::ClusterContext::find) queries the grains of a kind.
 ///
@@ -59,7 +59,7 @@ const SORTED: usize = 500;
 /// state, and not on a clock. **When you change the function or `K`, also change the name.**
 pub struct Index<C, S, K> {
     name: &'static str,
-    values: Values<One<S, K>, Many<S, K>>,
+    values: IndexFunction<One<S, K>, Many<S, K>>,
     client: PhantomData<fn() -> C>,
 }
 
@@ -67,7 +67,7 @@ type One<S, K> = fn(&S) -> Option<K>;
 type Many<S, K> = fn(&S) -> Vec<K>;
 
 #[derive(Clone, Copy)]
-enum Values<O, M> {
+enum IndexFunction<O, M> {
     One(O),
     Many(M),
 }
@@ -76,13 +76,13 @@ impl<C, S, K> Index<C, S, K> {
     /// Creates an index with at most one value per grain. A grain for which `value` returns `None` is not indexed.
     #[must_use]
     pub const fn new(name: &'static str, value: fn(&S) -> Option<K>) -> Self {
-        Self { name, values: Values::One(value), client: PhantomData }
+        Self { name, values: IndexFunction::One(value), client: PhantomData }
     }
 
     /// Creates an index with any number of values per grain, such as its tags. A grain is found once per value.
     #[must_use]
     pub const fn many(name: &'static str, values: fn(&S) -> Vec<K>) -> Self {
-        Self { name, values: Values::Many(values), client: PhantomData }
+        Self { name, values: IndexFunction::Many(values), client: PhantomData }
     }
 
     pub(crate) fn id(&self, kind: &str) -> IndexId {
@@ -169,8 +169,8 @@ impl AnyIndex {
     pub(crate) fn new<C, S: Message + Default + 'static, K: Key + 'static>(kind: &str, index: Index<C, S, K>) -> Self {
         let (id, values) = (index.id(kind), index.values);
         let values = move |state: &dyn Any| match (&values, state.downcast_ref()) {
-            (Values::One(value), Some(state)) => value(state).iter().map(value_bytes).collect(),
-            (Values::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),
+            (IndexFunction::One(value), Some(state)) => value(state).iter().map(value_bytes).collect(),
+            (IndexFunction::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),
             (_, None) => Vec::new(),
         };
         let decode = |data| Some(Box::new(S::decode(data).ok()?) as Box<dyn Any>);
@@ -230,9 +230,9 @@ pub(crate) fn grain_of(key: &[u8], value: &[u8]) -> Option<String> {
 /// The bytes of a value in an entry.
 pub(crate) fn value_bytes(value: &impl Key) -> Vec<u8> {
     let mut bytes = bytes_of(value);
-    if bytes.len() > SORTED {
+    if bytes.len() > MAX_SORTED_BYTES {
         let hash = StableHasher::mix(StableHasher::new().field(&bytes).finish());
-        bytes.truncate(SORTED);
+        bytes.truncate(MAX_SORTED_BYTES);
         bytes.extend(hash.to_be_bytes());
     }
     bytes
@@ -241,7 +241,7 @@ pub(crate) fn value_bytes(value: &impl Key) -> Vec<u8> {
 /// Returns the common prefix of the encoded tuples with this first element.
 pub(crate) fn first_bytes(first: &impl Key) -> Vec<u8> {
     let mut bytes = bytes_of(first);
-    bytes.truncate(SORTED);
+    bytes.truncate(MAX_SORTED_BYTES);
     bytes
 }
 

@@ -45,7 +45,7 @@ pub(crate) enum MemberListMessage {
     /// Request the topology from a member.
     Ask,
     /// The response to a client's topology request.
-    Followed(Answered),
+    Followed(TopologyAnswer),
     FromPeer(PeerRequest),
     /// The last connection to this peer was lost.
     Disconnected(MemberId),
@@ -70,11 +70,11 @@ pub(crate) enum NotJoined {
 }
 
 /// The member that answered a client's topology request, and the topology if it has changed.
-pub(crate) type Answered = Result<(MemberId, Option<Topology>), NotFollowed>;
+pub(crate) type TopologyAnswer = Result<(MemberId, Option<Topology>), TopologyRequestError>;
 
 /// The reason why a client's topology request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NotFollowed {
+pub(crate) enum TopologyRequestError {
     #[error("{0}")]
     Unanswered(String),
     /// A member rejects this client's configuration.

@@ -62,15 +62,15 @@ impl Peers {
         if let Some(endpoint) = self.endpoints.get(&member) {
             return Arc::clone(&endpoint);
         }
-        let made = self.endpoints.entry(member).or_insert_with(|| Endpoint::member(member, address, &self.dialer));
-        let endpoint = Arc::clone(&made);
-        drop(made);
-        self.check(member);
+        let entry = self.endpoints.entry(member).or_insert_with(|| Endpoint::member(member, address, &self.dialer));
+        let endpoint = Arc::clone(&entry);
+        drop(entry);
+        self.forget_if_closed(member);
         endpoint
     }
 
     /// Removes a peer that was added during shutdown.
-    fn check(&self, peer: MemberId) {
+    fn forget_if_closed(&self, peer: MemberId) {
         if self.closed.load(Ordering::SeqCst) {
             self.forget(peer, "this node is shutting down");
         }
@@ -107,7 +107,7 @@ impl Peers {
     }
 
     /// Closes the connections with a member, which learns the reason in its next handshake.
-    pub(crate) fn hang_up(&self, member: MemberId, reason: &str) {
+    pub(crate) fn disconnect(&self, member: MemberId, reason: &str) {
         if let Some((_, connections)) = self.open.remove(&member) {
             connections.iter().for_each(|connection| connection.close(reason));
         }
@@ -149,7 +149,7 @@ impl Peers {
     pub(crate) async fn contact<Q: Message + Name, A: Message + Name + Default>(
         &self,
         address: &Address,
-        question: &Q,
+        request: &Q,
         actor: SystemActor,
         deadline: Instant,
     ) -> Result<(MemberId, A), ContactError> {
@@ -185,14 +185,14 @@ impl Peers {
                     }
                     None => {
                         endpoint.adopt(&connection);
-                        self.check(peer.member);
+                        self.forget_if_closed(peer.member);
                         Arc::new(connection)
                     }
                 }
             }
         };
         let peer = connection.peer().member;
-        let outcome = connection.call(system_request(actor, question), deadline).await;
+        let outcome = connection.call(system_request(actor, request), deadline).await;
         Ok((peer, answer(outcome)?))
     }
 
@@ -202,11 +202,11 @@ impl Peers {
         member: &Member,
         lane: Lane,
         actor: SystemActor,
-        question: &Q,
+        request: &Q,
         deadline: Instant,
     ) -> Result<A, ContactError> {
         let endpoint = self.endpoint(member.id, &member.address);
-        self.ask_peer(&endpoint, lane, actor, question, deadline).await
+        self.ask_peer(&endpoint, lane, actor, request, deadline).await
     }
 
     /// Sends a request to a system actor of a peer, which may be a client.
@@ -215,11 +215,11 @@ impl Peers {
         endpoint: &Arc<Endpoint>,
         lane: Lane,
         actor: SystemActor,
-        question: &Q,
+        request: &Q,
         deadline: Instant,
     ) -> Result<A, ContactError> {
         let connection = endpoint.connection(lane, deadline).await?;
-        answer(connection.call(system_request(actor, question), deadline).await)
+        answer(connection.call(system_request(actor, request), deadline).await)
     }
 
     /// Sends a one-way message to a system actor of a peer.

@@ -14,29 +14,29 @@ use gristmill_storage::{Commit, RowChange, StorageError};
 use super::notify::wake;
 use crate::node::context::ClusterContext;
 
-/// The number of rows that are read at a time, and of calls that `refused_calls` returns.
-const PAGE: usize = 1_000;
+/// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
+const SCAN_BATCH: usize = 1_000;
 
-/// A query for the durable calls that have a status: see [`ClusterContext::durable_calls`].
+/// A query for the durable calls with a given status: see [`ClusterContext::durable_calls`].
 #[derive(Debug, Clone)]
-#[must_use = "it reads nothing until `page` is awaited"]
+#[must_use = "a query does nothing until `page` is awaited"]
 pub struct DurableCalls {
     cluster: ClusterContext,
     status: DurableCallStatus,
     cursor: String,
 }
 
-/// Some of the calls of a [`DurableCalls`] query.
+/// One page of the results of a [`DurableCalls`] query.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DurableCallPage {
-    /// In no particular order.
+    /// The calls, in no particular order.
     pub calls: Vec<DurableCall>,
-    /// The cursor for [`DurableCalls::after`]; `None` on the last page. It fits into a URL and is valid on any member.
+    /// The cursor for [`DurableCalls::after`]; `None` on the last page. It is URL-safe and valid on any member.
     pub next: Option<String>,
 }
 
-/// A call that a [`Turn`](crate::Turn) has sent and that has not been handled, as it was when it was listed.
+/// A snapshot of a call that a [`Turn`](crate::Turn) has sent and that has not been handled yet.
 #[derive(Clone)]
 pub struct DurableCall {
     entry: Entry,
@@ -44,14 +44,15 @@ pub struct DurableCall {
     cluster: ClusterContext,
 }
 
-/// A dead letter: a call that a [`Turn`](crate::Turn) has sent, and its grain has refused. It is kept until it is
-/// removed. [`DurableCall`] shows more of it.
+/// A dead letter: a call that a [`Turn`](crate::Turn) sent and its target grain rejected. It is kept until it is
+/// resent or removed. [`DurableCall`] has more details.
+#[doc(alias("dead letter", "DeadLetter"))]
 #[derive(Debug, Clone)]
 pub struct RefusedCall(DurableCall);
 
 impl ClusterContext {
-    /// Lists the durable calls of the whole cluster that have a status, to inspect, retry or remove them. It reads the
-    /// storage, so it needs a node that has one.
+    /// Lists the cluster's durable calls with the given status, so that you can inspect, retry or remove them. This
+    /// node must have a storage backend.
     ///
     /// ```
     /// use gristmill::{ClusterContext, DurableCallStatus, StorageError};
@@ -73,33 +74,35 @@ impl ClusterContext {
         DurableCalls { cluster: self.clone(), status, cursor: String::new() }
     }
 
-    /// The dead letters of the whole cluster: the calls of [turns](crate::Turn) that were refused and had no
-    /// [fallback](crate::Sent::or). Returns the first 1,000; [`durable_calls`](Self::durable_calls) lists all.
+    /// Returns the cluster's first 1,000 dead letters: durable calls that were rejected and had no
+    /// [fallback](crate::Sent::or). Use [`durable_calls`](Self::durable_calls) to list all of them.
     ///
     /// # Errors
     /// See [`StorageError`].
+    #[doc(alias = "dead_letters")]
     pub async fn refused_calls(&self) -> Result<Vec<RefusedCall>, StorageError> {
-        let page = self.durable_calls(DurableCallStatus::Refused).page(PAGE).await?;
+        let page = self.durable_calls(DurableCallStatus::Refused).page(SCAN_BATCH).await?;
         Ok(page.calls.into_iter().map(RefusedCall).collect())
     }
 }
 
 impl DurableCalls {
-    /// Continues after the page that had this [`next`](DurableCallPage::next). An empty text stands for the first page.
+    /// Continues from a page's [`next`](DurableCallPage::next) cursor. An empty string selects the first page.
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
         self.cursor = cursor.into();
         self
     }
 
-    /// The first calls, up to `limit`, which is taken as at least 1. Calls that are waiting, failing or scheduled are
-    /// stored together, so finding few of one status may take reading all of them.
+    /// Returns up to `limit` calls; a limit of 0 is treated as 1. Waiting, failing and scheduled calls are stored
+    /// together, so a query for a rare status may have to scan all of them.
     ///
     /// # Errors
-    /// [`StorageError::Invalid`] if the cursor is none; else see [`StorageError`].
+    /// [`StorageError::Invalid`] if the cursor is invalid; otherwise see [`StorageError`].
     pub async fn page(&self, limit: usize) -> Result<DurableCallPage, StorageError> {
         let (Self { cluster, status, cursor }, limit, now) = (self, limit.max(1), wall_clock());
         let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
-        let first = from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not that of a page".into()))?;
+        let first =
+            from_hex(cursor).ok_or_else(|| StorageError::Invalid("the cursor is not the `next` of a page".into()))?;
         let tables: &[_] = match status {
             DurableCallStatus::Refused => &[Table::DeadLetters],
             DurableCallStatus::Scheduled => &[Table::Schedule],
@@ -109,8 +112,8 @@ impl DurableCalls {
         for Range { start, end } in tables.iter().map(|table| table.all()) {
             let mut next = Some(start.max(first.clone())).filter(|start| *start < end);
             while let Some(start) = next {
-                let rows = storage.first_rows(start..end.clone(), PAGE).await?;
-                next = rows.get(PAGE - 1).map(|(last, _)| keys::after(last));
+                let rows = storage.first_rows(start..end.clone(), SCAN_BATCH).await?;
+                next = rows.get(SCAN_BATCH - 1).map(|(last, _)| keys::after(last));
                 for entry in Entry::all(rows).filter(|entry| entry.status(now) == *status) {
                     if calls.len() == limit {
                         return Ok(DurableCallPage { calls, next: Some(hex(&entry.key)) });
@@ -124,7 +127,7 @@ impl DurableCalls {
 }
 
 impl DurableCall {
-    /// What it is waiting for.
+    /// The status of the call.
     #[must_use]
     pub const fn status(&self) -> DurableCallStatus {
         self.status
@@ -136,13 +139,13 @@ impl DurableCall {
         hex(&self.entry.call.id)
     }
 
-    /// The grain that is called.
+    /// The grain that receives the call.
     #[must_use]
     pub fn target(&self) -> ClusterIdentity {
         self.entry.call.target()
     }
 
-    /// The grain that has sent it. None if a member of version 0.1.1 has stored the call.
+    /// The grain that sent the call. `None` if a member of version 0.1.1 stored it.
     #[must_use]
     pub const fn sender(&self) -> Option<&ClusterIdentity> {
         self.entry.call.sender.as_ref()
@@ -160,27 +163,27 @@ impl DurableCall {
         &self.entry.call.message
     }
 
-    /// When it was sent, by the clock of its sender. Failed attempts do not change this.
+    /// The time at which the call was sent, by the sender's clock. Failed attempts do not change it.
     #[must_use]
     pub fn sent_at(&self) -> SystemTime {
         time(self.entry.call.sent)
     }
 
-    /// When it became a dead letter.
+    /// The time at which the call became a dead letter, if it is one.
     #[must_use]
     pub fn refused_at(&self) -> Option<SystemTime> {
         (self.status == DurableCallStatus::Refused).then(|| time(self.entry.call.refused))
     }
 
-    /// The time for which it is scheduled, or of its next retry. None if it waits for no time.
+    /// The time for which the call is scheduled, or the time of its next retry. `None` if it has neither.
     #[must_use]
     pub fn next_attempt(&self) -> Option<SystemTime> {
         let next = if Table::Schedule.has(&self.entry.key) { self.entry.call.next } else { 0 };
         Some(next.max(self.entry.call.paused_until)).filter(|next| *next > 0).map(time)
     }
 
-    /// How often its method has failed or refused it, or a process has died while running it. Attempts that the storage
-    /// has prevented or lost do not count.
+    /// The number of attempts in which the method failed or rejected the call, or the process crashed while running it.
+    /// Attempts that a storage failure prevented or lost do not count.
     #[must_use]
     pub const fn attempts(&self) -> u32 {
         let call = &self.entry.call;
@@ -188,7 +191,7 @@ impl DurableCall {
         call.failures.saturating_add(call.deaths).saturating_add(was_rejected as u32)
     }
 
-    /// The error of the last attempt. None if there was none, or a member of version 0.1.1 has made it.
+    /// The error of the last attempt. `None` if there was no attempt, or a member of version 0.1.1 made it.
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
         [&self.entry.call.refusal, &self.entry.call.last_error]
@@ -197,12 +200,12 @@ impl DurableCall {
             .find(|it| !it.is_empty())
     }
 
-    /// Retries a failing call without waiting for its backoff, or sends a refused one again, behind the calls that wait
-    /// for its grain. A scheduled call runs before its time, which [`Turn::due`](crate::Turn::due) still returns.
+    /// Retries a failing call without waiting for its backoff, or resends a dead letter to the end of its grain's
+    /// inbox. A scheduled call runs early, but [`Turn::due`](crate::Turn::due) still returns its original due time.
     ///
     /// # Errors
-    /// [`StorageError::StaleWriter`] if it was handled or has changed since it was listed: list it again. Else see
-    /// [`StorageError`].
+    /// [`StorageError::StaleWriter`] if the call has been handled or has changed since it was listed: list it again.
+    /// Otherwise see [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
         self.change(|entry| entry.retry(wall_clock())).await?;
@@ -210,18 +213,18 @@ impl DurableCall {
         Ok(())
     }
 
-    /// Discards it, without sending its [fallback](crate::Sent::or). If its grain has already read it, that
-    /// commit fails: the activation ends, and the other callers of the commit get `ABORTED`.
+    /// Discards the call without sending its [fallback](crate::Sent::or). If its grain has already read the call, the
+    /// grain's commit fails: the activation ends, and the other callers in that commit receive `ABORTED`.
     ///
     /// # Errors
-    /// As [`run_now`](Self::run_now).
+    /// As for [`run_now`](Self::run_now).
     pub async fn remove(&self) -> Result<(), StorageError> {
         self.change(Entry::discard).await
     }
 
     async fn change(&self, rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let (storage, key) = (self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry.key);
-        // A commit only checks keys, and the key of a call that was refused or scheduled again may be the same.
+        // A commit checks only keys, and a call that was rejected or scheduled again may have the same key.
         let stored = storage.first_rows(keys::with_marker(key), 2).await?;
         let entry = Entry::all(stored).find(|entry| entry.call == self.entry.call).ok_or(StorageError::StaleWriter)?;
         let rows = rows(&entry);
@@ -229,7 +232,7 @@ impl DurableCall {
     }
 }
 
-/// Leaves out the message, which may be confidential.
+/// Omits the message, which may be confidential.
 impl fmt::Debug for DurableCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut call = f.debug_struct("DurableCall");
@@ -239,7 +242,7 @@ impl fmt::Debug for DurableCall {
 }
 
 impl RefusedCall {
-    /// The grain that has refused it.
+    /// The grain that rejected the call.
     #[must_use]
     pub fn grain(&self) -> ClusterIdentity {
         self.0.target()
@@ -257,30 +260,31 @@ impl RefusedCall {
         self.0.message()
     }
 
-    /// What the grain has answered.
+    /// The error with which the grain rejected the call.
     #[must_use]
     pub fn refusal(&self) -> &str {
         &self.0.entry.call.refusal
     }
 
-    /// When that was.
+    /// The time of the rejection.
     #[must_use]
     pub fn refused(&self) -> SystemTime {
         time(self.0.entry.call.refused)
     }
 
-    /// Sends it to its grain once more, behind the calls that wait there.
+    /// Resends the call, to the end of its grain's inbox.
     ///
     /// # Errors
-    /// [`StorageError::StaleWriter`] if it was sent or removed meanwhile; else see [`StorageError`].
+    /// [`StorageError::StaleWriter`] if it has been resent or removed in the meantime; otherwise see [`StorageError`].
+    #[doc(alias("resend", "redrive"))]
     pub async fn send_again(self) -> Result<(), StorageError> {
         self.0.run_now().await
     }
 
-    /// Forgets it.
+    /// Discards the dead letter.
     ///
     /// # Errors
-    /// As [`send_again`](Self::send_again).
+    /// As for [`send_again`](Self::send_again).
     pub async fn remove(self) -> Result<(), StorageError> {
         self.0.remove().await
     }

@@ -1,4 +1,4 @@
-//! Deletes a grain from outside.
+//! Deletion of a grain through its reference.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::call::{DELETE, Reply, ReplyTo, Unanswered};
 use crate::request::GrainRef;
 
 impl GrainRef {
-    /// Deletes everything that is stored of this grain, as [`Turn::delete_grain`](crate::Turn::delete_grain) does. It
-    /// takes its turn after the calls that the grain has received.
+    /// Deletes all stored data of this grain, like [`Turn::delete_grain`](crate::Turn::delete_grain). The deletion is
+    /// queued behind the calls that the grain has already received.
     ///
-    /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts. A client without a
-    /// storage cannot. A [ractor actor](crate::Kind::actor) refuses.
+    /// A member can also delete a grain whose `on_activate` fails, or whose kind no member hosts; a client without a
+    /// storage backend cannot. A [hosted actor](crate::Kind::actor) rejects the deletion.
     ///
     /// # Errors
-    /// See [`RequestError`]. Calling again does no harm.
+    /// See [`RequestError`]. It is safe to retry.
     pub async fn delete(&self) -> Result<(), RequestError> {
         let error = match self.without_key().idempotent().request_encoded(DELETE, Bytes::new()).await {
             Ok(_) => return Ok(()),
@@ -34,7 +34,7 @@ impl GrainRef {
                 | RequestError::NotDelivered { reason: Undelivered::Unresolved(Unresolved::ActivationFailed(_)), .. }
         );
         let Some(storage) = self.cluster().storage().filter(|_| cannot_activate) else { return Err(error) };
-        // No activation has this id. If one starts meanwhile, the version of the record decides between the two.
+        // No activation has this id. If one starts concurrently, the record's version detects the conflict.
         let activation = (ActivationId::new(NonZeroU64::MAX), ActivationEpoch::default());
         let driver =
             Arc::new(Driver::new(storage, self.cluster().clone(), Arc::new(self.identity().clone()), activation));
@@ -46,7 +46,7 @@ impl GrainRef {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(Unanswered::Rejected(error))) => Err(RequestError::Rejected(error)),
             Ok(Err(Unanswered::Failed(_))) | Err(_) => {
-                Err(RequestError::UnknownOutcome { detail: "the node has ended".into() })
+                Err(RequestError::UnknownOutcome { detail: "the node has stopped".into() })
             }
         }
     }

@@ -13,22 +13,22 @@ use bytes::Bytes;
 use gristmill_core::transaction::{self, Due, Environment, Event, Machine, Scan, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::internal::{Priority, wall_clock};
-use gristmill_storage::{GrainStorage, Sql, StorageError};
+use gristmill_storage::{Sql, StorageError};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
-pub(crate) use self::turns::{Keyed, OpenTurn, TurnEnd};
+pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
 use super::notify::{report, wake};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
-use crate::call::{Earlier, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
+use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::sync::lock;
 
-type Input = transaction::Input<Caller, Sql, StorageError>;
-type Effect = transaction::Effect<Caller, Sql, StorageError>;
+type Input = transaction::Input<CommitWaiter, Sql, StorageError>;
+type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
 
 /// Connects the machine of an activation to the storage backend.
 pub(crate) struct Driver {
@@ -36,18 +36,18 @@ pub(crate) struct Driver {
     cluster: ClusterContext,
     grain: Arc<ClusterIdentity>,
     activation: ActivationId,
-    inner: Mutex<Inner>,
-    /// Mirrors the machine, so that the cell needs no lock for it.
+    inner: Mutex<DriverState>,
+    /// Mirrors the machine's state, so that the cell can read it without the lock.
     is_closed: AtomicBool,
-    /// Exists once the activation has done work for which no caller waits.
+    /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
 }
 
-struct Inner {
-    machine: Machine<Caller, Sql, StorageError>,
-    /// Exists while commits are pending, and after turns were lost.
-    earlier: Option<watch::Sender<Earlier>>,
-    /// The transactional turn that runs.
+struct DriverState {
+    machine: Machine<CommitWaiter, Sql, StorageError>,
+    /// `Some` while commits are pending, and after turns were lost.
+    earlier: Option<watch::Sender<EarlierCommits>>,
+    /// The running transactional turn.
     turn: Option<Box<OpenTurn>>,
     /// The grain has loaded its [`State`](crate::State).
     has_state: bool,
@@ -56,26 +56,26 @@ struct Inner {
     must_reload: bool,
 }
 
-/// Waits for a verdict of the machine.
-struct Caller {
+/// A caller that is waiting for the machine's verdict.
+struct CommitWaiter {
     deadline: Option<Instant>,
-    waits: Waits,
+    kind: WaiterKind,
 }
 
-enum Waits {
+enum WaiterKind {
     /// A call, with the result of its turn.
     Call(ReplyTo, Result<Reply, GrainError>),
     /// `State::save`, and whether it was called in `on_activate`.
     Save(oneshot::Sender<Result<(), StorageError>>, bool),
 }
 
-/// The effects that are left to the task that has given the input.
+/// The effects that the task which submitted the input must perform.
 #[derive(Default)]
-struct Next {
+struct Continuation {
     io: Option<Io>,
     durable: Option<Box<StoredCall>>,
-    keyed: Option<Caller>,
-    /// The rows of the answers to look up.
+    keyed: Option<CommitWaiter>,
+    /// The key ranges of the stored replies to look up.
     lookup: Vec<Range<Bytes>>,
     pauses: bool,
 }
@@ -88,8 +88,14 @@ impl Driver {
         (activation, epoch): (ActivationId, ActivationEpoch),
     ) -> Self {
         let machine = Machine::new(Arc::clone(&grain), cluster.instance().me.id, epoch, rand::random());
-        let inner =
-            Inner { machine, earlier: None, turn: None, has_state: false, has_collections: false, must_reload: false };
+        let inner = DriverState {
+            machine,
+            earlier: None,
+            turn: None,
+            has_state: false,
+            has_collections: false,
+            must_reload: false,
+        };
         let (inner, is_closed, priority) = (Mutex::new(inner), AtomicBool::new(false), OnceLock::new());
         Self { storage, cluster, grain, activation, inner, is_closed, priority }
     }
@@ -102,68 +108,68 @@ impl Driver {
         &self.grain
     }
 
-    /// Whether no turn may begin any more.
+    /// Returns `true` if no further turn may start.
     #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// The priority of work for which no caller waits.
+    /// The priority of background work, for which no caller waits.
     pub(crate) fn priority(&self) -> &Arc<Priority> {
         self.priority.get_or_init(Arc::default)
     }
 
-    /// A call has arrived, and may have to wait for durable calls.
+    /// Raises the priority of durable calls, because a direct call has arrived that may have to wait for them.
     #[inline]
     pub(crate) fn raise_priority(&self) {
         self.priority.get().inspect(|priority| priority.raise());
     }
 
-    /// Looks for durable calls.
+    /// Checks for pending durable calls.
     pub(crate) fn wake(self: &Arc<Self>, due: Due) {
         self.submit(self.lock(), Input::Wake(due));
     }
 
-    /// The commits that must finish before a turn that begins now sends anything, and whether so much is pending that
-    /// the turn has to wait until they are [settled](Self::settled).
-    pub(crate) fn earlier(&self) -> Option<(watch::Receiver<Earlier>, bool)> {
+    /// Returns the commits that must finish before a new turn sends anything, and whether the pipeline is full, in
+    /// which case the turn must wait until they are [settled](Self::settled).
+    pub(crate) fn earlier(&self) -> Option<(watch::Receiver<EarlierCommits>, bool)> {
         let inner = self.lock();
         Some((inner.earlier.as_ref()?.subscribe(), inner.machine.is_full()))
     }
 
-    /// Waits until all turns that have ended are stored, or never will be.
+    /// Waits until all finished turns have committed or failed for good.
     pub(crate) async fn settled(&self) {
         let earlier = self.lock().earlier.as_ref().map(watch::Sender::subscribe);
         if let Some(mut earlier) = earlier {
             // The sender is dropped after its last value.
-            drop(earlier.wait_for(|earlier| *earlier != Earlier::Waits).await);
+            drop(earlier.wait_for(|earlier| *earlier != EarlierCommits::Pending).await);
         }
     }
 
-    /// Lets no further turn begin. Pending commits continue.
+    /// Prevents further turns from starting. Pending commits continue.
     pub(crate) fn close(self: &Arc<Self>) {
         self.submit(self.lock(), Input::Close);
     }
 
-    /// The activation has ended. Callers that still wait learn that the outcome is unknown.
+    /// Called when the activation has ended. Calls that are still waiting fail with an unknown outcome.
     pub(crate) fn abort(self: &Arc<Self>) {
         let node = self.cluster.instance();
-        // Only an immediate shutdown is like the death of the process.
-        let dies = node.is_stopping() && !node.drains.load(Ordering::SeqCst) && node.fenced().is_none();
-        let input = if dies { Input::Abort } else { Input::Close };
+        // Only an immediate shutdown is treated like a crash.
+        let is_crash = node.is_stopping() && !node.is_draining.load(Ordering::SeqCst) && node.fenced().is_none();
+        let input = if is_crash { Input::Abort } else { Input::Close };
         self.submit(self.lock(), input);
         let left = {
             let mut inner = self.lock();
-            (inner.machine.callers().map(Caller::take_reply).collect::<Vec<_>>(), inner.turn.take())
+            (inner.machine.callers().map(CommitWaiter::take_reply).collect::<Vec<_>>(), inner.turn.take())
         };
         drop(left);
     }
 
-    /// Takes out the callers of this node whose deadline has passed, and returns the next deadline.
+    /// Removes the local callers whose deadline has passed, and returns the next deadline.
     pub(crate) fn expire(&self, now: Instant, expired: &mut Vec<ReplyTo>) -> Option<Instant> {
         let (mut inner, mut next) = (self.lock(), None);
         for caller in inner.machine.callers() {
-            match caller.deadline.filter(|_| matches!(&caller.waits, Waits::Call(reply, _) if reply.is_local())) {
+            match caller.deadline.filter(|_| matches!(&caller.kind, WaiterKind::Call(reply, _) if reply.is_local())) {
                 Some(deadline) if deadline <= now => expired.push(caller.take_reply()),
                 deadline => next = next.into_iter().chain(deadline).min(),
             }
@@ -171,12 +177,12 @@ impl Driver {
         next
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, DriverState> {
         lock(&self.inner)
     }
 
-    /// As [`handle`](Self::handle), with all I/O in other tasks.
-    fn submit(self: &Arc<Self>, inner: MutexGuard<'_, Inner>, input: Input) -> Next {
+    /// Like [`handle`](Self::handle), but spawns all I/O in other tasks.
+    fn submit(self: &Arc<Self>, inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let mut next = self.handle(inner, input);
         if let Some(io) = next.io.take() {
             self.spawn(io);
@@ -184,8 +190,8 @@ impl Driver {
         next
     }
 
-    /// Gives the machine an input, and performs its effects after releasing the lock.
-    fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, Inner>, input: Input) -> Next {
+    /// Feeds an input to the machine, and performs its effects after releasing the lock.
+    fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
         let is_alive = |id| {
             let topology = self.cluster.topology();
             topology.member(id).is_some() || topology.leaving().iter().any(|member| member.id == id)
@@ -198,7 +204,7 @@ impl Driver {
         inner.publish();
         drop(inner);
         out.drain_events().for_each(|event| self.report(event));
-        let mut next = Next::default();
+        let mut next = Continuation::default();
         for effect in effects {
             let io = match effect {
                 Effect::Flush => Some(Io::Flush),
@@ -223,7 +229,7 @@ impl Driver {
                     None
                 }
                 Effect::Enqueue => {
-                    // If the ticket is refused, the activation is ending.
+                    // The ticket is rejected only if the activation is ending.
                     self.cluster
                         .activation_handle(self.activation)
                         .map(|handle| handle.deliver_late(Envelope::ticket()));
@@ -242,7 +248,7 @@ impl Driver {
                     self.cluster.deactivate(self.activation);
                     None
                 }
-                // The cell has to see it together with the settled machine.
+                // Handled above, under the lock, so that the cell sees it as soon as the machine has settled.
                 Effect::Reload => None,
             };
             if let Some(other) = io.and_then(|io| next.io.replace(io)) {
@@ -256,23 +262,23 @@ impl Driver {
         let (node, identity) = (self.cluster.instance(), &self.grain);
         let error = match event {
             Event::Call(event) => return report(node, event),
-            Event::ScanFailed(error) => return tracing::warn!(%identity, %error, "durable calls could not be read"),
+            Event::ScanFailed(error) => return tracing::warn!(%identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => GrainError::from(after_activation(error)),
             Event::FoundStale => StorageError::StaleWriter.into(),
         };
-        tracing::warn!(%identity, %error, "a grain is deactivated, since its memory may differ from the storage");
+        tracing::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
         node.telemetry.failure(identity, "", Outcome::Failed, &error);
     }
 }
 
-impl Inner {
-    /// Tells those who wait whether commits are pending.
+impl DriverState {
+    /// Notifies waiters whether commits are pending.
     fn publish(&mut self) {
         let state = match (self.machine.is_settled(), self.machine.is_void()) {
-            (false, _) => Earlier::Waits,
-            (true, true) => Earlier::Void,
+            (false, _) => EarlierCommits::Pending,
+            (true, true) => EarlierCommits::Failed,
             (true, false) => {
-                return self.earlier.take().into_iter().for_each(|sender| _ = sender.send(Earlier::Stored));
+                return self.earlier.take().into_iter().for_each(|sender| _ = sender.send(EarlierCommits::Stored));
             }
         };
         let sender = self.earlier.get_or_insert_with(|| watch::Sender::new(state));
@@ -280,29 +286,29 @@ impl Inner {
     }
 }
 
-impl Caller {
+impl CommitWaiter {
     fn take_reply(&mut self) -> ReplyTo {
-        if let Waits::Call(reply, _) = &mut self.waits { reply.take() } else { ReplyTo::default() }
+        if let WaiterKind::Call(reply, _) = &mut self.kind { reply.take() } else { ReplyTo::default() }
     }
 
     fn answer(self, verdict: Verdict<StorageError>) {
-        match (self.waits, verdict) {
-            (Waits::Call(reply, own), Verdict::Confirmed) => reply.answer(own),
-            (Waits::Call(reply, _), Verdict::Duplicate(answer)) => reply.answer(stored_answer(*answer)),
-            (Waits::Call(reply, _), Verdict::KeyReused) => {
-                let problem = "a call with this key has already run, but with another message. This one has not run. \
-                    If both are meant to be the same call, do not send it again with a new key";
+        match (self.kind, verdict) {
+            (WaiterKind::Call(reply, own), Verdict::Confirmed) => reply.answer(own),
+            (WaiterKind::Call(reply, _), Verdict::Duplicate(answer)) => reply.answer(stored_answer(*answer)),
+            (WaiterKind::Call(reply, _), Verdict::KeyReused) => {
+                let problem = "a call with this key has already run with a different message, so this one has not run. \
+                               If both are meant to be the same call, do not resend it with a new key";
                 reply.answer(Err(GrainError::new(ErrorCode::InvalidArgument, problem)));
             }
-            (Waits::Call(reply, _), Verdict::Failed(error)) => reply.answer(Err(after_activation(error).into())),
-            (Waits::Call(reply, _), Verdict::Aborted) => {
-                let problem = "nothing was saved, since this activation is stale or has lost an earlier commit";
+            (WaiterKind::Call(reply, _), Verdict::Failed(error)) => reply.answer(Err(after_activation(error).into())),
+            (WaiterKind::Call(reply, _), Verdict::Aborted) => {
+                let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
                 reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
             }
             // Sending fails if the save was dropped.
-            (Waits::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
-            (Waits::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),
-            (Waits::Save(done, _), Verdict::Aborted | Verdict::Duplicate(_) | Verdict::KeyReused) => {
+            (WaiterKind::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
+            (WaiterKind::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),
+            (WaiterKind::Save(done, _), Verdict::Aborted | Verdict::Duplicate(_) | Verdict::KeyReused) => {
                 drop(done.send(Err(StorageError::StaleWriter)));
             }
         }

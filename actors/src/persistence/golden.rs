@@ -160,7 +160,7 @@ fn rejection() -> GrainError {
     GrainError::new(ErrorCode::NotFound, "closed").with("since", "May")
 }
 
-/// Starts a member on a storage that has these rows.
+/// Starts a member on a storage backend that contains these rows.
 async fn start(rows: Vec<(&[u8], Vec<u8>)>) -> (Cluster, ClusterContext, MemoryStorage) {
     let storage = MemoryStorage::new();
     let rows = rows.into_iter().map(|(key, value)| (Bytes::copy_from_slice(key), RowChange::Set(value.into())));

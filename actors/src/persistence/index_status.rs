@@ -1,12 +1,12 @@
-//! Whether an index is complete, or how far its build has come, in a record of the kind `gristmill` that is named like
-//! the index's marker.
+//! The status of an index: complete, outdated, or partly built. It is stored in a record of the kind `gristmill`, named
+//! after the index's marker.
 
-use gristmill_storage::internal::version;
-use gristmill_storage::{Commit, GrainStorage, NewState, Order, Record, RowChange, StateChange, StorageError};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::version;
+use gristmill_storage::{Commit, NewState, Order, Record, RowChange, StateChange, StorageError};
 use prost::Message;
 
 use crate::node::Node;
@@ -17,13 +17,13 @@ const KIND: &str = "gristmill";
 
 const COMPLETE: &[u8] = b"complete";
 
-/// Precedes a [`Checkpoint`]. Version 0.1.1 takes all data but [`COMPLETE`] for an outdated index.
+/// Precedes a [`Checkpoint`]. Version 0.1.1 treats any data other than [`COMPLETE`] as an outdated index.
 const BUILDING: &[u8] = b"building";
 
-/// Where a build continues after a failure, or on another member.
+/// The point from which a build resumes after a failure, or on another member.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Checkpoint {
-    /// The entries are right up to and including this grain.
+    /// The entries are correct up to and including this grain.
     #[prost(string, optional, tag = "1")]
     pub(crate) last: Option<String>,
     /// Entries of later grains that the build may have written for a state that has changed since.
@@ -31,21 +31,21 @@ pub(crate) struct Checkpoint {
     pub(crate) unverified: Vec<Bytes>,
 }
 
-/// The record of an index, as it was loaded. Each change gives it a new version, and fails if another member has
-/// changed it meanwhile.
-pub(crate) struct Status<'a> {
+/// The loaded status record of an index. Each change gives it a new version, and fails if another member has changed it
+/// in the meantime.
+pub(crate) struct IndexRecord<'a> {
     storage: &'a Store,
-    place: ClusterIdentity,
+    identity: ClusterIdentity,
     record: Option<Record>,
 }
 
-impl<'a> Status<'a> {
+impl<'a> IndexRecord<'a> {
     pub(crate) async fn load(storage: &'a Store, index: &IndexId) -> Result<Self, StorageError> {
-        let place = ClusterIdentity::new(KIND, index.marker().as_str());
-        Ok(Self { record: storage.load(&place).await?, storage, place })
+        let identity = ClusterIdentity::new(KIND, index.marker().as_str());
+        Ok(Self { record: storage.load(&identity).await?, storage, identity })
     }
 
-    /// Notes that entries may be missing or wrong. That also ends a build.
+    /// Marks the index as outdated: entries may be missing or wrong. This also aborts a build.
     pub(crate) async fn outdate(storage: &'a Store, index: &IndexId) -> Result<(), StorageError> {
         loop {
             match Self::load(storage, index).await?.write(Vec::new()).await {
@@ -59,7 +59,7 @@ impl<'a> Status<'a> {
         self.record.as_ref().is_some_and(|record| record.data == COMPLETE)
     }
 
-    /// None if the build has to begin from the start.
+    /// Returns `None` if the build must start from the beginning.
     pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
         Checkpoint::decode(self.record.as_ref()?.data.strip_prefix(BUILDING)?).ok()
     }
@@ -71,7 +71,8 @@ impl<'a> Status<'a> {
     /// Changes entries, and keeps the checkpoint.
     pub(crate) async fn build(&mut self, entries: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let (record, new) = (self.record.as_mut().ok_or(StorageError::StaleWriter)?, version());
-        let state = StateChange { grain: self.place.clone(), old: Some(record.version), new: NewState::Version(new) };
+        let state =
+            StateChange { grain: self.identity.clone(), old: Some(record.version), new: NewState::Version(new) };
         self.storage.commit(&Commit::new(Some(state), entries)).await?;
         record.version = new;
         Ok(())
@@ -93,13 +94,13 @@ impl<'a> Status<'a> {
     async fn replace(&mut self, by: Option<Bytes>, rows: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let new = by.map(|data| Record { version: version(), schema: 1, data });
         let old = self.record.as_ref().map(|record| record.version);
-        self.storage.commit(&Commit::new(Commit::replace(&self.place, old, new.clone()).state, rows)).await?;
+        self.storage.commit(&Commit::new(Commit::replace(&self.identity, old, new.clone()).state, rows)).await?;
         self.record = new;
         Ok(())
     }
 }
 
-/// The indexes that have a record.
+/// Lists the indexes that have a status record.
 pub(crate) async fn stored_indexes(storage: &Store) -> Result<Vec<IndexId>, StorageError> {
     match storage.names(KIND, None, Order::Ascending, usize::MAX).await {
         Err(StorageError::NoList) => Ok(Vec::new()),
@@ -107,13 +108,14 @@ pub(crate) async fn stored_indexes(storage: &Store) -> Result<Vec<IndexId>, Stor
     }
 }
 
-/// Outdates the indexes of this member's kinds that its program lacks, as after a rollback, unless that is done.
+/// Marks as outdated the indexes of this member's kinds that its program does not declare, for example after a
+/// rollback. Does nothing once it has succeeded on this node.
 pub(crate) async fn outdate_unknown(node: &Node, storage: &Store) -> Result<(), StorageError> {
     let is_done = || node.has_checked_indexes.load(Ordering::Acquire);
     if !is_done() {
         for index in stored_indexes(storage).await? {
             if !is_done() && node.me.kinds.contains(&*index.kind) && !node.me.kinds.contains(&index.marker()) {
-                Status::outdate(storage, &index).await?;
+                IndexRecord::outdate(storage, &index).await?;
             }
         }
         node.has_checked_indexes.store(true, Ordering::Release);

@@ -1,4 +1,4 @@
-//! Effects that the driver of an activation and the sweeper have in common.
+//! Effects that are shared by the driver of an activation and the sweeper.
 
 use gristmill_core::transaction::{CallEvent, Due};
 use gristmill_messages::ClusterIdentity;
@@ -10,27 +10,34 @@ use crate::node::context::ClusterContext;
 use crate::request::GrainRef;
 use crate::telemetry::warn_throttled;
 
-/// Tells a grain to look for durable calls. If that fails, the sweeper wakes it again.
+/// Prompts a grain to check for durable calls. If this fails, the sweeper wakes the grain again.
 pub(crate) async fn wake(cluster: ClusterContext, grain: ClusterIdentity, due: &Due) {
     drop(GrainRef::for_one_call(cluster, grain).notify_encoded(WAKE, due.encode_to_vec().into()).await);
 }
 
-/// Logs and counts what has become of a call.
+/// Logs and counts the outcome of a durable call.
 pub(crate) fn report(node: &Node, event: CallEvent) {
     let metrics = &node.telemetry.metrics;
     match event {
         CallEvent::Retried { target, method, error, backoff } => {
             metrics.failed_stored_calls.add_one();
-            warn_throttled!(node, %target, method, error, backoff_ms = backoff, "a durable call has failed, and is retried");
+            warn_throttled!(
+                node,
+                %target,
+                method,
+                error,
+                backoff_ms = backoff,
+                "a durable call failed and will be retried"
+            );
         }
         CallEvent::FellBack { target, method, error } => {
             metrics.refused_stored_calls.add_one();
-            tracing::debug!(%target, method, error, "a durable call was refused, and its fallback is sent");
+            tracing::debug!(%target, method, error, "a durable call was rejected; sending its fallback");
         }
         CallEvent::DeadLettered { target, sender, method, error } => {
             let sender = sender.as_ref().map(tracing::field::display);
             metrics.refused_stored_calls.add_one();
-            tracing::error!(%target, sender, method, error, "a durable call was refused, and is kept as a dead letter");
+            tracing::error!(%target, sender, method, error, "a durable call was rejected and is kept as a dead letter");
         }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();

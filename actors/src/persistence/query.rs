@@ -1,4 +1,4 @@
-//! Finding grains: by the values of an [`Index`], or all of a kind.
+//! Queries for grains: by the values of an [`Index`], or all grains of a kind.
 
 mod execute;
 
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use gristmill_storage::internal::{from_hex, hex};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::execute::Found;
-pub(crate) use self::execute::{METHOD, Question};
+use self::execute::QueryResponse;
+pub(crate) use self::execute::{METHOD, QueryRequest};
 use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError, Running};
 use crate::node::context::ClusterContext;
@@ -21,15 +21,15 @@ use crate::node::index::{Index, first_bytes, value_bytes};
 use crate::request::{GrainClient, stored};
 use crate::runtime::timer::deadline_in;
 
-/// Grains on a page, at most.
-pub(crate) const PAGE: usize = 10_000;
+/// The maximum number of grains on a page.
+pub(crate) const MAX_PAGE_SIZE: usize = 10_000;
 
-/// The pause before an index is looked at again that is not complete.
-const AGAIN: Duration = Duration::from_millis(100);
+/// The interval at which a query polls an incomplete index.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ClusterContext {
-    /// The grains in an index, in the order of their values, and with equal values in that of their names. It works on
-    /// members and on clients, and activates none of these grains.
+    /// Queries an index. Grains are ordered by their indexed value, and then by name. It works on members and clients,
+    /// and does not activate the grains.
     ///
     /// ```
     /// # use gristmill::{ClusterContext, FindError, Index};
@@ -45,75 +45,80 @@ impl ClusterContext {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "query")]
     pub fn find<C: GrainClient, S, K: Key>(&self, index: Index<C, S, K>) -> Find<C, K> {
         let index = index.id(C::KIND);
         let Range { start, end } = index.keys();
-        Find::new(self, Question { kind: index.kind, index: Some(index.name), start, end, ..Question::default() })
+        Find::new(
+            self,
+            QueryRequest { kind: index.kind, index: Some(index.name), start, end, ..QueryRequest::default() },
+        )
     }
 
-    /// All grains of a kind that have stored something, in the order in which the storage sorts their names:
+    /// Queries all grains of a kind that have stored data, ordered by name in the storage backend's collation:
     /// `context.find_all::<AccountClient>().count()`.
     pub fn find_all<C: GrainClient>(&self) -> Find<C, ()> {
-        Find::new(self, Question { kind: C::KIND.into(), ..Question::default() })
+        Find::new(self, QueryRequest { kind: C::KIND.into(), ..QueryRequest::default() })
     }
 }
 
 /// A query for grains: see [`ClusterContext::find`].
-#[must_use = "a query does nothing until its `page` or its `count` is awaited"]
+#[doc(alias = "Query")]
+#[must_use = "a query does nothing until `page` or `count` is awaited"]
 pub struct Find<C, K> {
     cluster: ClusterContext,
-    question: Question,
-    /// Of all entries of the index.
+    request: QueryRequest,
+    /// The key prefix of all entries of the index.
     prefix: Bytes,
     cursor: String,
     types: PhantomData<fn(K) -> C>,
 }
 
-/// Some of the grains that a query has found.
+/// One page of the results of a query.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Page<C> {
-    /// Their clients.
+    /// A client for each grain on the page.
     pub grains: Vec<C>,
-    /// Where the next page begins, for [`Find::after`]; `None` on the last one. It fits into a URL, holds on any node,
-    /// and is no secret: it tells the last value and name.
+    /// The pagination cursor for [`Find::after`]; `None` on the last page. It is URL-safe and valid on any node. It is
+    /// not encrypted, and reveals the last value and name.
     pub next: Option<String>,
 }
 
-/// Why a query has no answer. A query changes nothing.
+/// The error of a failed query. A query never modifies data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FindError {
-    /// No member has the index, which is named as `kind/name`.
+    /// No member declares the index, which is given as `kind/name`.
     #[error("no member has the index {0}: add it with Kind::index")]
     UnknownIndex(String),
-    /// The index is being built, or waits for a member that lacks it. Asking again later helps.
+    /// The index is being built, or is waiting for a member that does not declare it. Retry later.
     #[error("the index is not complete yet: {0}")]
     Incomplete(String),
-    /// The caller's fault: this is not the [`next`](Page::next) of a page.
+    /// The cursor is not the [`next`](Page::next) of a page. This is the caller's error.
     #[error("the cursor is not the `next` of a page")]
     InvalidCursor,
-    /// No member has a storage that can find grains. Asking again does not help.
-    #[error("grains cannot be found: {0}")]
+    /// No member has a storage backend that supports queries. Retrying does not help.
+    #[error("queries are not supported: {0}")]
     Unsupported(String),
-    /// No member with a storage was reached, or the storage has failed. Asking again may help.
-    #[error("the query has failed: {0}")]
+    /// No member with a storage backend was reachable, or the backend failed. Retrying may help.
+    #[error("the query failed: {0}")]
     Failed(String),
 }
 
 impl<C: GrainClient, K: Key> Find<C, K> {
-    /// Only grains with this value.
+    /// Restricts the query to grains with this value.
     pub fn equal(self, value: K) -> Self {
         self.range(&value..=&value)
     }
 
-    /// Only grains with a value in this range.
+    /// Restricts the query to grains with a value in this range.
     pub fn range(self, values: impl RangeBounds<K>) -> Self {
         let keys = span(&self.prefix, &values, value_bytes);
         self.within(keys)
     }
 
-    /// Only grains whose value, a tuple, has this first part.
+    /// Restricts the query to grains whose value is a tuple with this first element.
     pub fn first_part(self, first: K::First) -> Self
     where
         K: TupleKey,
@@ -123,82 +128,85 @@ impl<C: GrainClient, K: Key> Find<C, K> {
     }
 
     fn within(mut self, Range { start, end }: Range<Bytes>) -> Self {
-        (self.question.start, self.question.end) = (start.max(self.question.start), end.min(self.question.end));
+        (self.request.start, self.request.end) = (start.max(self.request.start), end.min(self.request.end));
         self
     }
 }
 
 impl<C: GrainClient, K> Find<C, K> {
-    fn new(cluster: &ClusterContext, question: Question) -> Self {
-        let prefix = question.start.clone();
-        Self { cluster: cluster.clone(), question, prefix, cursor: String::new(), types: PhantomData }
+    fn new(cluster: &ClusterContext, request: QueryRequest) -> Self {
+        let prefix = request.start.clone();
+        Self { cluster: cluster.clone(), request, prefix, cursor: String::new(), types: PhantomData }
     }
 
-    /// The last grain first.
+    /// Returns the grains in descending order.
     pub const fn descending(mut self) -> Self {
-        self.question.descending = true;
+        self.request.descending = true;
         self
     }
 
-    /// Goes on behind the page that had this [`next`](Page::next). An empty text stands for the first page.
+    /// Continues from a page's [`next`](Page::next) cursor. An empty string selects the first page.
     pub fn after(mut self, cursor: impl Into<String>) -> Self {
         self.cursor = cursor.into();
         self
     }
 
-    /// The first grains, up to `limit`, which is taken as at least 1 and at most 10,000. Each change that was answered
-    /// before is seen.
+    /// Returns up to `limit` grains. The limit is clamped to between 1 and 10,000. The result reflects every change
+    /// that was acknowledged before the query.
     ///
     /// # Errors
-    /// See [`FindError`]. For an index that is not complete it waits as long as a call would.
+    /// See [`FindError`]. If the index is incomplete, the query waits for it for as long as a call would.
     pub async fn page(&self, limit: usize) -> Result<Page<C>, FindError> {
         let after = from_hex(&self.cursor).ok_or(FindError::InvalidCursor)?;
-        if self.question.index.is_none() && (after.contains(&0) || str::from_utf8(&after).is_err()) {
+        if self.request.index.is_none() && (after.contains(&0) || str::from_utf8(&after).is_err()) {
             return Err(FindError::InvalidCursor);
         }
-        let limit = Some(limit.clamp(1, PAGE) as u64);
-        let Found { names, next, .. } = self.ask(&Question { limit, after, ..self.question.clone() }).await?;
+        let limit = Some(limit.clamp(1, MAX_PAGE_SIZE) as u64);
+        let QueryResponse { names, next, .. } =
+            self.execute(&QueryRequest { limit, after, ..self.request.clone() }).await?;
         let grains = names.into_iter().map(|name| C::from_grain(self.cluster.grain((C::KIND, name)))).collect();
         Ok(Page { grains, next: next.as_deref().map(hex) })
     }
 
-    /// How many grains there are on all pages. The database reads an entry for each.
+    /// Counts the matching grains on all pages. The database reads one entry per grain.
     ///
     /// # Errors
-    /// As [`page`](Self::page).
+    /// As for [`page`](Self::page).
     pub async fn count(&self) -> Result<u64, FindError> {
-        Ok(self.ask(&self.question).await?.count)
+        Ok(self.execute(&self.request).await?.count)
     }
 
-    async fn ask(&self, question: &Question) -> Result<Found, FindError> {
+    async fn execute(&self, request: &QueryRequest) -> Result<QueryResponse, FindError> {
         let deadline = Running::deadline().unwrap_or_else(|| deadline_in(self.cluster.node().config.request_timeout));
         let asked = async {
-            // A grain finds what its own earlier turns have changed.
+            // A grain's query sees the changes of its own earlier turns.
             if let Some(earlier) = Running::earlier() {
                 stored(earlier).await?;
             }
             loop {
-                if let Some(index) = question.index_id().filter(|index| !index.is_known(&self.cluster.topology())) {
+                if let Some(index) = request.index_id().filter(|index| !index.is_known(&self.cluster.topology())) {
                     return Err(FindError::UnknownIndex(index.to_string()));
                 }
-                let found = question.ask(&self.cluster).await?;
+                let found = request.execute(&self.cluster).await?;
                 match found.incomplete {
                     None => return Ok(found),
-                    Some(why) if Instant::now() + 3 * AGAIN >= deadline => return Err(FindError::Incomplete(why)),
-                    Some(_) => sleep(AGAIN).await,
+                    Some(why) if Instant::now() + 3 * POLL_INTERVAL >= deadline => {
+                        return Err(FindError::Incomplete(why));
+                    }
+                    Some(_) => sleep(POLL_INTERVAL).await,
                 }
             }
         };
-        timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(FindError::Failed("no answer in time".into())))
+        timeout_at(deadline, asked).await.unwrap_or_else(|_| Err(FindError::Failed("timed out".into())))
     }
 }
 
 impl<C, K> Clone for Find<C, K> {
     fn clone(&self) -> Self {
-        let Self { cluster, question, prefix, cursor, .. } = self;
+        let Self { cluster, request, prefix, cursor, .. } = self;
         Self {
             cluster: cluster.clone(),
-            question: question.clone(),
+            request: request.clone(),
             prefix: prefix.clone(),
             cursor: cursor.clone(),
             ..*self
@@ -208,14 +216,14 @@ impl<C, K> Clone for Find<C, K> {
 
 impl<C, K> fmt::Debug for Find<C, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Find").field(&self.question).finish()
+        f.debug_tuple("Find").field(&self.request).finish()
     }
 }
 
 impl From<RequestError> for FindError {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::UnknownKind { .. } => Self::Unsupported("no member has a storage".into()),
+            RequestError::UnknownKind { .. } => Self::Unsupported("no member has a storage backend".into()),
             RequestError::Rejected(error) if error.code == ErrorCode::Internal => Self::Unsupported(error.message),
             other => Self::Failed(other.to_string()),
         }

@@ -12,13 +12,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::GrainRef;
-use super::error::Stop;
+use super::error::AttemptError;
 use super::message::Outgoing;
 use super::redeliver::serve_backlog;
 use crate::call::{
     ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
 };
-use crate::node::{Begun, Node, Pid, Place};
+use crate::node::{CachedPid, Dispatched, Node, Pid};
 
 /// The state that all attempts of a call share.
 #[derive(Clone)]
@@ -37,47 +37,47 @@ pub(super) struct Attempts<'a> {
 impl Attempts<'_> {
     /// Sends the message if that is possible without waiting.
     #[inline(always)]
-    pub(super) fn begin(&mut self, node: &Node, now: Instant) -> Result<Begun, NotBegun> {
-        let GrainRef { identity, hash, kept, .. } = self.grain;
+    pub(super) fn begin(&mut self, node: &Node, now: Instant) -> Result<Dispatched, NotDispatched> {
+        let GrainRef { identity, hash, cached_pid, .. } = self.grain;
         if node.send_queues.has(*hash, identity) {
-            return Err(NotBegun::Blocked);
+            return Err(NotDispatched::Blocked);
         }
         // Not cloned: the callers of a grain would contend for the reference count.
-        if let Some(kept) = kept
-            && let Some(place) = kept.load().as_deref().filter(|place| place.is_known())
+        if let Some(cached_pid) = cached_pid
+            && let Some(cached) = cached_pid.load().as_deref().filter(|cached| cached.is_known())
         {
-            return self.send(node, place, now);
+            return self.send(node, cached, now);
         }
-        let place = node.pids.get(*hash, identity).ok_or(NotBegun::Unknown)?;
-        let begun = self.send(node, &place, now);
-        if let Some(kept) = kept {
-            kept.store(Some(place));
+        let cached = node.pids.get(*hash, identity).ok_or(NotDispatched::NotCached)?;
+        let begun = self.send(node, &cached, now);
+        if let Some(cached_pid) = cached_pid {
+            cached_pid.store(Some(cached));
         }
         begun
     }
 
     /// Waits for the reply to a message that was sent.
-    pub(super) async fn reply(&self, begun: Begun) -> Result<Reply, Stop> {
+    pub(super) async fn reply(&self, begun: Dispatched) -> Result<Reply, AttemptError> {
         match begun {
-            Begun::Told => Ok(told()),
-            Begun::Called(answer, needs_timer) if needs_timer || self.grain.key.is_some() => {
+            Dispatched::OneWay => Ok(one_way_reply()),
+            Dispatched::Local(answer, needs_timer) if needs_timer || self.grain.key.is_some() => {
                 local_reply(timeout_at(self.deadline, answer).await.ok().and_then(Result::ok))
             }
-            Begun::Called(answer, _) => local_reply(answer.await.ok()),
-            Begun::Sent(answer) => remote_reply(answer.await),
+            Dispatched::Local(answer, _) => local_reply(answer.await.ok()),
+            Dispatched::Remote(answer) => remote_reply(answer.await),
         }
     }
 
     /// Delivers the message to a local grain, or sends it if the connection has capacity.
-    fn send(&mut self, node: &Node, place: &Place, now: Instant) -> Result<Begun, NotBegun> {
-        self.tried = Some(place.pid.activation());
-        let (endpoint, target) = match &place.pid {
-            Pid::Local { handle, .. } => return self.send_here(&**handle, now).map_err(NotBegun::Stopped),
+    fn send(&mut self, node: &Node, cached: &CachedPid, now: Instant) -> Result<Dispatched, NotDispatched> {
+        self.tried = Some(cached.pid.activation());
+        let (endpoint, target) = match &cached.pid {
+            Pid::Local { handle, .. } => return self.send_here(&**handle, now).map_err(NotDispatched::Failed),
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };
         let GrainRef { identity, hash, .. } = self.grain;
         if node.backlog.has(identity) {
-            return Err(NotBegun::Blocked);
+            return Err(NotDispatched::Blocked);
         }
         let request = Request { target, message: self.name(), data: self.encode(), context: self.context.clone() };
         let sent = match self.expect {
@@ -85,19 +85,19 @@ impl Attempts<'_> {
             Expect::Nothing => endpoint.try_tell(Lane::Data, &request, self.grain.name(), Some((self.deadline, now))),
         };
         match sent {
-            Some(Ok(Some(answer))) => Ok(Begun::Sent(answer)),
+            Some(Ok(Some(answer))) => Ok(Dispatched::Remote(answer)),
             Some(Ok(None)) => {
-                if !place.is_recipient() {
-                    node.pids.add_recipient(*hash, identity, &place.pid);
+                if !cached.is_recipient() {
+                    node.pids.add_recipient(*hash, identity, &cached.pid);
                 }
-                Ok(Begun::Told)
+                Ok(Dispatched::OneWay)
             }
-            Some(Err(error)) => Err(NotBegun::Stopped(error.into())),
-            None => Err(NotBegun::Blocked),
+            Some(Err(error)) => Err(NotDispatched::Failed(error.into())),
+            None => Err(NotDispatched::Blocked),
         }
     }
 
-    pub(super) fn send_here(&self, handle: &dyn ActivationHandle, now: Instant) -> Result<Begun, Stop> {
+    pub(super) fn send_here(&self, handle: &dyn ActivationHandle, now: Instant) -> Result<Dispatched, AttemptError> {
         let (deadline, reply, begun) = match self.expect {
             Expect::Reply => {
                 let (caller, answer) = oneshot::channel();
@@ -105,10 +105,10 @@ impl Attempts<'_> {
                 (
                     Some(deadline),
                     ReplyTo::local(caller),
-                    Begun::Called(answer, handle.needs_timers() || self.grain.key.is_some()),
+                    Dispatched::Local(answer, handle.needs_timers() || self.grain.key.is_some()),
                 )
             }
-            Expect::Nothing => (None, ReplyTo::default(), Begun::Told),
+            Expect::Nothing => (None, ReplyTo::default(), Dispatched::OneWay),
         };
         let origin = Origin { deadline, context: self.context.clone() };
         let envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
@@ -119,7 +119,7 @@ impl Attempts<'_> {
             node.backlog.add(&self.grain.identity, envelope);
             serve_backlog(node, &self.grain.identity);
             // Nothing else enforces the caller's deadline.
-            return Ok(if let Begun::Called(answer, _) = begun { Begun::Called(answer, true) } else { begun });
+            return Ok(if let Dispatched::Local(answer, _) = begun { Dispatched::Local(answer, true) } else { begun });
         }
         let delivered = handle.deliver(envelope);
         delivered.map(|()| begun).map_err(|(reason, _)| Failure::NotDelivered(reason, String::new()).into())
@@ -144,25 +144,25 @@ pub(super) enum Expect {
 }
 
 /// The reason why a message was not sent immediately.
-pub(super) enum NotBegun {
+pub(super) enum NotDispatched {
     /// The grain is not in the PID cache.
-    Unknown,
+    NotCached,
     /// Earlier messages are waiting, or there is no connection with capacity.
     Blocked,
-    Stopped(Stop),
+    Failed(AttemptError),
 }
 
 /// The placeholder reply for a one-way message.
-pub(super) fn told() -> Reply {
+pub(super) fn one_way_reply() -> Reply {
     Reply { message: SmolStr::default(), data: Payload::default() }
 }
 
 /// Converts the result of a local call. `None` means that the deadline has passed.
-pub(super) fn local_reply(answered: Option<Answered>) -> Result<Reply, Stop> {
+pub(super) fn local_reply(answered: Option<Answered>) -> Result<Reply, AttemptError> {
     answered.ok_or(Failure::DeadlinePassed { sent: true })?.map_err(|unanswered| (*unanswered).into())
 }
 
-pub(super) fn remote_reply(outcome: Result<Outcome, CallError>) -> Result<Reply, Stop> {
+pub(super) fn remote_reply(outcome: Result<Outcome, CallError>) -> Result<Reply, AttemptError> {
     Err(match outcome? {
         Outcome::Response { message, data } => return Ok(Reply { message, data }),
         Outcome::Rejected { code, message, details } => {

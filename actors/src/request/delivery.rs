@@ -13,27 +13,27 @@ use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
-use super::attempt::{Attempts, Expect, local_reply, remote_reply, told};
+use super::attempt::{Attempts, Expect, local_reply, one_way_reply, remote_reply};
 use super::message::Outgoing;
 use super::observed::Observed;
 use super::retry::Attempt;
-use super::send_queue::Reason;
+use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
-use crate::call::{Answered, Earlier, Reply, Running};
-use crate::node::{Begun, Entered};
+use crate::call::{Answered, EarlierCommits, Reply, Running};
+use crate::node::{Dispatched, Entered};
 use crate::runtime::timer::deadline_after;
 
 /// The future that delivers a message to a grain, including all retries.
 pub(crate) struct Delivery<'a> {
-    waits: Waits<'a>,
+    state: DeliveryState<'a>,
     attempts: Attempts<'a>,
     observed: Observed<'a>,
     _in_flight: Option<Entered<'a>>,
 }
 
-enum Waits<'a> {
+enum DeliveryState<'a> {
     /// A one-way message was sent.
-    ForNothing,
+    Sent,
     Local(oneshot::Receiver<Answered>),
     Remote(PendingCall),
     /// A send queue, a timer, or a retry.
@@ -57,25 +57,25 @@ impl GrainRef {
         let mut attempts =
             Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
-        let waits = if in_flight.is_none() {
-            Waits::failed(RequestError::NotRunning)
+        let state = if in_flight.is_none() {
+            DeliveryState::failed(RequestError::NotRunning)
         } else if let Err(cycle) = attempts.inherit(trace) {
-            Waits::failed(cycle)
-        } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != Earlier::Stored) {
-            let queued = Attempt::Queued(attempts.enqueue(Reason::Commits(earlier), now));
-            Waits::boxed(attempts.clone().complete(queued, now))
+            DeliveryState::failed(cycle)
+        } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != EarlierCommits::Stored) {
+            let queued = Attempt::Queued(attempts.enqueue(QueueReason::Commits(earlier), now));
+            DeliveryState::boxed(attempts.clone().complete(queued, now))
         } else {
             match attempts.begin(node, now) {
-                Ok(Begun::Sent(answer)) => Waits::Remote(answer),
-                Ok(Begun::Called(answer, false)) => Waits::Local(answer),
-                Ok(Begun::Told) => Waits::ForNothing,
-                begun => match begun.map_or_else(|why| attempts.begin_slowly(node, why, now), Attempt::Begun) {
-                    Attempt::Begun(Begun::Called(answer, false)) => Waits::Local(answer),
-                    attempt => Waits::boxed(attempts.clone().complete(attempt, now)),
+                Ok(Dispatched::Remote(answer)) => DeliveryState::Remote(answer),
+                Ok(Dispatched::Local(answer, false)) => DeliveryState::Local(answer),
+                Ok(Dispatched::OneWay) => DeliveryState::Sent,
+                begun => match begun.map_or_else(|why| attempts.begin_slow_path(node, why, now), Attempt::Dispatched) {
+                    Attempt::Dispatched(Dispatched::Local(answer, false)) => DeliveryState::Local(answer),
+                    attempt => DeliveryState::boxed(attempts.clone().complete(attempt, now)),
                 },
             }
         };
-        Delivery { waits, attempts, observed, _in_flight: in_flight }
+        Delivery { state, attempts, observed, _in_flight: in_flight }
     }
 }
 
@@ -83,27 +83,27 @@ impl Future for Delivery<'_> {
     type Output = Result<Reply, RequestError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { waits, attempts, observed, .. } = self.get_mut();
+        let Self { state, attempts, observed, .. } = self.get_mut();
         // A task may make many concurrent calls. Once it exhausts its cooperative budget, Tokio wakes its futures in
         // reverse order, and rejected calls would be retried in that order. `unconstrained` prevents this.
         let reply = loop {
-            let attempted = match waits {
-                Waits::ForNothing => break told(),
-                Waits::Local(answer) => local_reply(ready!(unconstrained(answer).poll_unpin(context)).ok()),
-                Waits::Remote(answer) => match ready!(answer.poll_unpin(context)) {
+            let attempted = match state {
+                DeliveryState::Sent => break one_way_reply(),
+                DeliveryState::Local(answer) => local_reply(ready!(unconstrained(answer).poll_unpin(context)).ok()),
+                DeliveryState::Remote(answer) => match ready!(answer.poll_unpin(context)) {
                     Ok(Outcome::Response { message, data }) => break Reply { message, data },
                     other => remote_reply(other),
                 },
-                Waits::Boxed(rest) => {
+                DeliveryState::Boxed(rest) => {
                     let ended = ready!(unconstrained(rest).poll_unpin(context));
                     break ended.map_err(|error| observed.failed(attempts.grain, attempts.message.name(), error))?;
                 }
             };
             match attempted {
                 Ok(reply) => break reply,
-                Err(stop) => {
+                Err(error) => {
                     let begun = observed.begun.unwrap_or_else(Instant::now);
-                    *waits = Waits::boxed(attempts.clone().complete(Attempt::Failed(stop), begun));
+                    *state = DeliveryState::boxed(attempts.clone().complete(Attempt::Failed(error), begun));
                 }
             }
         };
@@ -112,7 +112,7 @@ impl Future for Delivery<'_> {
     }
 }
 
-impl<'a> Waits<'a> {
+impl<'a> DeliveryState<'a> {
     #[cold]
     fn boxed(rest: impl Future<Output = Result<Reply, RequestError>> + Send + Sync + 'a) -> Self {
         Self::Boxed(Box::pin(rest))

@@ -7,35 +7,35 @@ use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError, Unanswered};
 
 /// The reason why an attempt produced no reply.
-pub(super) enum Stop {
+pub(super) enum AttemptError {
     /// Another attempt may follow.
-    Failed(Failure),
+    Retryable(Failure),
     Final(RequestError),
 }
 
-impl From<Failure> for Stop {
+impl From<Failure> for AttemptError {
     fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
+        Self::Retryable(failure)
     }
 }
 
-impl From<Unanswered> for Stop {
+impl From<Unanswered> for AttemptError {
     fn from(unanswered: Unanswered) -> Self {
         match unanswered {
             Unanswered::Rejected(GrainError { code: ErrorCode::Unavailable, message, .. }) => {
-                Self::Failed(Failure::NotDelivered(NotDeliveredReason::TryAgain, message))
+                Self::Retryable(Failure::NotDelivered(NotDeliveredReason::TryAgain, message))
             }
             Unanswered::Rejected(error) => Self::Final(RequestError::Rejected(error)),
-            Unanswered::Failed(failure) => Self::Failed(failure),
+            Unanswered::Failed(failure) => Self::Retryable(failure),
         }
     }
 }
 
-impl From<CallError> for Stop {
+impl From<CallError> for AttemptError {
     fn from(error: CallError) -> Self {
-        Self::Failed(match error {
+        Self::Retryable(match error {
             CallError::TooLarge { bytes, limit } => return Self::Final(RequestError::TooLarge { bytes, limit }),
-            CallError::NotSent { .. } => not_reached(error),
+            CallError::NotSent { .. } => unreachable_failure(error),
             CallError::Expired { sent } => Failure::DeadlinePassed { sent },
             CallError::Overloaded => Failure::NotDelivered(NotDeliveredReason::Overloaded, String::new()),
             other => Failure::UnknownOutcome(other.to_string()),
@@ -49,6 +49,6 @@ pub(super) const fn is_full_mailbox(failure: &Failure) -> bool {
     matches!(failure, Failure::NotDelivered(NotDeliveredReason::Overloaded, _))
 }
 
-pub(super) fn not_reached(why: impl ToString) -> Failure {
+pub(super) fn unreachable_failure(why: impl ToString) -> Failure {
     Failure::NotDelivered(NotDeliveredReason::Unreachable, why.to_string())
 }

@@ -6,11 +6,11 @@ use crate::call::Running;
 use crate::call::outcome::Outcome;
 use crate::call::trace::{CallSpan, Relation, Side};
 use crate::node::Node;
-use crate::telemetry::statistics::Tally;
+use crate::telemetry::statistics::KindCounters;
 
 /// Records the metrics and span of one call. If it is dropped before the outcome is set, the call counts as cancelled.
 pub(super) struct Observed<'a> {
-    tally: Option<&'a Tally>,
+    counters: Option<&'a KindCounters>,
     /// None for a one-way message.
     pub(super) begun: Option<Instant>,
     outcome: Outcome,
@@ -25,7 +25,7 @@ impl GrainRef {
             Expect::Nothing => (Side::Producer, None),
         };
         let span = if node.config.propagator.is_some() { self.span(side, method) } else { None };
-        Observed { tally: self.tally(node, method), begun, outcome: Outcome::Cancelled, span }
+        Observed { counters: self.counters(node, method), begun, outcome: Outcome::Cancelled, span }
     }
 
     fn span(&self, side: Side, method: &str) -> Option<Box<CallSpan>> {
@@ -38,11 +38,11 @@ impl GrainRef {
 
     /// Returns `None` for reserved messages, and if metrics are disabled.
     #[inline]
-    pub(super) fn tally<'a>(&self, node: &'a Node, method: &str) -> Option<&'a Tally> {
+    pub(super) fn counters<'a>(&self, node: &'a Node, method: &str) -> Option<&'a KindCounters> {
         if !node.telemetry.metrics.is_on() || method.starts_with('+') {
             return None;
         }
-        node.telemetry.statistics.calls.tally(&self.slot, &self.identity, || node.owner(&self.identity).is_some())
+        node.telemetry.statistics.calls.counters(&self.slot, &self.identity, || node.owner(&self.identity).is_some())
     }
 }
 
@@ -65,7 +65,7 @@ impl Observed<'_> {
             span.failed(self.outcome, &error);
         }
         // Errors that a grain returns are recorded by its own member.
-        if self.tally.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
+        if self.counters.is_some() && !matches!(error, RequestError::Rejected(_) | RequestError::NotRunning) {
             grain.cluster.instance().telemetry.failure(&grain.identity, method, self.outcome, &error);
         }
         error
@@ -75,8 +75,8 @@ impl Observed<'_> {
 impl Drop for Observed<'_> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(tally) = self.tally {
-            tally.add(self.outcome, self.begun.map(|begun| begun.elapsed()));
+        if let Some(counters) = self.counters {
+            counters.add(self.outcome, self.begun.map(|begun| begun.elapsed()));
         }
     }
 }

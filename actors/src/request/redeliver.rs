@@ -10,36 +10,36 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_transport::{Lane, Target};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::error::{Stop, not_reached};
+use super::error::{AttemptError, unreachable_failure};
 use super::{GrainRef, RequestError};
 use crate::call::Envelope;
 use crate::call::reserved::FLUSH;
 use crate::node::context::ClusterContext;
-use crate::node::{Late, Node, Pid};
+use crate::node::{BacklogEntry, Node, Pid};
 use crate::runtime::timer::deadline_after;
 use crate::telemetry::warn_throttled;
 
 /// Starts a task that delivers the backlog of a grain, unless one is running or the backlog is empty.
 pub(crate) fn serve_backlog(node: &Arc<Node>, grain: &Arc<ClusterIdentity>) {
-    if node.backlog.needs_service(grain) {
+    if node.backlog.claim_delivery(grain) {
         let grain = GrainRef::for_one_call(ClusterContext::new(Arc::clone(node)), (**grain).clone());
-        let service = Service { node: Arc::clone(node), grain, messages: VecDeque::new() };
-        node.runtime.spawn(service.run());
+        let redelivery = Redelivery { node: Arc::clone(node), grain, messages: VecDeque::new() };
+        node.runtime.spawn(redelivery.run());
     }
 }
 
-struct Service {
+struct Redelivery {
     /// The node instance that owns the backlog. After a rejoin, `grain` refers to the next one.
     node: Arc<Node>,
     grain: GrainRef,
-    messages: VecDeque<Late>,
+    messages: VecDeque<BacklogEntry>,
 }
 
-impl Service {
+impl Redelivery {
     /// Runs until the backlog of the grain is empty.
     async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        let (patience, mut view) = (node.config.request_timeout, node.view_applied.subscribe());
+        let (request_timeout, mut view) = (node.config.request_timeout, node.view_applied.subscribe());
         let mut retries = None;
         loop {
             let lost = self.take();
@@ -49,24 +49,24 @@ impl Service {
                 }
                 return;
             };
-            let (deadline, waiting) = (deadline_after(since, patience), self.messages.len());
-            let Err(stop) = self.deliver(deadline).await else { continue };
+            let (deadline, waiting) = (deadline_after(since, request_timeout), self.messages.len());
+            let Err(error) = self.deliver(deadline).await else { continue };
             if self.messages.len() < waiting {
                 retries = None;
             }
             let is_first = retries.is_none();
             let begin = || Request::new(node.clock.at(deadline), node.config.timing.retry, false);
             let attempts: &mut Request = retries.get_or_insert_with(begin);
-            let failure = match stop {
+            let failure = match error {
                 // The failure may come from the activation that returned these messages.
-                Stop::Failed(Failure::Unresolved(Unresolved::ActivationFailed(why))) if is_first => {
+                AttemptError::Retryable(Failure::Unresolved(Unresolved::ActivationFailed(why))) if is_first => {
                     Failure::Unresolved(Unresolved::Unavailable(why))
                 }
-                Stop::Failed(failure) => failure,
-                Stop::Final(error) => {
+                AttemptError::Retryable(failure) => failure,
+                AttemptError::Final(error) => {
                     // The other messages may be small enough.
-                    let is_one = matches!(error, RequestError::TooLarge { .. });
-                    self.give_up(if is_one { Duration::MAX } else { Duration::ZERO }, &error);
+                    let is_too_large = matches!(error, RequestError::TooLarge { .. });
+                    self.give_up(if is_too_large { Duration::MAX } else { Duration::ZERO }, &error);
                     continue;
                 }
             };
@@ -76,12 +76,12 @@ impl Service {
                 }
                 Effect::GiveUp(failure) => {
                     // Keep retrying newer messages, unless the failure is permanent.
-                    let may_pass = !matches!(
+                    let is_transient = !matches!(
                         failure,
                         Failure::Unresolved(Unresolved::UnknownKind | Unresolved::ActivationFailed(_))
                     );
-                    let waited = if may_pass { patience / 2 } else { Duration::ZERO };
-                    let error = self.grain.error(failure, patience, attempts.attempts());
+                    let waited = if is_transient { request_timeout / 2 } else { Duration::ZERO };
+                    let error = self.grain.error(failure, request_timeout, attempts.attempts());
                     self.give_up(waited, &error);
                     retries = None;
                 }
@@ -97,7 +97,7 @@ impl Service {
     }
 
     /// Delivers the messages to the grain's current activation. Undelivered messages stay in `messages`.
-    async fn deliver(&mut self, deadline: Instant) -> Result<(), Stop> {
+    async fn deliver(&mut self, deadline: Instant) -> Result<(), AttemptError> {
         let found = timeout_at(deadline, self.grain.look_up(false)).await;
         let pid = found.map_err(|_| Failure::DeadlinePassed { sent: false })??;
         // The previous activation may have ended meanwhile and returned older messages.
@@ -113,16 +113,16 @@ impl Service {
                     let failed = |reason| Failure::NotDelivered(reason, String::new()).into();
                     handle.deliver_late(message).map_err(|(reason, message)| (*message, failed(reason)))
                 }
-                Pid::Remote { .. } if is_one_way => self.pass_on(&pid, message, deadline).await,
+                Pid::Remote { .. } if is_one_way => self.forward(&pid, message, deadline).await,
                 Pid::Remote { .. } => {
                     // The caller retries on the other member.
                     message.refuse(NotDeliveredReason::Stopping);
                     continue;
                 }
             };
-            if let Err((message, stop)) = refused {
+            if let Err((message, error)) = refused {
                 self.messages.push_front((since, message));
-                return Err(stop);
+                return Err(error);
             }
             if is_one_way {
                 self.node.telemetry.metrics.passed_on.add_one();
@@ -132,7 +132,7 @@ impl Service {
     }
 
     /// Sends a one-way message to another member.
-    async fn pass_on(&self, pid: &Pid, message: Envelope, deadline: Instant) -> Result<(), (Envelope, Stop)> {
+    async fn forward(&self, pid: &Pid, message: Envelope, deadline: Instant) -> Result<(), (Envelope, AttemptError)> {
         let Pid::Remote { endpoint, activation } = pid else { return Ok(()) };
         let request = gristmill_transport::Request {
             target: Target::Activation(*activation),
@@ -141,12 +141,12 @@ impl Service {
             context: message.origin.context.clone(),
         };
         let sent = async {
-            let connection = endpoint.connection(Lane::Data, deadline).await.map_err(not_reached)?;
+            let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
             connection.tell(request, self.grain.name(), deadline).await?;
             self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
             Ok(())
         };
-        sent.await.map_err(|stop| (message, stop))
+        sent.await.map_err(|error| (message, error))
     }
 
     /// Drops the first message, and all that have waited for at least `waited`.
@@ -164,7 +164,8 @@ impl Service {
     fn report(&self, lost: usize, why: &RequestError) {
         if lost > 0 {
             self.node.telemetry.metrics.lost_messages.add(lost as u64);
-            warn_throttled!(self.node, grain = %self.grain.identity, messages = lost, %why, "one-way messages were lost");
+            let grain = &self.grain.identity;
+            warn_throttled!(self.node, %grain, messages = lost, %why, "one-way messages were lost");
         }
     }
 }

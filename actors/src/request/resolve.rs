@@ -10,28 +10,30 @@ use gristmill_messages::ClusterIdentity;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::GrainRef;
-use super::error::{Stop, not_reached};
+use super::error::{AttemptError, unreachable_failure};
 use crate::call::request_error::RequestError;
 use crate::node::settings::OnEviction;
 use crate::node::{Node, Pid, PidCacheMessage};
 
 /// A lookup of a grain. It has no deadline; dropping it withdraws it.
-pub(super) type Lookup = BoxFuture<'static, Result<Pid, Stop>>;
+pub(super) type Lookup = BoxFuture<'static, Result<Pid, AttemptError>>;
 
 impl GrainRef {
     /// See [`Activator::locate`](crate::node::Activator::locate) for `early` answers.
     pub(super) fn look_up(&self, early: bool) -> Lookup {
         let (node, identity) = (Arc::clone(self.cluster.node()), Arc::clone(&self.identity));
         Box::pin(async move {
-            identity.validate().map_err(|error| Stop::Final(error.into()))?;
+            identity.validate().map_err(|error| AttemptError::Final(error.into()))?;
             match resolve(&node, identity, early).await {
                 Some(resolved) => Ok(resolved.map_err(Failure::Unresolved)?),
                 // The node may rejoin before the deadline.
                 None if node.fenced().is_some() && node.config.on_eviction == OnEviction::Rejoin => {
-                    Err(not_reached("this node was cut off and is about to rejoin").into())
+                    Err(unreachable_failure("this node was cut off and is about to rejoin").into())
                 }
-                None if node.returns.load(Ordering::SeqCst) => Err(not_reached("this node is about to rejoin").into()),
-                None => Err(Stop::Final(RequestError::NotRunning)),
+                None if node.is_restarting.load(Ordering::SeqCst) => {
+                    Err(unreachable_failure("this node is about to rejoin").into())
+                }
+                None => Err(AttemptError::Final(RequestError::NotRunning)),
             }
         })
     }
@@ -64,16 +66,16 @@ async fn wait<T>(mut answer: oneshot::Receiver<T>, withdraw: impl Fn()) -> Optio
         Err(TryRecvError::Closed) => return None,
         Err(TryRecvError::Empty) => {}
     }
-    struct Waiting<F: Fn()>(F, bool);
-    impl<F: Fn()> Drop for Waiting<F> {
+    struct WithdrawOnDrop<F: Fn()>(F, bool);
+    impl<F: Fn()> Drop for WithdrawOnDrop<F> {
         fn drop(&mut self) {
             if !self.1 {
                 self.0();
             }
         }
     }
-    let mut waiting = Waiting(withdraw, false);
+    let mut guard = WithdrawOnDrop(withdraw, false);
     let answer = answer.await;
-    waiting.1 = true;
+    guard.1 = true;
     answer.ok()
 }

@@ -6,47 +6,47 @@ use futures_util::FutureExt as _;
 use gristmill_core::request::{Effect, Failure, NotDeliveredReason, Request, Unresolved};
 use tokio::time::{Instant, timeout};
 
-use super::attempt::{Attempts, Expect, NotBegun};
-use super::error::{Stop, is_full_mailbox};
-use super::send_queue::{Reason, Ticket};
+use super::attempt::{Attempts, Expect, NotDispatched};
+use super::error::{AttemptError, is_full_mailbox};
+use super::send_queue::{QueueReason, Ticket};
 use super::{GrainRef, RequestError, Undelivered};
 use crate::call::{ErrorCode, KEYED, Reply};
-use crate::node::{Begun, Dequeued, Node, Pid, Retries};
+use crate::node::{Dequeued, Dispatched, Node, Pid, Retries};
 use crate::runtime::sync::lock;
 
 /// The state of an attempt.
 pub(super) enum Attempt {
     Queued(Ticket),
-    Begun(Begun),
-    Failed(Stop),
+    Dispatched(Dispatched),
+    Failed(AttemptError),
 }
 
 impl Attempts<'_> {
     /// Continues after [`begin`](Self::begin) has failed. On return, the order of the message is fixed.
     #[cold]
-    pub(super) fn begin_slowly(&mut self, node: &Node, why: NotBegun, now: Instant) -> Attempt {
+    pub(super) fn begin_slow_path(&mut self, node: &Node, why: NotDispatched, now: Instant) -> Attempt {
         let is_call = matches!(self.expect, Expect::Reply);
         let reason = match why {
-            NotBegun::Stopped(Stop::Final(error)) => return Attempt::Failed(Stop::Final(error)),
-            NotBegun::Stopped(Stop::Failed(failure)) if is_call && is_full_mailbox(&failure) => {
+            NotDispatched::Failed(AttemptError::Final(error)) => return Attempt::Failed(AttemptError::Final(error)),
+            NotDispatched::Failed(AttemptError::Retryable(failure)) if is_call && is_full_mailbox(&failure) => {
                 return Attempt::Failed(failure.into());
             }
             // The queue repeats a failed attempt, and keeps later messages behind it.
-            NotBegun::Stopped(Stop::Failed(_)) | NotBegun::Blocked => Reason::Blocked,
-            NotBegun::Unknown => {
+            NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
+            NotDispatched::NotCached => {
                 let mut lookup = self.grain.look_up(is_call);
                 // The directory of this node usually answers at once, so a first call needs no queue.
                 match (&mut lookup).now_or_never() {
-                    None => Reason::Lookup(lookup),
+                    None => QueueReason::Lookup(lookup),
                     Some(found) => match found.is_ok().then(|| self.begin(node, now)) {
-                        Some(Ok(begun)) => return Attempt::Begun(begun),
+                        Some(Ok(begun)) => return Attempt::Dispatched(begun),
                         Some(Err(_)) | None => {
                             if let Ok(Pid::Local { handle, .. }) = &found {
                                 // After an early answer the first message starts the activation, but it may be
                                 // cancelled now.
                                 handle.begin();
                             }
-                            Reason::Lookup(Box::pin(std::future::ready(found)))
+                            QueueReason::Lookup(Box::pin(std::future::ready(found)))
                         }
                     },
                 }
@@ -66,27 +66,27 @@ impl Attempts<'_> {
                         result
                     });
                     match result {
-                        Some(Ok(Ok(sent))) => Attempt::Begun(sent),
+                        Some(Ok(Ok(sent))) => Attempt::Dispatched(sent),
                         Some(Ok(Err(failure))) => Attempt::Failed(failure.into()),
                         // An earlier attempt may have run.
                         Some(Err(RequestError::NotRunning)) | None => {
-                            Attempt::Failed(Stop::Final(RequestError::NotRunning))
+                            Attempt::Failed(AttemptError::Final(RequestError::NotRunning))
                         }
                         Some(Err(error)) => return Err(error),
                     }
                 }
-                Attempt::Begun(sent) => match self.reply(sent).await {
+                Attempt::Dispatched(sent) => match self.reply(sent).await {
                     Ok(reply) => return Ok(reply),
-                    Err(stop) => Attempt::Failed(stop),
+                    Err(error) => Attempt::Failed(error),
                 },
-                Attempt::Failed(stop) => {
+                Attempt::Failed(error) => {
                     let view = view.get_or_insert_with(|| self.grain.cluster.node().view_applied.subscribe());
-                    let after = self.backoff(&mut retries, stop)?;
+                    let after = self.backoff(&mut retries, error)?;
                     if !after.is_zero() {
                         // The next attempt may find another owner as soon as the topology changes.
                         drop(timeout(after, view.changed()).await);
                     }
-                    Attempt::Queued(self.enqueue(Reason::Retry(retries.clone()), begun))
+                    Attempt::Queued(self.enqueue(QueueReason::Retry(retries.clone()), begun))
                 }
             };
         }
@@ -100,22 +100,22 @@ impl Attempts<'_> {
     }
 
     /// Handles a failed attempt. Returns the backoff before the next one, or the error of the call.
-    pub(super) fn backoff(&mut self, retries: &mut Retries, stop: Stop) -> Result<Duration, RequestError> {
+    pub(super) fn backoff(&mut self, retries: &mut Retries, error: AttemptError) -> Result<Duration, RequestError> {
         let (node, Retries { request, clock }) = (self.grain.cluster.node(), retries);
-        let failure = match self.reconsider(stop) {
-            Stop::Failed(failure) => failure,
-            Stop::Final(RequestError::NotRunning) => {
+        let failure = match self.reclassify(error) {
+            AttemptError::Retryable(failure) => failure,
+            AttemptError::Final(RequestError::NotRunning) => {
                 return Err(request.maybe_ran().map_or(RequestError::NotRunning, |ran| self.error(ran, 0)));
             }
-            Stop::Final(RequestError::Rejected(error)) => {
+            AttemptError::Final(RequestError::Rejected(error)) => {
                 // An earlier attempt may have run on a member that has the method.
                 let maybe_ran = request.maybe_ran().filter(|_| error.is_unknown_call());
                 return Err(maybe_ran.map_or(RequestError::Rejected(error), |ran| self.error(ran, 0)));
             }
-            Stop::Final(error) => return Err(error),
+            AttemptError::Final(error) => return Err(error),
         };
-        if let Some(kept) = &self.grain.kept {
-            kept.store(None);
+        if let Some(cached_pid) = &self.grain.cached_pid {
+            cached_pid.store(None);
         }
         if matches!(failure, Failure::Unresolved(_)) {
             node.telemetry.metrics.unresolved.add_one();
@@ -140,8 +140,8 @@ impl Attempts<'_> {
 
     /// Makes a call with an idempotency key retryable if its commit had an unknown outcome, or if the grain is on a
     /// member whose version does not support keys.
-    fn reconsider(&self, stop: Stop) -> Stop {
-        let Stop::Final(RequestError::Rejected(error)) = stop else { return stop };
+    fn reclassify(&self, error: AttemptError) -> AttemptError {
+        let AttemptError::Final(RequestError::Rejected(error)) = error else { return error };
         let error = error.answered_by(&self.grain.identity);
         match error.code {
             ErrorCode::Aborted | ErrorCode::Unknown if self.grain.key.is_some() => {
@@ -153,7 +153,7 @@ impl Attempts<'_> {
             {
                 Failure::NotDelivered(NotDeliveredReason::TryAgain, error.message).into()
             }
-            _ => Stop::Final(RequestError::Rejected(error)),
+            _ => AttemptError::Final(RequestError::Rejected(error)),
         }
     }
 

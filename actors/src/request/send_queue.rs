@@ -18,12 +18,12 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::attempt::{Attempts, Expect};
-use super::error::{Stop, is_full_mailbox, not_reached};
+use super::error::{AttemptError, is_full_mailbox, unreachable_failure};
 use super::message::Encoded;
 use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
-use crate::call::Earlier;
-use crate::node::{Begun, Dequeued, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
+use crate::call::EarlierCommits;
+use crate::node::{Dequeued, Dispatched, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
 const HOLD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -42,11 +42,11 @@ pub(super) struct Ticket {
 }
 
 /// The reason for which a message is queued.
-pub(super) enum Reason {
+pub(super) enum QueueReason {
     /// The message is behind another one, or its destination is full.
     Blocked,
     /// The calling grain has commits in flight.
-    Commits(watch::Receiver<Earlier>),
+    Commits(watch::Receiver<EarlierCommits>),
     /// The grain is not in the PID cache.
     Lookup(Lookup),
     /// An earlier attempt has failed.
@@ -55,14 +55,14 @@ pub(super) enum Reason {
 
 impl Attempts<'_> {
     /// Adds the message to the queue of the current task. `begun` is the time of the first attempt.
-    pub(super) fn enqueue(&self, reason: Reason, begun: Instant) -> Ticket {
+    pub(super) fn enqueue(&self, reason: QueueReason, begun: Instant) -> Ticket {
         let (grain, node) = (self.grain, self.grain.cluster.node());
         let (mut earlier, mut lookup, mut retries) = (None, None, None);
         match reason {
-            Reason::Blocked => {}
-            Reason::Commits(commits) => earlier = Some(commits),
-            Reason::Lookup(begun) => lookup = Some(begun),
-            Reason::Retry(so_far) => retries = Some(so_far),
+            QueueReason::Blocked => {}
+            QueueReason::Commits(commits) => earlier = Some(commits),
+            QueueReason::Lookup(begun) => lookup = Some(begun),
+            QueueReason::Retry(so_far) => retries = Some(so_far),
         }
         let (hold, released) = retries.is_some().then(oneshot::channel).unzip();
         let message = Unsent {
@@ -169,23 +169,25 @@ impl QueueSender {
         };
         let result = match sent {
             Ok(begun) => Ok(Ok(begun)),
-            Err(Stop::Final(error)) => Err(error),
+            Err(AttemptError::Final(error)) => Err(error),
             // A call to a full mailbox leaves the queue, so that an overloaded grain sheds calls without delay.
-            Err(Stop::Failed(failure)) if deadline <= Instant::now() || (is_call && is_full_mailbox(&failure)) => {
+            Err(AttemptError::Retryable(failure))
+                if deadline <= Instant::now() || (is_call && is_full_mailbox(&failure)) =>
+            {
                 Ok(Err(failure))
             }
-            Err(Stop::Failed(failure)) => return self.retry(position, queued, &failure),
+            Err(AttemptError::Retryable(failure)) => return self.retry(position, queued, &failure),
         };
         self.finish(queued, result);
     }
 
-    async fn send(&mut self, message: &Unsent) -> Result<Begun, Stop> {
+    async fn send(&mut self, message: &Unsent) -> Result<Dispatched, AttemptError> {
         self.tried = None;
         if message.deadline <= Instant::now() {
             return Err(EXPIRED.into());
         }
         if let Some(earlier) = &message.earlier {
-            stored(earlier.clone()).await.map_err(Stop::Final)?;
+            stored(earlier.clone()).await.map_err(AttemptError::Final)?;
         }
         if let (Some(view), Some(retry_at)) = (&mut self.backoff, message.retry_at) {
             drop(timeout_at(retry_at, view.changed()).await);
@@ -195,7 +197,10 @@ impl QueueSender {
         self.tried = Some(pid.activation());
         flush::before_sending(&self.grain, &pid).await;
         let mut sent = self.send_to(&pid, message).await;
-        if self.has_sent && !message.is_call && matches!(&sent, Err(Stop::Failed(why)) if is_full_mailbox(why)) {
+        if self.has_sent
+            && !message.is_call
+            && matches!(&sent, Err(AttemptError::Retryable(why)) if is_full_mailbox(why))
+        {
             sleep(REFILL_INTERVAL).await;
             sent = self.send_to(&pid, message).await;
         }
@@ -203,19 +208,19 @@ impl QueueSender {
         sent
     }
 
-    async fn locate(&mut self, early: bool) -> Result<Pid, Stop> {
+    async fn locate(&mut self, early: bool) -> Result<Pid, AttemptError> {
         let GrainRef { cluster, hash, identity, .. } = &self.grain;
         if self.lookup.is_none()
-            && let Some(place) = cluster.node().pids.get(*hash, identity)
+            && let Some(cached) = cluster.node().pids.get(*hash, identity)
         {
-            return Ok(place.pid.clone());
+            return Ok(cached.pid.clone());
         }
         let pid = self.lookup.get_or_insert_with(|| self.grain.look_up(early)).await;
         self.lookup = None;
         pid
     }
 
-    async fn send_to(&mut self, pid: &Pid, message: &Unsent) -> Result<Begun, Stop> {
+    async fn send_to(&mut self, pid: &Pid, message: &Unsent) -> Result<Dispatched, AttemptError> {
         let (name, data, deadline) = (message.name.clone(), message.data.clone(), message.deadline);
         let (endpoint, target) = match pid {
             Pid::Local { handle, .. } => {
@@ -223,14 +228,14 @@ impl QueueSender {
             }
             Pid::Remote { endpoint, activation } => (endpoint, Target::Activation(*activation)),
         };
-        let connection = endpoint.connection(Lane::Data, deadline).await.map_err(not_reached)?;
+        let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
         let request = Request { target, message: name, data, context: message.context.clone() };
         if message.is_call {
-            return Ok(Begun::Sent(connection.begin_call(&request, deadline).await?));
+            return Ok(Dispatched::Remote(connection.begin_call(&request, deadline).await?));
         }
         connection.tell(request, self.grain.name(), deadline).await?;
         self.grain.cluster.node().pids.add_recipient(self.grain.hash, &self.grain.identity, pid);
-        Ok(Begun::Told)
+        Ok(Dispatched::OneWay)
     }
 
     /// Returns a message to the queue, and applies its failure to all messages that would have failed in the same way.
@@ -255,7 +260,7 @@ impl QueueSender {
         given_up.into_iter().flatten().for_each(|(queued, error)| self.finish(queued, Err(error)));
     }
 
-    fn finish(&self, queued: Queued, result: Result<Result<Begun, Failure>, RequestError>) {
+    fn finish(&self, queued: Queued, result: Result<Result<Dispatched, Failure>, RequestError>) {
         // If the caller has stopped waiting, dropping the result cancels the call.
         drop(queued.caller.send(Dequeued { result, retries: queued.message.retries, tried: self.tried }));
     }

@@ -37,10 +37,10 @@ impl Timer {
     pub(crate) fn repeat<M: ractor::Message>(
         &mut self,
         actor: &ActorRef<M>,
-        every: Duration,
+        interval: Duration,
         message: impl Fn() -> M + Send + 'static,
     ) {
-        self.replace(actor.send_interval(every, message).abort_handle());
+        self.replace(actor.send_interval(interval, message).abort_handle());
     }
 
     fn replace(&mut self, timer: AbortHandle) {

@@ -1,4 +1,4 @@
-//! Health checks, reports and the commands of operators.
+//! Health checks, reports and operator commands.
 
 pub(crate) mod health;
 pub(crate) mod operator;

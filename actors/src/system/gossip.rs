@@ -1,8 +1,8 @@
-//! Values that members spread among each other.
+//! Shared values, which members replicate by gossip.
 //!
-//! The [`GossipActor`] drives [`gristmill_core::gossip`]; users write and read through [`ClusterGossip`]. Some
-//! keys belong to the cluster itself: each member writes how many grains it runs, and the hash of the topology that it
-//! applies, so that every member sees when all apply the same one.
+//! The [`GossipActor`] drives [`gristmill_core::gossip`]; users read and write through [`ClusterGossip`]. Some keys are
+//! reserved for the cluster: each member writes its grain counts and the hash of its topology, so that every member can
+//! detect when the topologies have converged.
 
 mod actor;
 mod consensus;
@@ -21,21 +21,21 @@ pub(crate) use self::actor::GossipActor;
 pub use self::consensus::{ConsensusError, ConsensusHandle};
 pub use self::updates::{GossipUpdate, GossipUpdates};
 #[cfg(test)]
-pub(crate) use self::watchers::UPDATES;
+pub(crate) use self::watchers::UPDATE_BUFFER;
 use crate::call::NamedMessage;
 use crate::call::request_error::NotRunning;
 use crate::node::context::ClusterContext;
 use crate::node::{GossipMessage, Role};
 use crate::system::gossip::keys::grain_counts;
 
-/// Values that each member writes and every member reads, by key: [`ClusterContext::gossip`].
+/// Shared values that each member writes and every member reads, by key. Returned by [`ClusterContext::gossip`].
 ///
 /// Each member has its own value under a key. Its last write wins everywhere, and reaches all members within a few
-/// gossip rounds, even if messages are lost. When a member leaves or dies, its values are removed. Writes to two keys
-/// may arrive in any order. [`gristmill_core::gossip`] has the details.
+/// gossip rounds, even if messages are lost. When a member leaves or dies, its values are removed. Writes to different
+/// keys may arrive in any order. See [`gristmill_core::gossip`] for details.
 ///
-/// Use it for small values that change seldom: a version, a flag, a load. A member may have 256 keys of up to 250
-/// bytes, up to three of which the cluster uses, and values of up to 64 KiB.
+/// Use it for small values that rarely change, such as a version, a flag or a load level. A member may have 256 keys,
+/// of which the cluster uses up to four. A key has up to 250 bytes, and a value up to 64 KiB.
 ///
 /// ```no_run
 /// # async fn example(context: gristmill::ClusterContext) -> Result<(), Box<dyn std::error::Error>> {
@@ -56,20 +56,20 @@ pub struct ClusterGossip {
     pub(crate) cluster: ClusterContext,
 }
 
-/// Why gossip was not read or written. Nothing has changed.
+/// The reason that a shared value could not be read or written. Nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GossipError {
     /// The node is not running.
     #[error("the node is not running")]
     NotRunning,
-    /// This node is a client, which takes no part in gossip. Ask a grain instead.
+    /// This node is a client, and clients do not take part in gossip. Call a grain instead.
     #[error("a client does not take part in gossip")]
     NotAMember,
-    /// The caller's fault: the key belongs to the cluster.
-    #[error("the key {0:?} belongs to the cluster")]
+    /// The key is reserved for the cluster.
+    #[error("the key {0:?} is reserved for the cluster")]
     Reserved(String),
-    /// The caller's fault: the key or the value is not allowed.
+    /// The key or the value is not allowed.
     #[error(transparent)]
     Refused(SetRefusal),
 }
@@ -84,17 +84,17 @@ impl From<SetRefusal> for GossipError {
 }
 
 impl ClusterContext {
-    /// Small values that all members share: set, get, subscribe, consensus.
+    /// Returns a handle to the small values that all members share by gossip.
     #[must_use]
     pub fn gossip(&self) -> ClusterGossip {
         ClusterGossip { cluster: self.clone() }
     }
 
-    /// How many grains of each kind every member runs, as it last told. A kind without any may be missing. Empty on a
-    /// client.
+    /// The number of grains of each kind on each member, as last gossiped. Kinds without activations may be missing.
+    /// Empty on a client.
     ///
     /// # Errors
-    /// The node is not running.
+    /// Fails if the node is not running.
     pub async fn grain_counts(&self) -> Result<BTreeMap<MemberId, BTreeMap<KindName, u64>>, NotRunning> {
         let (key, parts) = (HEARTBEAT.into(), self.node().parts().ok_or(NotRunning)?);
         let heartbeats = parts.gossip.ask(|reply| GossipMessage::Read { key, reply }).await.ok_or(NotRunning)?;
@@ -103,26 +103,26 @@ impl ClusterContext {
 }
 
 impl ClusterGossip {
-    /// Writes this member's value. Returns when it is written here; the other members get it in the next rounds.
+    /// Writes this member's value. Returns after the local write; other members receive it in the next gossip rounds.
     /// Writing the same value again does nothing.
     ///
     /// # Errors
     /// See [`GossipError`].
     pub async fn set<M: NamedMessage>(&self, key: &str, message: &M) -> Result<(), GossipError> {
-        may_write(key)?;
+        check_not_reserved(key)?;
         self.write(key, Some(GossipValue::of(message))).await
     }
 
-    /// Removes this member's value. The key still counts among its 256.
+    /// Removes this member's value. The key still counts towards the limit of 256.
     ///
     /// # Errors
     /// See [`GossipError`].
     pub async fn remove(&self, key: &str) -> Result<(), GossipError> {
-        may_write(key)?;
+        check_not_reserved(key)?;
         self.write(key, None).await
     }
 
-    /// The value of each member that has one, as known here. Values that are no `M` are left out.
+    /// Returns each member's value, as known to this node. Values that are not of type `M` are omitted.
     ///
     /// # Errors
     /// See [`GossipError`].
@@ -132,7 +132,7 @@ impl ClusterGossip {
         Ok(values.into_iter().filter_map(|(member, value)| Some((member, value.decode::<M>()?.ok()?))).collect())
     }
 
-    /// Also those of the cluster.
+    /// Writes any key, including a reserved one.
     pub(crate) async fn write(&self, key: &str, value: Option<GossipValue>) -> Result<(), GossipError> {
         let key = GossipKey::new(key);
         Ok(self.ask(|reply| GossipMessage::Write { key, value, reply }).await??)
@@ -150,6 +150,6 @@ impl ClusterGossip {
     }
 }
 
-fn may_write(key: &str) -> Result<(), GossipError> {
+fn check_not_reserved(key: &str) -> Result<(), GossipError> {
     if GossipKey::new(key).is_reserved() { Err(GossipError::Reserved(key.into())) } else { Ok(()) }
 }

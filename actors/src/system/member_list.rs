@@ -1,7 +1,7 @@
 //! The members of the cluster.
 //!
 //! On a member, the [`MemberListActor`] drives [`gristmill_core::membership`] and publishes the active members as one
-//! snapshot, the topology. On a client, the [`FollowerActor`] asks a member for its topology instead. Both answer to
+//! snapshot, the topology. On a client, the [`FollowerActor`] fetches the topology from a member instead. Both handle
 //! [`MemberListMessage`](crate::node::MemberListMessage).
 
 mod actor;

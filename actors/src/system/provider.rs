@@ -1,8 +1,8 @@
-//! How members find each other.
+//! Member discovery.
 //!
-//! A [`ClusterProvider`] reports addresses, from a list, a file or a registry. It does not decide which of them are
-//! members: the member list contacts the reported addresses, and the cluster's own protocol does the rest. A name among
-//! them stands for all of its addresses, and is looked up again and again.
+//! A [`ClusterProvider`] reports addresses from a list, a file or a registry. It does not decide which of them are
+//! members: the member list contacts the addresses, and the membership protocol does the rest. A DNS name expands to
+//! all of its addresses, and is resolved again periodically.
 
 mod actor;
 pub(crate) mod address;
@@ -18,43 +18,45 @@ use tokio::sync::watch;
 
 pub(crate) use self::actor::{ProviderActor, ProviderArguments, ProviderMessage};
 pub use self::memory::MemoryProvider;
-use crate::system::provider::address::all_meant;
+use crate::system::provider::address::normalize_list;
 
 /// A boxed future, so that providers can be chosen at run time.
 pub type ProviderFuture<'a> = Pin<Box<dyn Future<Output = Result<(), ProviderError>> + Send + 'a>>;
 
-/// Finds members. Shipped: [`SeedNodes`], [`StaticList`], [`MemoryProvider`].
+/// A discovery provider: a source of member addresses. The library includes [`SeedNodes`], [`StaticList`] and
+/// [`MemoryProvider`].
 ///
 /// A provider serves one node at a time, and may be started again after its shutdown.
 pub trait ClusterProvider: Debug + Send + Sync + 'static {
-    /// Starts to report addresses to a member, and announces the member if the provider has a registry. It must report
-    /// at least once before it returns, an empty list if it finds none. Default: as for a client.
+    /// Starts reporting addresses to a member, and registers the member if the provider has a registry. It must report
+    /// at least once before it returns, with an empty list if it finds no address. The default calls
+    /// [`start_client`](Self::start_client).
     ///
     /// # Errors
-    /// Why the provider does not start; then the node does not start.
+    /// An error fails the start of the member.
     fn start_member<'a>(&'a self, member: &'a Member, discovery: Discovery) -> ProviderFuture<'a> {
         let _ = member;
         self.start_client(discovery)
     }
 
-    /// Starts to report addresses to a client, which is not announced. Otherwise as for a member.
+    /// Like [`start_member`](Self::start_member), but for a client, which is not registered.
     ///
     /// # Errors
-    /// Why the provider does not start; then the client does not start.
+    /// An error fails the start of the client.
     fn start_client(&self, discovery: Discovery) -> ProviderFuture<'_>;
 
-    /// Stops reporting and takes back the announcement. `graceful`: the member leaves in order. A second call does
-    /// nothing. Default: nothing to do.
+    /// Stops reporting and deregisters the member. `graceful` is true if the member is leaving gracefully. A second
+    /// call must do nothing. The default does nothing.
     ///
     /// # Errors
-    /// Why it did not stop in order; the node shuts down all the same.
+    /// An error is logged, and the node shuts down regardless.
     fn shutdown(&self, graceful: bool) -> ProviderFuture<'_> {
         let _ = graceful;
         Box::pin(async { Ok(()) })
     }
 }
 
-/// Takes the addresses that a provider reports. Only the newest list is kept, so a slow node is never flooded.
+/// Receives the addresses that a provider reports. Only the latest list is kept, so a slow node is never flooded.
 #[derive(Debug, Clone)]
 pub struct Discovery(watch::Sender<Option<Vec<Address>>>);
 
@@ -64,53 +66,59 @@ impl Discovery {
         (Self(sender), receiver)
     }
 
-    /// Reports all addresses at which members may listen now, in the provider's order; this node's own may be among
-    /// them. The first of the list may form a cluster when it finds none.
+    /// Reports all addresses at which members may currently listen, which may include this node's own. The order
+    /// matters: the first in the list may form a cluster if it finds none.
     pub fn report(&self, addresses: Vec<Address>) {
         self.0.send_replace(Some(addresses));
     }
 
-    /// Completes when the node takes no more reports.
+    /// Completes when the node no longer accepts reports.
     pub async fn closed(&self) {
         self.0.closed().await;
     }
 }
 
-/// Why a provider did not start or stop. Whether a retry helps depends on the provider.
+/// The reason that a provider failed to start or stop. Whether a retry helps depends on the provider.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProviderError {
-    /// The member is not in the [`StaticList`]. The configuration's fault.
+    /// The member is not in the [`StaticList`]. This is a configuration error.
     #[error("{address} is not in the static list")]
     NotListed {
         /// The member's advertised address.
         address: Address,
     },
-    /// A client has no [`SeedNodes`]. The configuration's fault.
+    /// A client has no [`SeedNodes`]. This is a configuration error.
     #[error("a client needs the address of at least one member: call seeds()")]
     NoSeeds,
     /// The provider was started before and not shut down.
     #[error("the provider is already running")]
     AlreadyRunning,
-    /// None of the names among the seeds has an address. A retry helps when they appear later.
-    #[error("no name in the seeds has an address; a headless Service needs publishNotReadyAddresses ({0})")]
+    /// None of the DNS names among the seeds resolves. A retry helps if they appear later.
+    #[error("no seed name resolves to an address; a headless Service needs publishNotReadyAddresses ({0})")]
     Unknown(String),
     /// The provider's backend failed.
-    #[error("the provider's backend: {0}")]
+    #[error("the provider's backend failed: {0}")]
     Backend(String),
 }
 
-/// Joins through a fixed list of seed members; any node may join. The default.
+/// The default provider, which joins through a fixed list of seed members. Nodes that are not in the list may join too.
 ///
-/// The first running seed of the list forms the cluster. With an empty list the node forms a cluster of its own. A name
-/// may stand for one member or for all: it counts as the list of its addresses, in ascending order.
+/// The first running seed in the list forms the cluster. With an empty list, the node forms its own cluster. A DNS name
+/// may resolve to one member or to all: it expands to its addresses, in ascending order.
 #[derive(Debug, Clone)]
 pub struct SeedNodes(Vec<Address>);
 
 impl SeedNodes {
-    /// The seeds, each as `host:port`, in the same order on all nodes. One text may have several, with commas.
+    /// Takes the seeds as `host:port`, in the same order on all nodes. A string may contain several, separated by
+    /// commas.
     pub fn new<A: Into<Address>>(addresses: impl IntoIterator<Item = A>) -> Self {
-        Self(addresses.into_iter().flat_map(|written| all_meant(written.into().as_str()).collect::<Vec<_>>()).collect())
+        Self(
+            addresses
+                .into_iter()
+                .flat_map(|written| normalize_list(written.into().as_str()).collect::<Vec<_>>())
+                .collect(),
+        )
     }
 
     pub(crate) fn addresses(&self) -> &[Address] {

@@ -1,8 +1,8 @@
 //! Remoting: the connections that carry gossip, membership messages and grain calls between nodes.
 //!
 //! The [`RemotingActor`] owns the listener and the life cycle of the connections. Messages do not pass through it:
-//! senders use the [peer table](crate::node::peers) directly, and the [`Router`] dispatches what arrives in the reader
-//! task of its connection.
+//! senders use the [peer table](crate::node::peers) directly, and the [`Router`] dispatches incoming messages in the
+//! reader task of their connection.
 
 mod actor;
 mod router;
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::runtime::ractor_features::local_message;
 
-/// The reason that peers get when their connections are closed.
+/// The reason that is sent to peers when their connections are closed.
 pub(crate) const CLOSING: &str = "this node is shutting down";
 
 /// The mailbox is bounded indirectly: each connection causes two messages, which cost far less than its handshake, and

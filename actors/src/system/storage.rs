@@ -1,7 +1,7 @@
 //! The background work of a member on its storage backend.
 //!
 //! The [`StorageActor`] renews the cluster's [`ownership`] of the backend and checks its [`configuration`]. While the
-//! member hosts grains, it also runs the [`sweeper`] and the [`indexer`]. Reminders have an actor of their own.
+//! member hosts grains, it also runs the [`sweeper`] and the [`indexer`]. Reminders have their own actor.
 
 mod actor;
 mod configuration;
@@ -11,5 +11,6 @@ mod ownership;
 mod reminders;
 mod sweeper;
 
-pub(crate) use self::actor::{StorageActor, StorageMessage, StorageRefusal};
+pub(crate) use self::actor::{StorageActor, StorageMessage};
+pub(crate) use self::ownership::StorageRefusal;
 pub(crate) use self::reminders::{ReminderActor, ReminderMessage};

@@ -1,10 +1,9 @@
 //! Topics: a published message reaches the subscribers on all nodes, each at most once.
 //!
-//! A topic is a grain. Its [`TopicActor`](actor::TopicActor) drives [`gristmill_core::topic`] and knows which nodes and
-//! which grains subscribe. The [`DeliveryActor`] of each node knows the streams there. It renews the node's
-//! subscriptions at intervals and after each change of the topology, so that a topic that was deactivated, has moved or
-//! has died with its member learns of them again. Subscriptions of grains are not renewed: they end when the topic
-//! moves.
+//! A topic is a grain. Its [`TopicActor`](actor::TopicActor) drives [`gristmill_core::topic`] and tracks the nodes and
+//! grains that subscribe. The [`DeliveryActor`] of each node tracks the local streams. It renews the node's
+//! subscriptions periodically and after each topology change, so that a topic recovers them after it was deactivated,
+//! moved or lost with its member. Subscriptions of grains are not renewed: they end when the topic moves.
 
 mod actor;
 mod batch;
@@ -43,21 +42,22 @@ use crate::call::{DecodeError, NamedMessage};
 use crate::node::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published};
 
-/// How long a member may take to answer a question of which another member's silence must not delay the outcome.
-const ASKED_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for a member where an unresponsive one must not delay the outcome.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a node renews its subscriptions: three times within a lease, so that renewals may be lost.
-const RENEWAL: Duration = Duration::from_secs(10);
+/// How often a node renews its subscriptions: three times per lease, to tolerate lost renewals.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) const CONFIG: Config = Config::lan();
 
-/// Messages that may wait for one stream. For the next one, the topic and its publishers wait.
+/// The capacity of a stream. When it is full, the topic and its publishers wait.
 pub(crate) const SUBSCRIBER_BUFFER: usize = 1_024;
 
-/// The messages of a topic since the subscription: each at most once, those of one publisher in order.
+/// A stream of the messages that are published to a topic after subscribing. Each arrives at most once, and those of
+/// one publisher arrive in order.
 ///
-/// It is bounded: while 1,024 messages wait here, the publishers of further ones wait for their receipts. A stream that
-/// takes nothing for 2 s misses them, and the receipts say so. Dropping it unsubscribes.
+/// The stream applies backpressure: while it holds 1,024 messages, further publishers wait for their receipts. If
+/// nothing is read for 2 s, it misses those messages, and the receipts report that. Dropping it unsubscribes.
 #[must_use = "dropping it unsubscribes"]
 pub struct Subscription<M> {
     messages: mpsc::Receiver<Published>,
@@ -67,7 +67,8 @@ pub struct Subscription<M> {
 }
 
 impl<M: NamedMessage + Default> Subscription<M> {
-    /// The next message, or an error when it is no `M`. None when the node has shut down or rejoins. Cancel safe.
+    /// Returns the next message, or an error if it is not of type `M`. Returns `None` once the node shuts down or
+    /// rejoins. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<M, DecodeError>> {
         self.messages.recv().await.map(decode)
     }
@@ -105,14 +106,14 @@ fn decode<M: NamedMessage + Default>(message: Published) -> Result<M, DecodeErro
 }
 
 impl ClusterContext {
-    /// Subscribes to a topic. When this returns, the stream gets what is published from then on, on any node.
+    /// Subscribes to a topic. The stream receives the messages that any node publishes after this method returns.
     ///
-    /// It waits while members see different topologies, as they do for a moment after a join, at most for the
-    /// [request timeout](crate::ClusterConfigBuilder::request_timeout). If this node's last subscription to the topic
-    /// was dropped just before, it first waits until the topic has acknowledged that, or its timeout.
+    /// It waits while members have different topologies, as they briefly do after a join, for at most the [request
+    /// timeout](crate::ClusterConfigBuilder::request_timeout). If this node's last subscription to the topic has just
+    /// been dropped, it first waits until the topic has acknowledged that, or the request has timed out.
     ///
     /// # Errors
-    /// The topic was not reached, see [`RequestError`].
+    /// Fails if the topic cannot be reached; see [`RequestError`].
     pub async fn subscribe<M>(&self, topic: impl Into<String>) -> Result<Subscription<M>, RequestError>
     where
         M: NamedMessage + Default,
@@ -121,7 +122,7 @@ impl ClusterContext {
         let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
         let node = self.node();
         let delivery = node.parts().map(|parts| &parts.delivery).ok_or(RequestError::NotRunning)?;
-        // Dropped on an error, it unsubscribes.
+        // If an error follows, dropping this unsubscribes.
         let subscription = Subscription { messages, topic, node: Arc::clone(node), message: PhantomData };
         let topic = subscription.topic.clone();
         let added = delivery.ask(|added| DeliveryMessage::Subscribe { topic, sender, added });
@@ -144,13 +145,13 @@ impl ClusterContext {
             if node.agreed.load(Ordering::Relaxed) == hash {
                 return;
             }
-            let question = TopologyRequest { known_hash: view.content_hash().get() };
-            let deadline = Instant::now() + ASKED_WITHIN;
+            let request = TopologyRequest { known_hash: view.content_hash().get() };
+            let deadline = Instant::now() + RESPONSE_TIMEOUT;
             let others = view.members().iter().filter(|member| member.id != node.me.id);
-            let ask = |member| node.peers.ask(member, Lane::Data, SystemActor::MemberList, &question, deadline);
+            let ask = |member| node.peers.ask(member, Lane::Data, SystemActor::MemberList, &request, deadline);
             let answers: Vec<Result<ClusterTopology, _>> = join_all(others.map(ask)).await;
-            // A member that blocks others than this node does may still have the same members.
-            let same = [hash, question.known_hash];
+            // A member with a different block list may still have the same members.
+            let same = [hash, request.known_hash];
             if answers.iter().flatten().all(|topology| same.contains(&topology.topology_hash)) {
                 node.agreed.store(hash, Ordering::Relaxed);
                 return;
@@ -159,10 +160,10 @@ impl ClusterContext {
         }
     }
 
-    /// Subscribes a grain to a topic: it gets each message as a request, whose reply is ignored.
+    /// Subscribes a grain to a topic. The grain receives each message as a call whose reply is ignored.
     ///
     /// # Errors
-    /// The topic was not reached, see [`RequestError`].
+    /// Fails if the topic cannot be reached; see [`RequestError`].
     pub async fn subscribe_grain(
         &self,
         topic: impl Into<String>,
@@ -173,10 +174,10 @@ impl ClusterContext {
         self.set_subscribed(&topic.into(), grain_subscriber(grain), true).await
     }
 
-    /// Ends the subscription of a grain.
+    /// Unsubscribes a grain from a topic.
     ///
     /// # Errors
-    /// The topic was not reached, see [`RequestError`].
+    /// Fails if the topic cannot be reached; see [`RequestError`].
     pub async fn unsubscribe_grain(
         &self,
         topic: impl Into<String>,
@@ -185,11 +186,11 @@ impl ClusterContext {
         self.set_subscribed(&topic.into(), grain_subscriber(grain.into()), false).await
     }
 
-    /// Publishes a message to every subscriber of a topic, on all nodes, each at most once.
+    /// Publishes a message to every subscriber of a topic on any node, with at-most-once delivery.
     ///
     /// # Errors
-    /// The topic was not reached, or its answer was lost; see [`RequestError`]. Failed deliveries are no error: the
-    /// receipt lists them. Nor is a topic without subscribers.
+    /// Fails if the topic cannot be reached, or its reply is lost; see [`RequestError`]. A failed delivery is not an
+    /// error, but is listed in the receipt. A topic without subscribers is not an error either.
     pub async fn publish<M: NamedMessage>(
         &self,
         topic: impl Into<String>,
@@ -198,10 +199,11 @@ impl ClusterContext {
         self.publish_batch(topic, [message]).await
     }
 
-    /// Publishes up to 1,024 messages together. Each subscriber gets them in this order; a stream gets all or none.
+    /// Publishes a batch of up to 1,024 messages. Each subscriber receives them in order; a stream receives all or
+    /// none.
     ///
     /// # Errors
-    /// As [`publish`](Self::publish), and [`RequestError::BatchTooLong`] for more messages.
+    /// The same as for [`publish`](Self::publish), and [`RequestError::BatchTooLong`] for a larger batch.
     pub async fn publish_batch<M: NamedMessage>(
         &self,
         topic: impl Into<String>,

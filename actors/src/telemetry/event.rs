@@ -355,30 +355,30 @@ pub enum TopologyApplyError {
 #[derive(Debug, Clone)]
 pub(crate) struct Events {
     subscribers: broadcast::Sender<ClusterEvent>,
-    over: Arc<Mutex<bool>>,
+    closed: Arc<Mutex<bool>>,
     pub(crate) log: Arc<EventLog>,
 }
 
 impl Events {
     pub(crate) fn new(buffer: usize) -> Self {
-        Self { subscribers: broadcast::Sender::new(buffer), over: Arc::default(), log: Arc::default() }
+        Self { subscribers: broadcast::Sender::new(buffer), closed: Arc::default(), log: Arc::default() }
     }
 
     /// Creates the sender for a new node. It shares the subscribers, but has its own event log and last event.
-    pub(crate) fn another(&self) -> Self {
-        Self { subscribers: self.subscribers.clone(), over: Arc::default(), log: Arc::default() }
+    pub(crate) fn for_new_node(&self) -> Self {
+        Self { subscribers: self.subscribers.clone(), closed: Arc::default(), log: Arc::default() }
     }
 
     pub(crate) fn publish(&self, event: ClusterEvent) {
-        self.publish_unless_over(event, false);
+        self.publish_unless_closed(event, false);
     }
 
     /// Publishes the last event. Later events, such as those of closing connections, are dropped.
     pub(crate) fn publish_last(&self, event: ClusterEvent) {
-        self.publish_unless_over(event, true);
+        self.publish_unless_closed(event, true);
     }
 
-    fn publish_unless_over(&self, event: ClusterEvent, last: bool) {
+    fn publish_unless_closed(&self, event: ClusterEvent, last: bool) {
         if !last {
             event.log();
             self.record(&event);
@@ -386,9 +386,9 @@ impl Events {
                 return;
             }
         }
-        let mut over = lock(&self.over);
-        if !*over {
-            *over = last;
+        let mut closed = lock(&self.closed);
+        if !*closed {
+            *closed = last;
             if last {
                 event.log();
             }
@@ -399,8 +399,8 @@ impl Events {
 
     /// Returns a stream, which is empty if the last event has already been published.
     pub(crate) fn subscribe(&self) -> EventStream {
-        let over = lock(&self.over);
-        EventStream { feed: Feed::new(self.subscribers.subscribe()), over: *over }
+        let closed = lock(&self.closed);
+        EventStream { feed: Feed::new(self.subscribers.subscribe()), closed: *closed }
     }
 }
 
@@ -414,7 +414,7 @@ impl Events {
 #[derive(Debug)]
 pub struct EventStream {
     feed: Feed<ClusterEvent>,
-    over: bool,
+    closed: bool,
 }
 
 impl EventStream {
@@ -428,11 +428,11 @@ impl Stream for EventStream {
     type Item = ClusterEvent;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<ClusterEvent>> {
-        if self.over {
+        if self.closed {
             return Poll::Ready(None);
         }
         let next = std::task::ready!(self.feed.poll_next(cx)).map(|event| event.unwrap_or_else(ClusterEvent::Missed));
-        self.over = next.as_ref().is_none_or(ClusterEvent::is_last);
+        self.closed = next.as_ref().is_none_or(ClusterEvent::is_last);
         Poll::Ready(next)
     }
 }
@@ -470,7 +470,7 @@ mod tests {
     #[test]
     fn streams_end_with_the_last_event_of_their_node() {
         let events = Events::new(8);
-        for node in [events.another(), events.another()] {
+        for node in [events.for_new_node(), events.for_new_node()] {
             let mut stream = events.subscribe();
             node.publish(ClusterEvent::Isolated);
             node.clone().publish_last(ClusterEvent::Shutdown);
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_subscriber_gets_the_number_of_lost_events() {
+    async fn slow_subscriber_gets_the_number_of_missed_events() {
         let events = Events::new(2);
         let mut stream = events.subscribe();
         for _ in 0..5 {

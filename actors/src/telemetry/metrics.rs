@@ -41,7 +41,7 @@ macro_rules! kind {
     (Gauge) => {
         MetricKind::Gauge
     };
-    (LastTime) => {
+    (DurationGauge) => {
         MetricKind::Gauge
     };
     ($counter:ident) => {
@@ -140,7 +140,7 @@ metrics! {
     refused_stored_calls: Counter as u64,
     /// Age of the oldest waiting or failing durable call in the slots of this member, measured from its first send or
     /// its scheduled time.
-    stored_calls_wait: LastTime as Duration in "seconds",
+    stored_calls_wait: DurationGauge as Duration in "seconds",
     /// Durable calls that are ready to run, in the slots of this member.
     durable_calls_waiting: Gauge as u64,
     /// Durable calls that have failed and will be retried, in the slots of this member.
@@ -185,7 +185,7 @@ metrics! {
     /// Local health score, which rates this node's own probes from 0 (reliable) to 8 (unreliable).
     local_health: Gauge as u64,
     /// Round-trip time of the last answered probe, or zero before the first.
-    probe_round_trip: LastTime as Duration in "seconds",
+    probe_round_trip: DurationGauge as Duration in "seconds",
     /// Gossip rounds started. The gossip metrics cover shared values, not membership.
     gossip_rounds: Counter as u64,
     /// Encoded size of the gossip deltas sent, excluding framing and including failed sends.
@@ -201,7 +201,7 @@ metrics! {
     /// Rejected gossip deltas and values from peers. A few are normal while members join and leave.
     gossip_refused: Counter as u64,
     /// Time until all members had applied the last topology change, as seen by this node, or zero before the first.
-    topology_convergence: LastTime as Duration in "seconds",
+    topology_convergence: DurationGauge as Duration in "seconds",
 }
 
 impl Metrics {
@@ -250,9 +250,9 @@ type Total = Gauge;
 
 /// The most recent value of a duration, written by a single actor.
 #[derive(Debug, Default)]
-pub(crate) struct LastTime(Gauge);
+pub(crate) struct DurationGauge(Gauge);
 
-impl LastTime {
+impl DurationGauge {
     pub(crate) fn set(&self, time: Duration) {
         self.0.set(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     }

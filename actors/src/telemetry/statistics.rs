@@ -14,7 +14,7 @@ use gristmill_core::placement::Rendezvous;
 use gristmill_storage::internal::{milliseconds, since_1970};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::calls::{Calls, Tally};
+pub(crate) use self::calls::{Calls, KindCounters};
 pub(crate) use self::event_log::EventLog;
 pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
@@ -26,16 +26,16 @@ use crate::runtime::sync::lock;
 const TICK: Duration = Duration::from_millis(250);
 
 /// The shortest stall that is counted.
-const PAUSE: Duration = Duration::from_millis(100);
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// The shortest stall that is logged. It is long enough to miss a probe.
-const LONG_PAUSE: Duration = Duration::from_millis(500);
+const LOGGED_STALL_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// The number of topologies kept to report a grain's previous owners.
-pub(crate) const VIEWS: usize = 16;
+pub(crate) const MAX_VIEWS: usize = 16;
 
 /// The number of characters kept of a text that comes from users or peers.
-const CHARACTERS: usize = 500;
+const MAX_TEXT_CHARS: usize = 500;
 
 /// Shared by all instances of a node.
 #[derive(Debug, Default)]
@@ -76,23 +76,23 @@ impl Statistics {
     pub(crate) fn add_view(&self, view: &Arc<Rendezvous>) {
         let mut views = lock(&self.views);
         if views.back().is_none_or(|(_, last)| last.topology().hash() != view.topology().hash()) {
-            push_within(&mut views, VIEWS, (time_of_day(), Arc::clone(view)));
+            push_bounded(&mut views, MAX_VIEWS, (time_of_day(), Arc::clone(view)));
         }
     }
 
     /// Detects stalls and rolls over the per-minute counts, until it is dropped.
-    pub(crate) async fn keep_time(&self, log: &EventLog) {
+    pub(crate) async fn run_timer(&self, log: &EventLog) {
         loop {
             self.calls.end_minute(time_of_day());
             let before = Instant::now();
             sleep(TICK).await;
-            let pause = before.elapsed().saturating_sub(TICK);
-            if pause >= PAUSE {
-                let (mut pauses, last) = (lock(&self.pauses), milliseconds(pause));
+            let stall = before.elapsed().saturating_sub(TICK);
+            if stall >= STALL_THRESHOLD {
+                let (mut pauses, last) = (lock(&self.pauses), milliseconds(stall));
                 *pauses = Pauses { count: pauses.count + 1, total: pauses.total + last, last, at: time_of_day() };
             }
-            if pause >= LONG_PAUSE {
-                let text = format!("stalled for {:.1} s", pause.as_secs_f64());
+            if stall >= LOGGED_STALL_THRESHOLD {
+                let text = format!("stalled for {:.1} s", stall.as_secs_f64());
                 log.add(Note::new(Subject::Members, Level::Warning, text, "its timers fired late"));
             }
         }
@@ -104,14 +104,14 @@ pub(crate) fn time_of_day() -> u64 {
     milliseconds(since_1970())
 }
 
-fn push_within<T>(list: &mut VecDeque<T>, most: usize, newest: T) {
-    if list.len() >= most {
+fn push_bounded<T>(list: &mut VecDeque<T>, limit: usize, newest: T) {
+    if list.len() >= limit {
         list.pop_front();
     }
     list.push_back(newest);
 }
 
-pub(crate) fn shortened(text: impl ToString) -> String {
+pub(crate) fn truncated(text: impl ToString) -> String {
     let text = text.to_string();
-    text.char_indices().nth(CHARACTERS).map(|(end, _)| format!("{}…", text.split_at(end).0)).unwrap_or(text)
+    text.char_indices().nth(MAX_TEXT_CHARS).map(|(end, _)| format!("{}…", text.split_at(end).0)).unwrap_or(text)
 }

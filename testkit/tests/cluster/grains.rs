@@ -69,7 +69,7 @@ async fn call_cycle_fails_instead_of_deadlocking() {
         let Err(RequestError::Rejected(error)) = visit(&stops).await else { panic!("{stops:?} is a cycle") };
         assert_eq!(
             (error.code, error.message),
-            (ErrorCode::Aborted, format!("a cycle of calls, whose last one should be one-way: {cycle}"))
+            (ErrorCode::Aborted, format!("call cycle would deadlock; make the last call one-way: {cycle}"))
         );
     }
 }

@@ -27,3 +27,8 @@ pub(crate) fn capture_log() {
 pub(crate) fn take_log() -> String {
     String::from_utf8(LOGGED.take()).unwrap()
 }
+
+/// The number of lines that this thread has logged with this text.
+pub(crate) fn count_logged(text: &str) -> usize {
+    LOGGED.with_borrow(|logged| String::from_utf8_lossy(logged).lines().filter(|line| line.contains(text)).count())
+}

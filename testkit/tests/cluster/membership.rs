@@ -6,7 +6,7 @@ use gristmill::{
 };
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestNode};
 
-use crate::log::{capture_log, take_log};
+use crate::log::{capture_log, count_logged, take_log};
 
 /// The statuses that a node has reported for a member, in order.
 fn statuses(node: &TestNode, of: MemberId) -> Vec<MemberStatus> {
@@ -77,18 +77,14 @@ fn a_short_secret_gets_a_warning() {
 #[tokio::test(start_paused = true)]
 async fn members_log_joins_leaves_and_deaths() {
     capture_log();
-    let lines = |text: &str| {
-        let logged = take_log();
-        logged.lines().filter(|line| line.contains(text)).count()
-    };
     let mut cluster = TestCluster::builder().members(3).start().await;
     cluster.shutdown(2).await.unwrap();
-    cluster.eventually("all saw it leave", |_| lines("a member leaves") == 3).await;
+    cluster.eventually("all saw it leave", |_| count_logged("a member is leaving") == 3).await;
     cluster.crash(1).await;
-    cluster.eventually("its death is logged", |_| lines("a member was declared dead") == 1).await;
-    assert_eq!(lines("reason=its host refuses connections"), 1);
-    assert_eq!((lines("a member has joined"), lines("this node has joined")), (3, 3));
-    assert_eq!(lines(""), lines(" INFO "), "nothing was unexpected");
+    cluster.eventually("its death is logged", |_| count_logged("a member was declared dead") == 1).await;
+    assert_eq!(count_logged("reason=its host refuses connections"), 1);
+    assert_eq!((count_logged("a member has joined"), count_logged("this node has joined")), (3, 3));
+    assert_eq!(count_logged(""), count_logged(" INFO "), "nothing was unexpected");
 }
 
 // proves MG-2.3, MG-4.1, CX-2.3

@@ -258,5 +258,5 @@ async fn sqlite_names_each_kind_of_constraint() {
 async fn backend_without_sql_reports_it() {
     let cluster = TestCluster::builder().kind(Visitor::<true>::kind(Visitor::default)).start().await;
     let error = GuestClient::new(cluster.member(0).context(), "alice").book(1).await.unwrap_err();
-    assert!(error.to_string().contains("runs no SQL: use SqliteStorage"), "{error}");
+    assert!(error.to_string().contains("does not support SQL: use SqliteStorage"), "{error}");
 }

@@ -99,7 +99,7 @@ async fn a_file_that_cannot_be_used_is_explained() {
     };
     explained("missing/state", "create the folder first");
     std::fs::write(folder.0.join("text"), "no database".repeat(100)).unwrap();
-    explained("text", "this is no file of SQLite");
+    explained("text", "this is not a SQLite database");
     drop(open(&folder.0.join("newer")));
     let newer = "UPDATE gristmill_numbers SET value = 2 WHERE name = 'format'";
     Connection::open(folder.0.join("newer")).unwrap().execute_batch(newer).unwrap();

@@ -63,7 +63,7 @@ async fn backend_without_transactions_fails_fast() {
     for _ in 0..30 {
         for refused in [alice.pay(Payment::new("bob", 1)).await, alice.once("key").deposit(1).await] {
             let Err(RequestError::Rejected(error)) = refused else { panic!("{refused:?}") };
-            assert!(error.message.contains("has no turns"), "{error}");
+            assert!(error.message.contains("does not support transactions"), "{error}");
         }
         assert!(began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
     }

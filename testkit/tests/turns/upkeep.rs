@@ -170,7 +170,7 @@ struct BrokenLog;
 impl Write for BrokenLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
-        let is_warning = String::from_utf8_lossy(line).contains("has other settings");
+        let is_warning = String::from_utf8_lossy(line).contains("has different settings");
         assert!(!is_warning || HAS_PANICKED.swap(true, Ordering::Relaxed), "scripted panic");
         Ok(line.len())
     }

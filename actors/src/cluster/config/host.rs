@@ -1,4 +1,4 @@
-//! The address that a member advertises when it is not told.
+//! The address that a member advertises if none is configured.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -6,22 +6,22 @@ use gristmill_core::Address;
 
 use crate::cluster::config::ConfigError;
 
-/// Where others reach a member that is bound to this address. If it is bound to all interfaces: at the host's own
-/// address, provided that there is only one.
+/// Returns the address at which peers reach a member that is bound to `bound`. For a wildcard address this is the
+/// host's own address, provided that it has only one.
 pub(crate) fn reachable(bound: Address) -> Result<Address, ConfigError> {
     match bound.as_str().parse::<SocketAddr>() {
         Ok(socket) if socket.ip().is_unspecified() => {
             let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-            let ip = only(socket.ip(), interfaces.iter().map(if_addrs::Interface::ip))?;
+            let ip = sole_address(socket.ip(), interfaces.iter().map(if_addrs::Interface::ip))?;
             Ok(SocketAddr::new(ip, socket.port()).to_string().into())
         }
         _ => Ok(bound),
     }
 }
 
-/// The only one of a host's addresses at which a listener on all interfaces is reached, IPv4 before IPv6. A host
-/// without a network is reached on loopback.
-fn only(unspecified: IpAddr, addresses: impl Iterator<Item = IpAddr>) -> Result<IpAddr, ConfigError> {
+/// Selects the host's only routable address for a wildcard listener, preferring IPv4 to IPv6. Falls back to loopback on
+/// a host without a network.
+fn sole_address(unspecified: IpAddr, addresses: impl Iterator<Item = IpAddr>) -> Result<IpAddr, ConfigError> {
     let is_global = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
         IpAddr::V6(ip) => unspecified.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
@@ -47,7 +47,7 @@ mod tests {
 
     fn found(unspecified: &str, host: &[&str]) -> Result<String, String> {
         let addresses = host.iter().map(|ip| ip.parse().unwrap());
-        let found = only(unspecified.parse().unwrap(), addresses);
+        let found = sole_address(unspecified.parse().unwrap(), addresses);
         found.map(|ip| ip.to_string()).map_err(|error| error.value)
     }
 

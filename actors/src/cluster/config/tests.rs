@@ -32,7 +32,7 @@ fn an_invalid_field_is_named() {
 }
 
 #[test]
-fn addresses_that_nobody_can_reach_are_refused() {
+fn unreachable_addresses_are_rejected() {
     let secure = || ClusterConfig::builder("shop").secret("s3cret");
     for address in ["10.1.2.3:0", "0.0.0.0:7711", "tcp://0.0.0.0:7711", "[::]:7711", "https://shop:7711", "shop"] {
         assert_eq!(field(secure().advertise(address)), "advertise");
@@ -41,7 +41,7 @@ fn addresses_that_nobody_can_reach_are_refused() {
 }
 
 #[test]
-fn addresses_are_understood_as_they_are_meant() {
+fn addresses_are_normalized() {
     let config = ClusterConfig::builder("shop")
         .listen(" [::1]:0\n")
         .advertise("tcp://localhost:7711")
@@ -69,7 +69,7 @@ fn off_loopback_a_secret_is_required() {
     assert!(ClusterConfig::builder("shop").listen("[::1]:0").build().is_ok());
 }
 
-/// The numbers of a cell of the table: "16 MiB, 8,192" has two.
+/// Parses the numbers in a table cell: "16 MiB, 8,192" has two.
 fn numbers(cell: &str) -> Vec<u64> {
     let words: Vec<&str> = cell.split_whitespace().map(|word| word.trim_end_matches([',', ';'])).collect();
     let number = |(at, word): (usize, &&str)| {
@@ -84,12 +84,12 @@ fn numbers(cell: &str) -> Vec<u64> {
 }
 
 #[test]
-fn the_documented_bounds_are_those_of_the_code() {
+fn documented_limits_match_the_code() {
     let config = ClusterConfig::builder("shop").kind(Kind::new("nothing", Nothing::default)).build().unwrap();
     let transport = &config.transport;
     let topics = crate::system::topic::CONFIG;
     let (activations, lookups) = (activations::Config::lan(), pid_cache::Config::default());
-    let [changes, turns, bytes, calls, key, together] = {
+    let [changes, turns, bytes, calls, key, window_size] = {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
     };
@@ -100,16 +100,16 @@ fn the_documented_bounds_are_those_of_the_code() {
         ("a frame", &[transport.frame_limit]),
         ("a peer that accepts no data", &[usize::try_from(transport.stall_timeout.as_secs()).unwrap()]),
         ("inbound handshakes", &[transport.max_handshakes, transport.max_connections]),
-        ("messages from peers queued", &[crate::node::PLACES]),
+        ("messages from peers queued", &[crate::node::MAX_PEER_MESSAGES]),
         ("messages waiting on one node", &[Backlog::MESSAGES, Backlog::BYTES]),
         ("activations of one node", &[activations.max_activations, activations.max_waiters]),
         ("lookups in flight", &[lookups.max_lookups, lookups.max_waiters]),
         ("the state of a grain", &[config.settings.max_state_size]),
         ("turns of a grain that wait", &[turns, bytes]),
-        ("durable calls sent by one turn", &[calls, crate::grain::durable::turn::BYTES, key]),
-        ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::KEY]),
-        ("grains on a page", &[crate::persistence::query::PAGE]),
-        ("durable calls that wait", &[together]),
+        ("durable calls sent by one turn", &[calls, crate::grain::durable::turn::MAX_CALL_BYTES, key]),
+        ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::MAX_ROW_KEY_BYTES]),
+        ("grains on a page", &[crate::persistence::query::MAX_PAGE_SIZE]),
+        ("durable calls that wait", &[window_size]),
         ("PID cache", &[config.settings.pid_cache.get()]),
         (
             "subscribers, publications",
@@ -126,10 +126,10 @@ fn the_documented_bounds_are_those_of_the_code() {
                 config.settings.timing.gossip.max_bytes_per_message,
             ],
         ),
-        ("updates that a gossip subscriber", &[crate::system::gossip::UPDATES]),
+        ("updates that a gossip subscriber", &[crate::system::gossip::UPDATE_BUFFER]),
     ];
-    let semantics = include_str!("../../../configuration.md");
-    let (_, bounds) = semantics.split_once("## Limits").unwrap();
+    let document = include_str!("../../../configuration.md");
+    let (_, bounds) = document.split_once("## Limits").unwrap();
     let rows: Vec<&str> = bounds.lines().skip(4).take_while(|line| line.starts_with("| ")).collect();
     assert_eq!(rows.len(), expected.len());
     for (row, (what, values)) in rows.into_iter().zip(expected) {

@@ -5,21 +5,21 @@ use tokio::time::Instant;
 
 use crate::call::{Deadline, Envelope, ReplyTo};
 
-/// What the task of a grain has taken out of its mailbox: the caller of the running turn, and the messages for the next
-/// ones.
+/// The batch that a grain's task has dequeued from its mailbox: the caller of the running turn, and the messages for
+/// the following turns.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct WorkBatch {
     pub(super) queue: VecDeque<Envelope>,
     pub(super) caller: ReplyTo,
-    /// Of the caller.
+    /// The caller's deadline.
     deadline: Option<Deadline>,
 }
 
-impl Work {
-    /// Refuses messages that are late, or whose caller has gone, and takes the caller of the first other one. That
-    /// message stays at the front, so that the task moves it only once. False if none is left.
+impl WorkBatch {
+    /// Drops expired and cancelled messages, and takes the caller of the first remaining one. That message stays at the
+    /// front, so that the task moves it only once. Returns `false` if no message remains.
     #[inline]
-    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut Overload) -> bool {
+    pub(super) fn begin_next(&mut self, now: Instant, overload: &mut LoadShedder) -> bool {
         while let Some(envelope) = self.queue.front_mut() {
             if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
                 (self.caller, self.deadline) = (envelope.reply.take(), envelope.origin.deadline);
@@ -31,7 +31,7 @@ impl Work {
         false
     }
 
-    /// When a caller of this node gives up whose turn runs.
+    /// The deadline of the running turn's caller, if it is local.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadline.filter(|_| self.caller.is_local()).map(|deadline| deadline.end)
     }
@@ -47,7 +47,7 @@ impl Work {
     }
 }
 
-/// Takes the callers of this node whose deadline has passed, and returns the next deadline.
+/// Removes the local calls whose deadline has passed, and returns the next deadline.
 pub(super) fn expire(queue: &mut VecDeque<Envelope>, now: Instant, expired: &mut Vec<ReplyTo>) -> Option<Instant> {
     let mut next = None;
     queue.retain_mut(|envelope| {
@@ -62,29 +62,28 @@ pub(super) fn expire(queue: &mut VecDeque<Envelope>, now: Instant, expired: &mut
     next
 }
 
-/// Judges in an overload whether a message is still worth a turn: those that have waited for longer than they have time
-/// left are not, so that the grain works for callers that get the answer in time. Each sender's messages keep their
-/// order.
+/// Load shedding. Under overload, it drops messages that have waited longer than the time they have left, so that the
+/// grain works for callers that will get their reply in time. Each sender's messages keep their order.
 ///
-/// One long turn or activation makes many late, but is no overload: they are refused only if the grain does not catch
-/// up in the time that they have left.
+/// A single long turn or activation delays many messages but is not an overload: they are dropped only if the grain
+/// does not catch up within their remaining time.
 ///
 /// Source: Nichols and Jacobson, "Controlling Queue Delay" (ACM Queue 10.5, 2012), and Maurer, "Fail at Scale" (ACM
-/// Queue 13.8, 2015), which applies it to requests. Deviation: target and interval are parts of the caller's own time,
-/// since turns may take microseconds or minutes.
+/// Queue 13.8, 2015), which applies it to requests. Deviation: target and interval are fractions of the caller's
+/// timeout, because turns may take microseconds or minutes.
 #[derive(Default)]
-pub(super) struct Overload {
-    /// Whether several messages were last taken together.
-    pub(super) crowded: bool,
-    /// Since when all messages have come late.
+pub(super) struct LoadShedder {
+    /// The last batch had more than one message.
+    pub(super) has_queue: bool,
+    /// The time since which all messages have been late.
     late_since: Option<Instant>,
 }
 
-impl Overload {
+impl LoadShedder {
     #[inline]
     fn is_in_time(&mut self, envelope: &Envelope, now: Instant) -> bool {
         let Some(Deadline { begin, end }) = envelope.origin.deadline else { return true };
-        if !self.crowded {
+        if !self.has_queue {
             self.late_since = None;
             return envelope.reply.is_local() || now < end;
         }

@@ -16,9 +16,9 @@ use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::Failure;
 use tokio::time::Instant;
 
-use super::mailbox::Overload;
-use super::transactions::Own;
-use super::{BURSTS, Cell, Inner, Start};
+use super::mailbox::LoadShedder;
+use super::transactions::InternalStep;
+use super::{Cell, CellState, MAX_BURSTS, TaskStart};
 use crate::call::outcome::Outcome;
 use crate::call::{
     ActivationHandle as _, Call, Deadline, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running,
@@ -30,33 +30,33 @@ use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
 
-/// Turns after which a busy grain lets other tasks of its worker run.
+/// The number of turns after which a busy grain yields to other tasks.
 const TURN_BUDGET: u32 = 128;
 
-/// What a task works on.
-struct Step<G> {
-    /// None once it is cold.
+/// The state that a task carries from turn to turn.
+struct TurnState<G> {
+    /// `None` once the grain is cold.
     grain: Option<Box<G>>,
-    /// None when the grain is to be deactivated.
+    /// `None` when the grain is to be deactivated.
     message: Option<Envelope>,
-    overload: Overload,
-    /// The end of the node's lease, as it was last seen.
+    overload: LoadShedder,
+    /// The cached expiry of the node's lease.
     lease: Option<Instant>,
 }
 
-/// How a task ends.
-enum End {
-    /// The grain rests in its cell.
+/// The reason why a task exits.
+enum TaskExit {
+    /// The grain stays in its cell, without a task.
     Cold,
-    /// The activation is over.
+    /// The activation has ended.
     Deactivated(DeactivationReason),
-    /// There was no activation.
+    /// The activation failed.
     NotActivated(Unresolved),
 }
 
-/// Why user code did not come to its end.
+/// The reason why user code did not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Broken {
+pub(super) enum Interruption {
     #[error("panicked")]
     Panicked,
     #[error("took longer than {0:?}")]
@@ -64,59 +64,60 @@ pub(super) enum Broken {
 }
 
 impl<G: Grain> Cell<G> {
-    /// Spawns the task on the node's runtime, whichever the caller is on. Not to be called under the lock: a runtime
-    /// that has ended drops the task at once.
-    pub(super) fn spawn(self: Arc<Self>, start: Start<G>) {
+    /// Spawns the task on the node's runtime, regardless of the caller's. Must not be called under the lock, because a
+    /// runtime that has shut down drops the task immediately.
+    pub(super) fn spawn(self: Arc<Self>, start: TaskStart<G>) {
         let cell = Arc::clone(&self);
-        let mut task = Task { start: Some(start), end: End::Deactivated(DeactivationReason::Unresponsive), cell: self };
+        let mut task =
+            CellTask { start: Some(start), end: TaskExit::Deactivated(DeactivationReason::Unresponsive), cell: self };
         cell.context.cluster.node().runtime.spawn(async move {
             let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
             task.cell.lock().waker = Some(waker);
             let Some(start) = task.start.take() else { return };
             let end = {
-                let (stopped, mut instance) = (&task.cell.stopped, pin!(task.cell.live(start)));
+                let (stopped, mut main_loop) = (&task.cell.stopped, pin!(task.cell.main_loop(start)));
                 poll_fn(move |cx| match stopped.load(Ordering::Acquire) {
-                    true => Poll::Ready(End::Deactivated(DeactivationReason::Unresponsive)),
-                    false => instance.as_mut().poll(cx),
+                    true => Poll::Ready(TaskExit::Deactivated(DeactivationReason::Unresponsive)),
+                    false => main_loop.as_mut().poll(cx),
                 })
                 .await
             };
             task.end = end;
-            if !matches!(task.end, End::Cold) {
-                task.cell.context.end_work().await;
+            if !matches!(task.end, TaskExit::Cold) {
+                task.cell.context.shut_down_tasks().await;
             }
             drop(task);
         });
     }
 
-    async fn live(&self, start: Start<G>) -> End {
+    async fn main_loop(&self, start: TaskStart<G>) -> TaskExit {
         let grain = match start {
-            Start::Resume(grain) => grain,
-            // What happens seldom is boxed, since its room would be in every task.
-            Start::Activate => match Box::pin(self.activate()).await {
+            TaskStart::Resume(grain) => grain,
+            // Rare paths are boxed, so that they do not enlarge every task's future.
+            TaskStart::Activate => match Box::pin(self.activate()).await {
                 Ok(grain) => grain,
-                Err(refusal) => return End::NotActivated(refusal),
+                Err(refusal) => return TaskExit::NotActivated(refusal),
             },
         };
         let mut running = self.running(false);
-        let mut turn = Step { grain: Some(grain), message: None, overload: Overload::default(), lease: None };
+        let mut turn = TurnState { grain: Some(grain), message: None, overload: LoadShedder::default(), lease: None };
         let mut turns: u32 = 0;
         loop {
             if !poll_fn(|_| self.poll_turn(&mut turn)).await {
                 self.await_lease().await;
                 continue;
             }
-            let Some(grain) = &mut turn.grain else { return End::Cold };
+            let Some(grain) = &mut turn.grain else { return TaskExit::Cold };
             let Some(mut message) = turn.message.as_ref() else { return Box::pin(self.deactivate(grain)).await };
             let unwrapped;
             let mut is_durable = false;
-            if message.is_own() {
-                match Box::pin(self.take_own(message)).await {
-                    Own::Call(call, durable) => {
+            if message.is_reserved() {
+                match Box::pin(self.handle_internal(message)).await {
+                    InternalStep::Call(call, durable) => {
                         (unwrapped, is_durable) = (call, durable);
                         message = &unwrapped;
                     }
-                    Own::Done => continue,
+                    InternalStep::Done => continue,
                 }
             }
             turns = turns.wrapping_add(1);
@@ -139,8 +140,8 @@ impl<G: Grain> Cell<G> {
                     running.span = Some(span);
                 }
             }
-            // In a block, so that the answer takes no room in the task.
-            let unusual = {
+            // The block keeps the reply out of the task's future.
+            let slow_path = {
                 let limit = self.settings.turn_timeout;
                 let handled = self.run(limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
                 if let Some(running) = running.as_mut().filter(|it| it.span.is_some() || !matches!(handled, Ok(Ok(_))))
@@ -148,7 +149,7 @@ impl<G: Grain> Cell<G> {
                     self.record(message, running, &handled);
                 }
                 if turns == 1 {
-                    self.context.has_begun();
+                    self.context.apply_deferred_stop();
                 }
                 match (handled, self.context.known_driver().filter(|driver| driver.is_exclusive())) {
                     (Ok(answer), None) => match self.end_turn(answer) {
@@ -163,41 +164,46 @@ impl<G: Grain> Cell<G> {
                         }
                         .boxed()
                     }
-                    (Err(broken), _) => self.end_broken_turn(message, broken, &mut turn.grain).boxed(),
+                    (Err(interruption), _) => self.end_interrupted_turn(message, interruption, &mut turn.grain).boxed(),
                 }
             };
-            if let Break(reason) = unusual.await {
-                return End::Deactivated(reason);
+            if let Break(reason) = slow_path.await {
+                return TaskExit::Deactivated(reason);
             }
         }
     }
 
-    /// Tells the caller. The activation ends, unless its kind keeps a grain that has panicked.
-    async fn end_broken_turn(
+    /// Fails the call. The activation ends, unless the turn panicked and the kind has [`OnPanic::Keep`].
+    async fn end_interrupted_turn(
         &self,
         message: &Envelope,
-        broken: Broken,
+        interruption: Interruption,
         grain: &mut Option<Box<G>>,
     ) -> ControlFlow<DeactivationReason> {
-        warn_throttled!(self.context.cluster.instance(), identity = %self.context.identity, message = %message.message, "a grain {broken}");
-        let code = if broken == Broken::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
-        let error = Err(GrainError::new(code, format!("the grain {broken}")));
-        if broken == Broken::Panicked && self.settings.on_panic == OnPanic::Keep {
+        warn_throttled!(
+            self.context.cluster.instance(),
+            identity = %self.context.identity,
+            message = %message.message,
+            "a grain {interruption}"
+        );
+        let code = if interruption == Interruption::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
+        let error = Err(GrainError::new(code, format!("the grain {interruption}")));
+        if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
             return if self.end_turn(error) { self.reload(grain).await } else { Continue(()) };
         }
         let (caller, _) = self.take_caller();
-        let reason = match broken {
-            Broken::Panicked => {
+        let reason = match interruption {
+            Interruption::Panicked => {
                 caller.answer(error.clone());
                 DeactivationReason::Panicked
             }
-            Broken::TimedOut(_) => {
-                caller.fail(Failure::UnknownOutcome(format!("the grain {broken}")));
+            Interruption::TimedOut(_) => {
+                caller.fail(Failure::UnknownOutcome(format!("the grain {interruption}")));
                 DeactivationReason::Unresponsive
             }
         };
         if let Some(driver) = self.context.known_driver() {
-            // What ended before is still stored.
+            // Earlier turns still commit.
             driver.end_turn(ReplyTo::default(), None, error);
             driver.close();
             driver.settled().await;
@@ -205,17 +211,25 @@ impl<G: Grain> Cell<G> {
         Break(reason)
     }
 
-    /// Ends the span of a turn, and writes down its error.
+    /// Ends the span of a turn, and records its error.
     #[cold]
-    fn record(&self, call: &Envelope, running: &mut Running, handled: &Result<Result<Reply, GrainError>, Broken>) {
+    fn record(
+        &self,
+        call: &Envelope,
+        running: &mut Running,
+        handled: &Result<Result<Reply, GrainError>, Interruption>,
+    ) {
         let span = running.span.take();
-        let failed =
-            |outcome, error: &dyn fmt::Display| self.context.failed(&call.message, span.as_deref(), outcome, error);
+        let failed = |outcome, error: &dyn fmt::Display| {
+            self.context.record_error(&call.message, span.as_deref(), outcome, error)
+        };
         match handled {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => failed(Outcome::of(error), error),
-            Err(Broken::Panicked) => failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic)),
-            Err(broken) => failed(Outcome::Failed, &format_args!("the grain {broken}")),
+            Err(Interruption::Panicked) => {
+                failed(Outcome::Failed, &format_args!("the grain panicked: {}", running.panic))
+            }
+            Err(interruption) => failed(Outcome::Failed, &format_args!("the grain {interruption}")),
         }
     }
 
@@ -226,7 +240,7 @@ impl<G: Grain> Cell<G> {
         work.as_mut().map(|work| work.take_caller()).unwrap_or_default()
     }
 
-    /// Answers the caller, as soon as what the turn has changed is stored. Returns whether the grain has to be
+    /// Replies to the caller as soon as the turn's changes have committed. Returns `true` if the grain must be
     /// reloaded.
     #[inline(always)]
     pub(super) fn end_turn(&self, answer: Result<Reply, GrainError>) -> bool {
@@ -244,7 +258,7 @@ impl<G: Grain> Cell<G> {
         must_reload
     }
 
-    pub(super) async fn make_grain(&self) -> Result<Result<Box<G>, GrainError>, Broken> {
+    pub(super) async fn make_grain(&self) -> Result<Result<Box<G>, GrainError>, Interruption> {
         self.await_lease().await;
         let activation = async {
             let mut grain = Box::new((self.make)());
@@ -260,21 +274,21 @@ impl<G: Grain> Cell<G> {
                 self.context.activated();
                 return Ok(grain);
             }
-            Ok(Err(error)) if error.may_pass() => Unresolved::Unavailable(error.to_string()),
+            Ok(Err(error)) if error.is_transient() => Unresolved::Unavailable(error.to_string()),
             Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
-            Err(broken) => Unresolved::ActivationFailed(format!("the activation {broken}")),
+            Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
         self.fail_queue(&Failure::Unresolved(refusal.clone()));
         Err(refusal)
     }
 
-    async fn deactivate(&self, grain: &mut G) -> End {
-        self.context.end_work().await;
+    async fn deactivate(&self, grain: &mut G) -> TaskExit {
+        self.context.shut_down_tasks().await;
         if let Some(driver) = self.context.known_driver() {
             driver.settled().await;
             if driver.is_closed() {
-                // What it has in memory is not what is stored.
-                return End::Deactivated(DeactivationReason::Stopped);
+                // The grain's memory differs from what is stored.
+                return TaskExit::Deactivated(DeactivationReason::Stopped);
             }
         }
         self.await_lease().await;
@@ -282,23 +296,28 @@ impl<G: Grain> Cell<G> {
         let mut running = self.running(false);
         let ended = self.run(None, &mut running, || grain.on_deactivate(reason, &self.context));
         if ended.await.is_err() {
-            warn_throttled!(self.context.cluster.instance(), identity = %self.context.identity, "a grain panicked while it was deactivated");
+            warn_throttled!(
+                self.context.cluster.instance(),
+                identity = %self.context.identity,
+                "a grain panicked in on_deactivate"
+            );
         }
         if let Some(driver) = self.context.known_driver() {
             driver.close();
             driver.settled().await;
         }
-        End::Deactivated(reason)
+        TaskExit::Deactivated(reason)
     }
 
-    /// Waits until this node surely lives. Callers whose deadline passes meanwhile are told.
+    /// Waits until this node holds its lease, which shows that it has not been evicted. Callers time out if their
+    /// deadline passes in the meantime.
     pub(super) async fn await_lease(&self) {
         let (cluster, now) = (&self.context.cluster, Instant::now());
         if !cluster.lease().holds(now, &mut None) {
             if let Some(next) = self.expire(now) {
                 cluster.expire_at(self.context.activation, next);
             }
-            // Boxed, since it is rare, and its room would be in every task.
+            // Boxed, so that this rare path does not enlarge every task's future.
             Box::pin(cluster.lease().held()).await;
         }
     }
@@ -308,13 +327,13 @@ impl<G: Grain> Cell<G> {
         Some(Box::new(Running { activates, ..Running::new(grain, member) }))
     }
 
-    /// Runs user code, which may wait for as long as the limit.
+    /// Runs user code with an optional timeout, and catches its panics.
     pub(super) async fn run<F: Future>(
         &self,
         limit: Option<Duration>,
         running: &mut Option<Box<Running>>,
         code: impl FnOnce() -> F,
-    ) -> Result<F::Output, Broken> {
+    ) -> Result<F::Output, Interruption> {
         let mut code = pin!(AssertUnwindSafe(async { code().await }).catch_unwind());
         let (mut waits, mut timer) = (false, None);
         poll_fn(|cx| {
@@ -328,32 +347,32 @@ impl<G: Grain> Cell<G> {
                     let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
                     running.panic = text.unwrap_or("see the log").into();
                 }
-                return Poll::Ready(done.map_err(|_| Broken::Panicked));
+                return Poll::Ready(done.map_err(|_| Interruption::Panicked));
             }
             if !std::mem::replace(&mut waits, true) {
                 timer = limit.map(|limit| (Box::pin(tokio::time::sleep(limit)), limit));
                 let (mut work, mut inner) = (lock(&self.work), self.lock());
                 let deadline = match &mut *work {
                     Some(work) => work.deadline(),
-                    // It activates, for the message that waits.
+                    // The grain is activating for the first queued message.
                     None => inner.mailbox.front().and_then(Envelope::local_deadline),
                 };
                 self.expire_at(&mut inner, deadline);
             }
             match &mut timer {
-                Some((timer, limit)) => timer.as_mut().poll(cx).map(|()| Err(Broken::TimedOut(*limit))),
+                Some((timer, limit)) => timer.as_mut().poll(cx).map(|()| Err(Interruption::TimedOut(*limit))),
                 None => Poll::Pending,
             }
         })
         .await
     }
 
-    /// Takes the next message. Without one the task parks, or the grain goes cold, or it is to be deactivated.
-    /// False if no turn may begin, since this node may be dead.
-    fn poll_turn(&self, turn: &mut Step<G>) -> Poll<bool> {
+    /// Takes the next message. If there is none, the task parks, or the grain goes cold or is to be deactivated.
+    /// Returns `false` if no turn may start because the node's lease has expired.
+    fn poll_turn(&self, turn: &mut TurnState<G>) -> Poll<bool> {
         turn.message = None;
-        let mut place = lock(&self.work);
-        let work = place.get_or_insert_default();
+        let mut slot = lock(&self.work);
+        let work = slot.get_or_insert_default();
         if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
             return Poll::Ready(true);
         }
@@ -370,66 +389,67 @@ impl<G: Grain> Cell<G> {
             }
             let mut inner = self.lock();
             if self.stopped.load(Ordering::Relaxed) {
-                // `stop` has woken the task, which ends when it is polled again.
+                // `stop` has woken the task, which exits when it is polled again.
                 return Poll::Pending;
             }
             if inner.mailbox.is_empty() {
-                turn.overload = Overload::default();
-                // The next message goes where the last one was, which is in the cache: `clear` rewinds the ring buffer.
+                turn.overload = LoadShedder::default();
+                // `clear` rewinds the ring buffer, so the next message reuses the last one's slot, which is in the
+                // cache.
                 work.queue.clear();
                 std::mem::swap(&mut inner.mailbox, &mut work.queue);
-                let rest = inner.rest(turn);
+                let rest = inner.park_or_exit(turn);
                 if turn.grain.is_none() {
-                    *place = None;
+                    *slot = None;
                 }
                 return rest;
             }
             std::mem::swap(&mut inner.mailbox, &mut work.queue);
-            turn.overload.crowded = work.queue.len() > 1;
+            turn.overload.has_queue = work.queue.len() > 1;
         }
     }
 }
 
-impl<G> Inner<G> {
-    /// What the task does without work: it parks, or ends.
-    fn rest(&mut self, turn: &mut Step<G>) -> Poll<bool> {
+impl<G> CellState<G> {
+    /// Parks or ends a task that has no work.
+    fn park_or_exit(&mut self, turn: &mut TurnState<G>) -> Poll<bool> {
         if self.drain.is_some() {
             return Poll::Ready(true);
         }
         if self.bursts > 0 {
             self.idle_sweeps = 0;
         }
-        if self.bursts > BURSTS {
+        if self.bursts > MAX_BURSTS {
             self.parked = true;
             return Poll::Pending;
         }
         self.mailbox = VecDeque::new();
         self.waker = None;
-        self.cold = turn.grain.take().map(Start::Resume);
+        self.cold = turn.grain.take().map(TaskStart::Resume);
         Poll::Ready(true)
     }
 }
 
-/// The task of a cell. However it ends, the activation ends with it, unless the grain went cold.
-struct Task<G: Grain> {
-    /// None once it runs.
-    start: Option<Start<G>>,
-    end: End,
+/// The task of a cell. However it exits, the activation ends with it, unless the grain went cold.
+struct CellTask<G: Grain> {
+    /// `None` once the task is running.
+    start: Option<TaskStart<G>>,
+    end: TaskExit,
     cell: Arc<Cell<G>>,
 }
 
-impl<G: Grain> Drop for Task<G> {
+impl<G: Grain> Drop for CellTask<G> {
     fn drop(&mut self) {
         let (cell, activation) = (&self.cell, self.cell.context.activation);
-        if !matches!(self.end, End::Cold)
+        if !matches!(self.end, TaskExit::Cold)
             && let Some(driver) = cell.context.known_driver()
         {
             driver.abort();
         }
-        let ended = match std::mem::replace(&mut self.end, End::Cold) {
-            End::Cold => return,
-            End::Deactivated(reason) => Ended::Deactivated(activation, reason),
-            End::NotActivated(refusal) => Ended::NotActivated(activation, refusal),
+        let ended = match std::mem::replace(&mut self.end, TaskExit::Cold) {
+            TaskExit::Cold => return,
+            TaskExit::Deactivated(reason) => Ended::Deactivated(activation, reason),
+            TaskExit::NotActivated(refusal) => Ended::NotActivated(activation, refusal),
         };
         // A grain is dropped before its activation ends.
         self.start = None;

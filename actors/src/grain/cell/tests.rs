@@ -15,31 +15,31 @@ use crate::grain::settings::OnPanic;
 use crate::node::{Activator, Node, Parts, PlacementMessage};
 use crate::{ClusterContext, test_node};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SLOW: Duration = Duration::from_millis(50);
 const ACTIVATION: ActivationId = ActivationId::new(NonZeroU64::new(7).unwrap());
 
-/// What a test and its grain share.
-struct Seen {
+/// The state that a test shares with its grain.
+struct Observed {
     handled: Mutex<Vec<String>>,
     turns: AtomicU64,
     in_a_turn: AtomicBool,
     deactivated: Mutex<Option<DeactivationReason>>,
-    /// There is a grain that was not dropped.
-    lives: Arc<AtomicBool>,
+    /// A grain exists and has not been dropped.
+    is_alive: Arc<AtomicBool>,
     cell: Mutex<Weak<Cell<Script>>>,
     /// Permits for turns that wait.
     gate: Semaphore,
 }
 
-/// Does what the name of its identity or of a message says.
-struct Script(Arc<Seen>);
+/// A grain whose behaviour is selected by its name and by the name of each message.
+struct Script(Arc<Observed>);
 
 impl Grain for Script {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         match context.identity().identity.as_str() {
             "refuses" => return Err(GrainError::internal("no")),
-            "panics" => panic!("told to"),
+            "panics" => panic!("scripted panic"),
             "hangs" => std::future::pending().await,
             "quits" => context.stop(),
             "stops" => self.0.cell.lock().unwrap().upgrade().unwrap().stop(),
@@ -65,13 +65,13 @@ impl Grain for Script {
             _ => {}
         }
         self.0.in_a_turn.store(false, Ordering::SeqCst);
-        assert!(name != "panic", "told to");
+        assert!(name != "panic", "scripted panic");
         Ok(Reply::encoded(name, Bytes::new()))
     }
 
     async fn on_deactivate(&mut self, reason: DeactivationReason, context: &GrainContext) {
         *self.0.deactivated.lock().unwrap() = Some(reason);
-        assert!(context.identity().identity != "panics last", "told to");
+        assert!(context.identity().identity != "panics last", "scripted panic");
         if context.identity().identity == "hangs last" {
             std::future::pending::<()>().await;
         }
@@ -80,11 +80,11 @@ impl Grain for Script {
 
 impl Drop for Script {
     fn drop(&mut self) {
-        self.0.lives.store(false, Ordering::SeqCst);
+        self.0.is_alive.store(false, Ordering::SeqCst);
     }
 }
 
-/// A placement that only takes the reports of a cell.
+/// A stub placement that only collects the reports of a cell.
 struct Reports(mpsc::UnboundedSender<Ended>, Arc<AtomicBool>);
 
 impl Activator for Reports {
@@ -114,15 +114,15 @@ impl Activator for Reports {
 
 type Located = Result<Location, Unresolved>;
 
-struct Bench {
+struct Fixture {
     cell: Arc<Cell<Script>>,
-    seen: Arc<Seen>,
+    seen: Arc<Observed>,
     reports: mpsc::UnboundedReceiver<Ended>,
     placement: mpsc::UnboundedReceiver<PlacementMessage>,
 }
 
-impl Bench {
-    /// Does what the placement does.
+impl Fixture {
+    /// Stops the cell as the placement actor does.
     fn stop(&self) {
         self.cell.stop();
         self.cell.drain(DeactivationReason::Unresponsive);
@@ -130,20 +130,20 @@ impl Bench {
 
     /// A cell whose task has not run yet, if the test is on one thread.
     async fn start(identity: &str, settings: KindSettings) -> Self {
-        let bench = Self::open(identity, settings).await;
-        bench.cell.begin();
-        bench
+        let fixture = Self::open(identity, settings).await;
+        fixture.cell.begin();
+        fixture
     }
 
     /// A cell whose first message activates it.
     async fn open(identity: &str, settings: KindSettings) -> Self {
         let node = test_node::alone();
         let (reported, reports) = mpsc::unbounded_channel();
-        let lives = Arc::new(AtomicBool::new(false));
+        let is_alive = Arc::new(AtomicBool::new(false));
         let (inbox, placement) = test_node::sink().await;
         node.connect(Parts {
             placement: inbox,
-            ..test_node::parts(Arc::new(Reports(reported, Arc::clone(&lives)))).await
+            ..test_node::parts(Arc::new(Reports(reported, Arc::clone(&is_alive)))).await
         });
         let context = GrainContext::new(
             Arc::new(ClusterIdentity::new("script", identity)),
@@ -151,18 +151,18 @@ impl Bench {
             ActivationEpoch::new(1),
             ClusterContext::new(node),
         );
-        let seen = Arc::new(Seen {
+        let seen = Arc::new(Observed {
             handled: Mutex::default(),
             turns: AtomicU64::new(0),
             in_a_turn: AtomicBool::new(false),
             deactivated: Mutex::default(),
-            lives,
+            is_alive,
             cell: Mutex::default(),
             gate: Semaphore::new(0),
         });
         let shared = Arc::clone(&seen);
         let make = move || {
-            shared.lives.store(true, Ordering::SeqCst);
+            shared.is_alive.store(true, Ordering::SeqCst);
             Script(Arc::clone(&shared))
         };
         let cell = Cell::new(Arc::new(settings), context, Arc::new(make));
@@ -171,32 +171,32 @@ impl Bench {
     }
 
     async fn cold(settings: KindSettings) -> Self {
-        let bench = Self::start("a", settings).await;
-        bench.until_cold().await;
-        bench
+        let fixture = Self::start("a", settings).await;
+        fixture.until_cold().await;
+        fixture
     }
 
     /// Calls the grain until it keeps its task, which then is parked.
     async fn busy(&self) {
-        for _ in 0..=BURSTS {
+        for _ in 0..=MAX_BURSTS {
             answers(self.send("a")).await;
         }
-        self.until(|bench| bench.cell.lock().parked).await;
+        self.until(|fixture| fixture.cell.lock().parked).await;
     }
 
     async fn until_cold(&self) {
-        self.until(|bench| bench.cell.lock().cold.is_some()).await;
+        self.until(|fixture| fixture.cell.lock().cold.is_some()).await;
     }
 
-    /// Until so many turns have begun.
+    /// Waits until this many turns have started.
     async fn until_turn(&self, turns: u64) {
-        self.until(|bench| bench.turns() >= turns).await;
+        self.until(|fixture| fixture.turns() >= turns).await;
     }
 
     async fn until(&self, condition: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !condition(self) {
-            assert!(Instant::now() < deadline, "never happened");
+            assert!(Instant::now() < deadline, "timed out");
             tokio::task::yield_now().await;
         }
     }
@@ -209,9 +209,9 @@ impl Bench {
         self.seen.handled.lock().unwrap().clone()
     }
 
-    /// Why the activation ended; none if it never was active.
+    /// Returns the deactivation reason, or `None` if the activation failed.
     async fn ended(&mut self) -> Option<DeactivationReason> {
-        let report = tokio::time::timeout(PATIENCE, self.reports.recv()).await;
+        let report = tokio::time::timeout(TIMEOUT, self.reports.recv()).await;
         match report.expect("no report").expect("the cell is gone") {
             Ended::Deactivated(ACTIVATION, reason) => Some(reason),
             Ended::NotActivated(ACTIVATION, _) => None,
@@ -219,15 +219,15 @@ impl Bench {
         }
     }
 
-    /// A call that is taken in.
+    /// Sends a call and asserts that the cell accepts it.
     fn send(&self, name: &str) -> Answer {
-        let (delivered, answer) = call(&self.cell, name, PATIENCE);
+        let (delivered, answer) = call(&self.cell, name, TIMEOUT);
         assert_eq!(delivered, Ok(()));
         answer
     }
 
     fn refuses(&self, name: &str) -> Option<NotDeliveredReason> {
-        call(&self.cell, name, PATIENCE).0.err()
+        call(&self.cell, name, TIMEOUT).0.err()
     }
 }
 
@@ -254,7 +254,7 @@ fn settings() -> KindSettings {
 }
 
 async fn answered(answer: Answer) -> Answered {
-    tokio::time::timeout(PATIENCE, answer).await.expect("never answered").expect("expired")
+    tokio::time::timeout(TIMEOUT, answer).await.expect("never answered").expect("expired")
 }
 
 async fn answers(answer: Answer) -> String {
@@ -274,11 +274,11 @@ async fn refusal(answer: Answer) -> NotDeliveredReason {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_sender_keeps_its_order() {
-    let bench = Arc::new(Bench::cold(settings()).await);
+    let fixture = Arc::new(Fixture::cold(settings()).await);
     let senders = [0, 1, 2, 3].map(|sender| {
-        let bench = Arc::clone(&bench);
+        let fixture = Arc::clone(&fixture);
         tokio::spawn(async move {
-            let calls: Vec<_> = (0..200).map(|at| bench.send(&format!("{sender}:{at}"))).collect();
+            let calls: Vec<_> = (0..200).map(|at| fixture.send(&format!("{sender}:{at}"))).collect();
             for call in calls {
                 answers(call).await;
             }
@@ -287,7 +287,7 @@ async fn each_sender_keeps_its_order() {
     for sender in senders {
         sender.await.unwrap();
     }
-    let handled = bench.handled();
+    let handled = fixture.handled();
     for sender in 0..4 {
         let own: Vec<_> = handled.iter().filter(|name| name.starts_with(&format!("{sender}:"))).cloned().collect();
         assert_eq!(own, (0..200).map(|at| format!("{sender}:{at}")).collect::<Vec<_>>());
@@ -295,182 +295,182 @@ async fn each_sender_keeps_its_order() {
 }
 
 #[tokio::test]
-async fn full_mailbox_refuses() {
-    let bench = Bench::cold(KindSettings { mailbox: 3, ..settings() }).await;
-    let running = bench.send("wait");
-    bench.until_turn(1).await;
-    let queued = [bench.send("a"), bench.send("b"), bench.send("c")];
-    assert_eq!(bench.refuses("d"), Some(NotDeliveredReason::Overloaded));
-    bench.seen.gate.add_permits(1);
+async fn full_mailbox_rejects_messages() {
+    let fixture = Fixture::cold(KindSettings { mailbox: 3, ..settings() }).await;
+    let running = fixture.send("wait");
+    fixture.until_turn(1).await;
+    let queued = [fixture.send("a"), fixture.send("b"), fixture.send("c")];
+    assert_eq!(fixture.refuses("d"), Some(NotDeliveredReason::Overloaded));
+    fixture.seen.gate.add_permits(1);
     for call in queued.into_iter().chain([running]) {
         answers(call).await;
     }
-    answers(bench.send("e")).await;
-    assert_eq!(bench.handled(), ["wait", "a", "b", "c", "e"]);
+    answers(fixture.send("e")).await;
+    assert_eq!(fixture.handled(), ["wait", "a", "b", "c", "e"]);
 }
 
 #[tokio::test]
 async fn panic_is_answered_and_ends_the_activation() {
-    let mut bench = Bench::cold(settings()).await;
-    let (panics, behind) = (bench.send("panic"), bench.send("a"));
+    let mut fixture = Fixture::cold(settings()).await;
+    let (panics, behind) = (fixture.send("panic"), fixture.send("a"));
     match failure(panics).await {
         Unanswered::Rejected(error) => assert_eq!(error.code, ErrorCode::Panicked),
         other => panic!("{other:?}"),
     }
     assert_eq!(refusal(behind).await, NotDeliveredReason::Stopping);
-    assert_eq!(bench.ended().await, Some(DeactivationReason::Panicked));
-    assert_eq!(bench.refuses("b"), Some(NotDeliveredReason::Stopping));
-    assert_eq!(bench.handled(), ["panic"]);
-    assert_eq!(*bench.seen.deactivated.lock().unwrap(), None, "its state may be broken");
+    assert_eq!(fixture.ended().await, Some(DeactivationReason::Panicked));
+    assert_eq!(fixture.refuses("b"), Some(NotDeliveredReason::Stopping));
+    assert_eq!(fixture.handled(), ["panic"]);
+    assert_eq!(*fixture.seen.deactivated.lock().unwrap(), None, "its state may be broken");
 }
 
 #[tokio::test]
 async fn kind_may_keep_a_panicked_grain() {
-    let bench = Bench::cold(KindSettings { on_panic: OnPanic::Keep, ..settings() }).await;
-    let (panics, behind) = (bench.send("panic"), bench.send("a"));
+    let fixture = Fixture::cold(KindSettings { on_panic: OnPanic::Keep, ..settings() }).await;
+    let (panics, behind) = (fixture.send("panic"), fixture.send("a"));
     assert!(matches!(failure(panics).await, Unanswered::Rejected(_)));
     answers(behind).await;
 }
 
 #[tokio::test]
-async fn drain_finishes_the_queue_and_refuses_the_rest() {
-    let mut bench = Bench::cold(settings()).await;
-    let queued = [bench.send("wait"), bench.send("a"), bench.send("b")];
-    bench.until_turn(1).await;
-    bench.cell.drain(DeactivationReason::Idle);
-    bench.cell.drain(DeactivationReason::ShuttingDown);
-    assert_eq!(bench.refuses("late"), Some(NotDeliveredReason::Stopping));
-    assert_eq!(*bench.seen.deactivated.lock().unwrap(), None);
-    bench.seen.gate.add_permits(1);
+async fn drain_finishes_the_queue_and_rejects_new_messages() {
+    let mut fixture = Fixture::cold(settings()).await;
+    let queued = [fixture.send("wait"), fixture.send("a"), fixture.send("b")];
+    fixture.until_turn(1).await;
+    fixture.cell.drain(DeactivationReason::Idle);
+    fixture.cell.drain(DeactivationReason::ShuttingDown);
+    assert_eq!(fixture.refuses("late"), Some(NotDeliveredReason::Stopping));
+    assert_eq!(*fixture.seen.deactivated.lock().unwrap(), None);
+    fixture.seen.gate.add_permits(1);
     for call in queued {
         answers(call).await;
     }
-    assert_eq!(bench.ended().await, Some(DeactivationReason::Idle), "the first reason counts");
-    assert_eq!(*bench.seen.deactivated.lock().unwrap(), Some(DeactivationReason::Idle));
-    assert_eq!(bench.handled(), ["wait", "a", "b"]);
+    assert_eq!(fixture.ended().await, Some(DeactivationReason::Idle), "the first reason counts");
+    assert_eq!(*fixture.seen.deactivated.lock().unwrap(), Some(DeactivationReason::Idle));
+    assert_eq!(fixture.handled(), ["wait", "a", "b"]);
 }
 
 #[tokio::test]
 async fn grain_is_dropped_before_its_activation_ends() {
     for how in ["drain", "panic", "stop"] {
         for warm in [false, true] {
-            let mut bench = Bench::cold(settings()).await;
+            let mut fixture = Fixture::cold(settings()).await;
             if warm {
-                bench.busy().await;
+                fixture.busy().await;
             }
             match how {
-                "drain" => bench.cell.drain(DeactivationReason::Idle),
-                "panic" => drop(failure(bench.send("panic")).await),
-                _ => bench.stop(),
+                "drain" => fixture.cell.drain(DeactivationReason::Idle),
+                "panic" => drop(failure(fixture.send("panic")).await),
+                _ => fixture.stop(),
             }
-            assert!(bench.ended().await.is_some());
-            assert!(bench.reports.try_recv().is_err(), "{how}, {warm}: it ended twice");
+            assert!(fixture.ended().await.is_some());
+            assert!(fixture.reports.try_recv().is_err(), "{how}, {warm}: it ended twice");
         }
     }
 }
 
 #[tokio::test]
-async fn failed_deactivation_ends_too() {
+async fn activation_ends_even_if_on_deactivate_fails() {
     for identity in ["panics last", "hangs last"] {
-        let mut bench = Bench::start(identity, settings()).await;
-        bench.cell.drain(DeactivationReason::Idle);
-        bench.until(|bench| bench.seen.deactivated.lock().unwrap().is_some()).await;
+        let mut fixture = Fixture::start(identity, settings()).await;
+        fixture.cell.drain(DeactivationReason::Idle);
+        fixture.until(|fixture| fixture.seen.deactivated.lock().unwrap().is_some()).await;
         if identity == "hangs last" {
-            bench.stop();
+            fixture.stop();
         }
-        assert!(bench.ended().await.is_some());
+        assert!(fixture.ended().await.is_some());
     }
 }
 
 #[tokio::test]
 async fn stop_leaves_only_the_running_call_unknown() {
-    let mut bench = Bench::cold(settings()).await;
-    let (running, taken) = (bench.send("wait"), bench.send("a"));
-    bench.until_turn(1).await;
-    let queued = bench.send("b");
-    bench.cell.drain(DeactivationReason::ShuttingDown);
-    bench.stop();
+    let mut fixture = Fixture::cold(settings()).await;
+    let (running, taken) = (fixture.send("wait"), fixture.send("a"));
+    fixture.until_turn(1).await;
+    let queued = fixture.send("b");
+    fixture.cell.drain(DeactivationReason::ShuttingDown);
+    fixture.stop();
     assert!(matches!(failure(running).await, Unanswered::Failed(Failure::UnknownOutcome(_))));
     assert_eq!(refusal(taken).await, NotDeliveredReason::Stopping);
     assert_eq!(refusal(queued).await, NotDeliveredReason::Stopping);
-    assert_eq!(bench.ended().await, Some(DeactivationReason::Unresponsive));
-    assert_eq!(bench.handled(), ["wait"]);
+    assert_eq!(fixture.ended().await, Some(DeactivationReason::Unresponsive));
+    assert_eq!(fixture.handled(), ["wait"]);
 }
 
 #[tokio::test]
 async fn stop_during_activation_hands_the_queue_back() {
     for (identity, runs) in [("a", false), ("hangs", true), ("stops", true)] {
-        let mut bench = Bench::start(identity, settings()).await;
-        let waiting = bench.send("a");
+        let mut fixture = Fixture::start(identity, settings()).await;
+        let waiting = fixture.send("a");
         if runs {
             tokio::task::yield_now().await;
         }
-        bench.stop();
+        fixture.stop();
         assert_eq!(refusal(waiting).await, NotDeliveredReason::Stopping);
-        assert_eq!(bench.ended().await, Some(DeactivationReason::Unresponsive));
-        assert_eq!(bench.refuses("b"), Some(NotDeliveredReason::Stopping));
-        assert_eq!(bench.turns(), 0);
+        assert_eq!(fixture.ended().await, Some(DeactivationReason::Unresponsive));
+        assert_eq!(fixture.refuses("b"), Some(NotDeliveredReason::Stopping));
+        assert_eq!(fixture.turns(), 0);
     }
 }
 
 #[tokio::test]
-async fn failed_activation_is_told_to_callers() {
+async fn failed_activation_is_reported_to_callers() {
     for identity in ["refuses", "panics"] {
-        let mut bench = Bench::start(identity, settings()).await;
-        let waiting = bench.send("a");
+        let mut fixture = Fixture::start(identity, settings()).await;
+        let waiting = fixture.send("a");
         let failed = failure(waiting).await;
         assert!(matches!(failed, Unanswered::Failed(Failure::Unresolved(Unresolved::ActivationFailed(_)))));
-        assert_eq!(bench.ended().await, None);
-        assert_eq!(bench.refuses("b"), Some(NotDeliveredReason::Stopping));
-        assert_eq!(bench.turns(), 0);
+        assert_eq!(fixture.ended().await, None);
+        assert_eq!(fixture.refuses("b"), Some(NotDeliveredReason::Stopping));
+        assert_eq!(fixture.turns(), 0);
     }
 }
 
 #[tokio::test]
 async fn activation_keeps_the_deadline_of_its_caller() {
-    let mut bench = Bench::open("hangs", settings()).await;
-    let _waiting = bench.send("a");
-    let told = tokio::time::timeout(PATIENCE, bench.placement.recv()).await;
-    assert!(matches!(told, Ok(Some(PlacementMessage::ExpireAt(ACTIVATION, _)))));
+    let mut fixture = Fixture::open("hangs", settings()).await;
+    let _waiting = fixture.send("a");
+    let message = tokio::time::timeout(TIMEOUT, fixture.placement.recv()).await;
+    assert!(matches!(message, Ok(Some(PlacementMessage::ExpireAt(ACTIVATION, _)))));
 }
 
 #[tokio::test]
 async fn grain_that_stops_needs_no_message_to_end() {
-    let mut bench = Bench::start("quits", settings()).await;
-    bench.until_cold().await;
+    let mut fixture = Fixture::start("quits", settings()).await;
+    fixture.until_cold().await;
     let second = Duration::from_secs(1);
-    assert_eq!([bench.cell.sweep(second), bench.cell.sweep(second)], [false; 2], "it is not idle for too long");
-    let told = tokio::time::timeout(PATIENCE, bench.placement.recv()).await;
-    assert!(matches!(told, Ok(Some(PlacementMessage::Deactivate(ACTIVATION, DeactivationReason::Stopped)))));
+    assert_eq!([fixture.cell.sweep(second), fixture.cell.sweep(second)], [false; 2], "it has no idle timeout");
+    let message = tokio::time::timeout(TIMEOUT, fixture.placement.recv()).await;
+    assert!(matches!(message, Ok(Some(PlacementMessage::Deactivate(ACTIVATION, DeactivationReason::Stopped)))));
 }
 
 // proves VA-3.3
 #[tokio::test]
 async fn expired_and_cancelled_calls_never_run() {
-    let bench = Bench::cold(settings()).await;
-    let running = bench.send("wait");
-    bench.until_turn(1).await;
-    let (_, expired) = call(&bench.cell, "expired", Duration::ZERO);
-    let (_, later) = call(&bench.cell, "later", PATIENCE * 2);
-    drop(bench.send("cancelled"));
-    let next = bench.cell.expire(Instant::now());
-    assert!(next.is_some_and(|next| next < Instant::now() + PATIENCE));
+    let fixture = Fixture::cold(settings()).await;
+    let running = fixture.send("wait");
+    fixture.until_turn(1).await;
+    let (_, expired) = call(&fixture.cell, "expired", Duration::ZERO);
+    let (_, later) = call(&fixture.cell, "later", TIMEOUT * 2);
+    drop(fixture.send("cancelled"));
+    let next = fixture.cell.expire(Instant::now());
+    assert!(next.is_some_and(|next| next < Instant::now() + TIMEOUT));
     assert_eq!(refusal(expired).await, NotDeliveredReason::Expired);
-    bench.cell.expire(Instant::now() + PATIENCE);
-    assert!(answered(running).await.is_err(), "it runs on");
-    bench.seen.gate.add_permits(1);
+    fixture.cell.expire(Instant::now() + TIMEOUT);
+    assert!(answered(running).await.is_err(), "the caller times out while the turn continues");
+    fixture.seen.gate.add_permits(1);
     answers(later).await;
-    assert_eq!(bench.cell.expire(Instant::now()), None);
-    assert_eq!(bench.handled(), ["wait", "later"]);
+    assert_eq!(fixture.cell.expire(Instant::now()), None);
+    assert_eq!(fixture.handled(), ["wait", "later"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn overloaded_grain_works_for_callers_with_time() {
-    let bench = Bench::cold(settings()).await;
+async fn overloaded_grain_sheds_late_calls() {
+    let fixture = Fixture::cold(settings()).await;
     let answered = Arc::new(AtomicU64::new(0));
     // Four times as many calls as it can answer.
     for number in 0..1_000 {
-        let (_, answer) = call(&bench.cell, &format!("slow {number:03}"), SLOW * 20);
+        let (_, answer) = call(&fixture.cell, &format!("slow {number:03}"), SLOW * 20);
         let (deadline, answered) = (Instant::now() + SLOW * 20, Arc::clone(&answered));
         tokio::spawn(async move {
             if let Ok(Ok(Ok(_))) = tokio::time::timeout_at(deadline, answer).await {
@@ -481,17 +481,17 @@ async fn overloaded_grain_works_for_callers_with_time() {
     }
     let answered = answered.load(Ordering::SeqCst);
     assert!(answered >= 230, "{answered} of 250");
-    assert!(bench.handled().is_sorted(), "each sender keeps its order");
+    assert!(fixture.handled().is_sorted(), "each sender keeps its order");
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_turn_is_no_overload() {
-    let bench = Bench::cold(settings()).await;
-    let running = bench.send("wait");
-    bench.until_turn(1).await;
-    let queued: Vec<_> = (0..100).map(|_| bench.send("a")).collect();
-    tokio::time::sleep(PATIENCE - SLOW).await;
-    bench.seen.gate.add_permits(1);
+async fn long_turn_does_not_trigger_load_shedding() {
+    let fixture = Fixture::cold(settings()).await;
+    let running = fixture.send("wait");
+    fixture.until_turn(1).await;
+    let queued: Vec<_> = (0..100).map(|_| fixture.send("a")).collect();
+    tokio::time::sleep(TIMEOUT - SLOW).await;
+    fixture.seen.gate.add_permits(1);
     answers(running).await;
     for call in queued {
         answers(call).await;
@@ -499,50 +499,50 @@ async fn long_turn_is_no_overload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_over_its_limit_ends_the_activation() {
-    let mut bench = Bench::cold(KindSettings { turn_timeout: Some(SLOW * 2), ..settings() }).await;
-    answers(bench.send("slow")).await;
-    let (hangs, behind) = (bench.send("hang"), bench.send("a"));
+async fn turn_timeout_ends_the_activation() {
+    let mut fixture = Fixture::cold(KindSettings { turn_timeout: Some(SLOW * 2), ..settings() }).await;
+    answers(fixture.send("slow")).await;
+    let (hangs, behind) = (fixture.send("hang"), fixture.send("a"));
     match failure(hangs).await {
         Unanswered::Failed(Failure::UnknownOutcome(why)) => assert!(why.contains("took longer than 100ms"), "{why}"),
         other => panic!("{other:?}"),
     }
     assert_eq!(refusal(behind).await, NotDeliveredReason::Stopping);
-    assert_eq!(bench.ended().await, Some(DeactivationReason::Unresponsive));
+    assert_eq!(fixture.ended().await, Some(DeactivationReason::Unresponsive));
 }
 
 #[tokio::test]
 async fn idle_grain_goes_cold() {
-    let bench = Bench::cold(settings()).await;
+    let fixture = Fixture::cold(settings()).await;
     for _ in 0..3 {
-        bench.busy().await;
-        bench.cell.sweep(Duration::from_secs(1));
-        bench.cell.sweep(Duration::from_secs(1));
-        bench.until_cold().await;
-        assert_eq!(bench.cell.lock().mailbox.capacity(), 0);
+        fixture.busy().await;
+        fixture.cell.sweep(Duration::from_secs(1));
+        fixture.cell.sweep(Duration::from_secs(1));
+        fixture.until_cold().await;
+        assert_eq!(fixture.cell.lock().mailbox.capacity(), 0);
         // A single call does not keep the task.
-        answers(bench.send("a")).await;
-        bench.until_cold().await;
-        bench.cell.sweep(Duration::from_secs(1));
-        bench.cell.sweep(Duration::from_secs(1));
+        answers(fixture.send("a")).await;
+        fixture.until_cold().await;
+        fixture.cell.sweep(Duration::from_secs(1));
+        fixture.cell.sweep(Duration::from_secs(1));
     }
 }
 
 #[tokio::test]
 async fn only_a_grain_without_work_is_idle() {
     let second = Duration::from_secs(1);
-    let bench = Bench::cold(KindSettings { idle_after: Some(second * 2), ..settings() }).await;
-    let running = bench.send("wait");
-    bench.until_turn(1).await;
-    assert_eq!([(); 5].map(|()| bench.cell.sweep(second)), [false; 5], "a long turn is not idle");
-    bench.seen.gate.add_permits(1);
+    let fixture = Fixture::cold(KindSettings { idle_after: Some(second * 2), ..settings() }).await;
+    let running = fixture.send("wait");
+    fixture.until_turn(1).await;
+    assert_eq!([(); 5].map(|()| fixture.cell.sweep(second)), [false; 5], "a long turn is not idle");
+    fixture.seen.gate.add_permits(1);
     answers(running).await;
-    bench.busy().await;
-    assert_eq!([(); 2].map(|()| bench.cell.sweep(second)), [false; 2]);
-    answers(bench.send("a")).await;
-    assert_eq!([(); 3].map(|()| bench.cell.sweep(second)), [false, false, true]);
+    fixture.busy().await;
+    assert_eq!([(); 2].map(|()| fixture.cell.sweep(second)), [false; 2]);
+    answers(fixture.send("a")).await;
+    assert_eq!([(); 3].map(|()| fixture.cell.sweep(second)), [false, false, true]);
     assert_eq!(
-        bench.refuses("b"),
+        fixture.refuses("b"),
         Some(NotDeliveredReason::Stopping),
         "nothing begins in a grain that is about to end"
     );
@@ -550,27 +550,27 @@ async fn only_a_grain_without_work_is_idle() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_message_is_lost_between_cold_and_warm() {
-    let bench = Arc::new(Bench::cold(settings()).await);
+    let fixture = Arc::new(Fixture::cold(settings()).await);
     let done = Arc::new(AtomicBool::new(false));
     let sweeper = std::thread::spawn({
-        let (bench, done) = (Arc::clone(&bench), Arc::clone(&done));
+        let (fixture, done) = (Arc::clone(&fixture), Arc::clone(&done));
         move || {
             while !done.load(Ordering::SeqCst) {
-                bench.cell.sweep(Duration::from_secs(1));
+                fixture.cell.sweep(Duration::from_secs(1));
             }
         }
     });
     let all = Arc::new(Barrier::new(3));
     let callers = [0, 1, 2].map(|caller| {
-        let (bench, all) = (Arc::clone(&bench), Arc::clone(&all));
+        let (fixture, all) = (Arc::clone(&fixture), Arc::clone(&all));
         tokio::spawn(async move {
             for round in 0..1_000 {
                 all.wait().await;
                 for _ in 0..=caller {
-                    answers(bench.send(if round % 3 == caller { "yield" } else { "count" })).await;
+                    answers(fixture.send(if round % 3 == caller { "yield" } else { "count" })).await;
                 }
                 all.wait().await;
-                bench.until_cold().await;
+                fixture.until_cold().await;
             }
         })
     });
@@ -579,19 +579,19 @@ async fn no_message_is_lost_between_cold_and_warm() {
     }
     done.store(true, Ordering::SeqCst);
     sweeper.join().unwrap();
-    assert_eq!(bench.turns(), 6_000);
+    assert_eq!(fixture.turns(), 6_000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn every_call_is_answered_when_a_grain_ends() {
     for round in 0..200 {
-        let mut bench = Bench::start("a", settings()).await;
+        let mut fixture = Fixture::start("a", settings()).await;
         let callers = [(); 3].map(|()| {
-            let cell = Arc::clone(&bench.cell);
+            let cell = Arc::clone(&fixture.cell);
             tokio::spawn(async move {
                 let mut handled = 0;
                 loop {
-                    let (delivered, answer) = call(&cell, "yield", PATIENCE);
+                    let (delivered, answer) = call(&cell, "yield", TIMEOUT);
                     if delivered.is_err() {
                         return (handled, 0);
                     }
@@ -603,87 +603,87 @@ async fn every_call_is_answered_when_a_grain_ends() {
                 }
             })
         });
-        bench.until_turn(round % 20).await;
+        fixture.until_turn(round % 20).await;
         match round % 2 {
-            0 => bench.cell.drain(DeactivationReason::Idle),
-            _ => bench.stop(),
+            0 => fixture.cell.drain(DeactivationReason::Idle),
+            _ => fixture.stop(),
         }
         let mut sum = (0, 0);
         for caller in callers {
             let (handled, unknown) = caller.await.unwrap();
             sum = (sum.0 + handled, sum.1 + unknown);
         }
-        assert!((sum.0..=sum.0 + sum.1).contains(&bench.turns()), "{sum:?} of {}", bench.turns());
+        assert!((sum.0..=sum.0 + sum.1).contains(&fixture.turns()), "{sum:?} of {}", fixture.turns());
         assert!(round % 2 == 1 || sum.1 == 0, "a drained grain leaves no outcome unknown");
-        assert!(bench.ended().await.is_some());
+        assert!(fixture.ended().await.is_some());
     }
 }
 
 #[test]
 fn grain_runs_on_the_runtime_of_its_node() {
     let home = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-    let bench = home.block_on(Bench::cold(settings()));
-    // Without timers, and gone before the turn ends.
+    let fixture = home.block_on(Fixture::cold(settings()));
+    // This runtime has no timers, and is dropped before the turn ends.
     let visiting = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let calls = visiting.block_on(async { [bench.send("wait"), bench.send("sleep")] });
+    let calls = visiting.block_on(async { [fixture.send("wait"), fixture.send("sleep")] });
     drop(visiting);
-    bench.seen.gate.add_permits(1);
+    fixture.seen.gate.add_permits(1);
     for call in calls {
         home.block_on(answers(call));
     }
-    assert_eq!(bench.handled(), ["wait", "sleep"]);
+    assert_eq!(fixture.handled(), ["wait", "sleep"]);
 }
 
 #[test]
-fn caller_is_told_when_the_runtime_has_ended() {
+fn call_fails_after_the_runtime_has_shut_down() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-    let bench = runtime.block_on(Bench::cold(settings()));
+    let fixture = runtime.block_on(Fixture::cold(settings()));
     let handle = runtime.handle().clone();
     drop(runtime);
     let (sender, delivered) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let _inside = handle.enter();
-        let answered = bench.send("a");
+        let answered = fixture.send("a");
         sender.send(refusal(answered).now_or_never()).unwrap();
     });
-    let refused = delivered.recv_timeout(PATIENCE).expect("it hangs");
+    let refused = delivered.recv_timeout(TIMEOUT).expect("it hangs");
     assert_eq!(refused, Some(NotDeliveredReason::Stopping));
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_begins_while_the_node_may_be_dead() {
-    let bench = Bench::cold(settings()).await;
-    let cluster = &bench.cell.context.cluster;
+async fn no_turn_starts_without_the_lease() {
+    let fixture = Fixture::cold(settings()).await;
+    let cluster = &fixture.cell.context.cluster;
     cluster.lease().set(Instant::now() + SLOW / 2);
-    let running = bench.send("slow");
-    bench.until_turn(1).await;
-    let late = call(&bench.cell, "late", SLOW * 2).1;
-    let patient = bench.send("a");
+    let running = fixture.send("slow");
+    fixture.until_turn(1).await;
+    let late = call(&fixture.cell, "late", SLOW * 2).1;
+    let patient = fixture.send("a");
     answers(running).await;
-    bench.cell.expire(Instant::now() + SLOW * 3);
+    fixture.cell.expire(Instant::now() + SLOW * 3);
     assert!(matches!(failure(late).await, Unanswered::Failed(Failure::NotDelivered(NotDeliveredReason::Expired, _))));
     tokio::time::sleep(SLOW).await;
-    assert_eq!(bench.handled(), ["slow"]);
+    assert_eq!(fixture.handled(), ["slow"]);
     cluster.lease().set(Instant::now() + SLOW);
     answers(patient).await;
-    assert_eq!(bench.handled(), ["slow", "a"]);
+    assert_eq!(fixture.handled(), ["slow", "a"]);
 }
 
 #[tokio::test]
-async fn fenced_node_hands_back_what_waits() {
+async fn fenced_node_returns_queued_calls() {
     for activates in [true, false] {
-        let open = if activates { Bench::open("a", settings()).await } else { Bench::cold(settings()).await };
-        let mut bench = open;
-        let cluster = &bench.cell.context.cluster;
+        let open = if activates { Fixture::open("a", settings()).await } else { Fixture::cold(settings()).await };
+        let mut fixture = open;
+        let cluster = &fixture.cell.context.cluster;
         cluster.lease().set(Instant::now());
-        let waiting = [bench.send("a"), bench.send("b")];
+        let waiting = [fixture.send("a"), fixture.send("b")];
         tokio::task::yield_now().await;
-        bench.stop();
+        fixture.stop();
         for call in waiting {
             assert_eq!(refusal(call).await, NotDeliveredReason::Stopping);
         }
-        assert_eq!(bench.ended().await, Some(DeactivationReason::Unresponsive));
-        assert_eq!(bench.turns(), 0);
-        assert_eq!(*bench.seen.deactivated.lock().unwrap(), None);
+        assert_eq!(fixture.ended().await, Some(DeactivationReason::Unresponsive));
+        assert_eq!(fixture.turns(), 0);
+        assert_eq!(*fixture.seen.deactivated.lock().unwrap(), None);
     }
 }

@@ -15,33 +15,33 @@ use super::Cell;
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
-use crate::persistence::{Driver, Keyed};
+use crate::persistence::{Driver, KeyedStep};
 use crate::runtime::sync::lock;
 
 /// The number of idempotency keys that are looked up together.
 const LOOKUP_BATCH: usize = 256;
 
-/// What follows from a message of the library.
-pub(super) enum Own {
-    /// The turn of this call begins. The flag is set for a durable call.
+/// The result of handling an internal message.
+pub(super) enum InternalStep {
+    /// This call is to run as a turn. The flag is set for a durable call.
     Call(Box<Envelope>, bool),
     Done,
 }
 
 impl<G: Grain> Cell<G> {
-    pub(super) async fn take_own(&self, message: &Envelope) -> Own {
+    pub(super) async fn handle_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
-            TICKET => self.take_ticket(driver).await,
-            KEYED => self.take_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
+            TICKET => self.handle_ticket(driver).await,
+            KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
-                Own::Done
+                InternalStep::Done
             }
             DELETE => {
                 driver.begin_deletion();
                 self.end_exclusive_turn(driver, Reply::empty()).await;
-                Own::Done
+                InternalStep::Done
             }
             other => {
                 let problem = format!("this member does not know the call `{other}`: it may be an older version");
@@ -50,7 +50,7 @@ impl<G: Grain> Cell<G> {
         }
     }
 
-    /// Ends a turn with SQL or a deletion, and returns when its commit has ended.
+    /// Ends a turn that has SQL statements or a deletion, and waits for its commit to finish.
     pub(super) async fn end_exclusive_turn(&self, driver: &Arc<Driver>, answer: Result<Reply, GrainError>) {
         let ended = || async {
             let prepared = if answer.is_ok() { driver.prepare_exclusive().await } else { Ok(Vec::new()) };
@@ -62,28 +62,28 @@ impl<G: Grain> Cell<G> {
             driver.settled().await;
             driver.restore_reminders(reminders).await;
         };
-        // As the code of a turn, so that callers are told when their deadline passes meanwhile.
-        if let Err(broken) = self.run(None, &mut self.running(false), ended).await {
-            self.end_turn(Err(GrainError::internal(format!("the storage {broken}"))));
+        // Run like a turn, so that callers time out if their deadline passes in the meantime.
+        if let Err(interruption) = self.run(None, &mut self.running(false), ended).await {
+            self.end_turn(Err(GrainError::internal(format!("the storage {interruption}"))));
         }
     }
 
-    /// Waits until no commit is pending. Callers whose deadline passes meanwhile are told.
+    /// Waits until no commit is pending. Callers time out if their deadline passes in the meantime.
     pub(super) async fn await_commits(&self, driver: &Driver) {
         let _ = self.run(None, &mut self.running(false), || driver.settled()).await;
     }
 
-    /// Creates the grain again if its memory has changes that were rolled back.
+    /// Recreates the grain if it holds changes in memory that were rolled back.
     ///
-    /// The activation stays. Rejections may be frequent, and after each the calls in the mailbox would be retried, out
-    /// of order, and durable calls would be read again.
+    /// The activation is kept. Rejections may be frequent, and deactivating after each one would retry the queued calls
+    /// out of order and read the durable calls again.
     pub(super) async fn reload(&self, grain: &mut Option<Box<G>>) -> ControlFlow<DeactivationReason> {
         let Some(driver) = self.context.known_driver() else { return Continue(()) };
         self.await_commits(driver).await;
         if !driver.take_reload() {
             return Continue(());
         }
-        self.context.cancel_work().await;
+        self.context.cancel_tasks().await;
         *grain = None;
         *grain = self.make_grain().await.ok().and_then(Result::ok);
         if grain.is_none() {
@@ -94,20 +94,20 @@ impl<G: Grain> Cell<G> {
         Continue(())
     }
 
-    async fn take_ticket(&self, driver: &Arc<Driver>) -> Own {
+    async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {
         let callers_wait = || {
             let (work, inner) = (lock(&self.work), self.lock());
             let taken = work.iter().flat_map(|work| &work.queue);
             taken.chain(&inner.mailbox).any(|message| message.origin.deadline.is_some())
         };
-        let Some(call) = driver.begin_durable(callers_wait).await else { return Own::Done };
+        let Some(call) = driver.begin_durable(callers_wait).await else { return InternalStep::Done };
         self.await_lease().await;
         lock(&self.work).get_or_insert_default().queue.push_front(Envelope::ticket());
-        Own::Call(Box::new(call), true)
+        InternalStep::Call(Box::new(call), true)
     }
 
-    /// Waits for the lookup of a call's idempotency key, so that no later message passes the call.
-    async fn take_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<Own, GrainError> {
+    /// Handles a call with an idempotency key. Waits for the key lookup, so that no later message overtakes the call.
+    async fn handle_keyed(&self, driver: &Arc<Driver>, message: &Envelope) -> Result<InternalStep, GrainError> {
         let malformed = |error: prost::DecodeError| GrainError::new(ErrorCode::InvalidArgument, error.to_string());
         let call: KeyedCall = message.data.decode().map_err(malformed)?;
         let (key, deadline) = (driver.key_of(&call)?, message.origin.deadline.map(|deadline| deadline.end));
@@ -117,28 +117,28 @@ impl<G: Grain> Cell<G> {
             let runs = driver.begin_keyed(&key, &mut caller, deadline);
             lock(&self.work).get_or_insert_default().caller = caller;
             match runs {
-                Keyed::Runs => {
+                KeyedStep::Runs => {
                     let (name, data) = (SmolStr::new(call.method), Payload::from(call.message));
                     let call =
                         Envelope { message: name, data, origin: message.origin.clone(), reply: ReplyTo::default() };
-                    return Ok(Own::Call(Box::new(call), false));
+                    return Ok(InternalStep::Call(Box::new(call), false));
                 }
-                Keyed::Duplicate => {
+                KeyedStep::Duplicate => {
                     self.expire_at(&mut self.lock(), local);
-                    return Ok(Own::Done);
+                    return Ok(InternalStep::Done);
                 }
-                Keyed::NeedsLookup => self.look_up(driver, message, key.clone()).await?,
+                KeyedStep::NeedsLookup => self.look_up(driver, message, key.clone()).await?,
             }
             self.await_lease().await;
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
             if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
                 self.take_caller().0.not_delivered(NotDeliveredReason::Expired);
-                return Ok(Own::Done);
+                return Ok(InternalStep::Done);
             }
         }
     }
 
-    /// Looks up a key, together with those of the calls behind it.
+    /// Looks up a key in one batch with the keys of the calls queued behind it.
     async fn look_up(&self, driver: &Arc<Driver>, message: &Envelope, key: IdempotencyKey) -> Result<(), GrainError> {
         let behind: Vec<_> = {
             let (work, inner) = (lock(&self.work), self.lock());
@@ -158,8 +158,8 @@ impl<G: Grain> Cell<G> {
         Ok(self.run(None, &mut running, in_time).await.map_err(GrainError::internal)??)
     }
 
-    fn refuse(&self, error: GrainError) -> Own {
+    fn refuse(&self, error: GrainError) -> InternalStep {
         self.take_caller().0.answer(Err(error));
-        Own::Done
+        InternalStep::Done
     }
 }

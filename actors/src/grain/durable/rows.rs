@@ -17,11 +17,12 @@ use crate::grain::durable::turn::Turn;
 use crate::node::index::key::{Key, bytes_of, span};
 use crate::persistence::Driver;
 
-/// Bytes of a key. With the names of the grain and the collection it has to fit into an index of PostgreSQL.
-pub(crate) const KEY: usize = 1_000;
+/// The maximum size of a row key. Together with the names of the grain and the collection, it must fit in a PostgreSQL
+/// index entry.
+pub(crate) const MAX_ROW_KEY_BYTES: usize = 1_000;
 
-/// A sorted collection of a grain, beside its [`State`](crate::State). A change writes one row, however many there
-/// are, and rows are loaded only when they are asked for.
+/// A persistent, ordered collection of a grain, stored alongside its [`State`](crate::State). A change writes one row
+/// regardless of the collection's size, and rows are loaded on demand.
 ///
 /// ```
 /// use gristmill::{GrainContext, GrainError, Rows, Turn};
@@ -50,29 +51,31 @@ pub(crate) const KEY: usize = 1_000;
 /// }
 /// ```
 ///
-/// Changes are part of the commit of their [`Turn`]. Reading shows them at once, and waits for no commit.
+/// Changes commit with their [`Turn`]. Reads see them immediately, without waiting for the commit.
+#[doc(alias = "collection")]
 pub struct Rows<K, M> {
-    /// With the beginning of all its keys. None before it is opened.
-    place: Option<(Arc<Driver>, Bytes)>,
+    /// The driver and the prefix of all keys. `None` until the collection is opened.
+    binding: Option<(Arc<Driver>, Bytes)>,
     types: PhantomData<fn(K, M)>,
 }
 
 impl<K: Key, M: Message + Default> Rows<K, M> {
-    /// The collection of this grain that has this name. To be called in `on_activate`; it loads no row. The name and
-    /// the type of the key are part of what is stored, so keep both.
+    /// Opens this grain's collection with the given name, without loading any rows. Call it in `on_activate`. The name
+    /// and the key type are part of the stored format, so do not change them.
     ///
     /// # Errors
-    /// As [`State::load`](crate::State::load), or the name is empty or has more than 100 bytes.
+    /// As for [`State::load`](crate::State::load), or if the name is empty, contains NUL or is longer than 100 bytes.
     pub async fn open(context: &GrainContext, name: &str) -> Result<Self, StorageError> {
         if !(1..=100).contains(&name.len()) || name.contains('\0') {
-            return Err(StorageError::Invalid(format!("the name of rows has 1 to 100 bytes and no NUL: {name:?}")));
+            let problem = format!("a collection name must have 1 to 100 bytes and no NUL: {name:?}");
+            return Err(StorageError::Invalid(problem));
         }
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
         let prefix = driver.open_collection(name).await.map_err(read_error)?;
-        Ok(Self { place: Some((Arc::clone(driver), prefix)), types: PhantomData })
+        Ok(Self { binding: Some((Arc::clone(driver), prefix)), types: PhantomData })
     }
 
-    /// Adds a row, or replaces the one with this key. The turn fails if the key has more than about 1,000 bytes.
+    /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes.
     pub fn insert(&self, turn: &Turn, key: &K, message: &M) {
         self.change(turn, key, RowChange::Set(message.encode_to_vec().into()));
     }
@@ -82,7 +85,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         self.change(turn, key, RowChange::Clear);
     }
 
-    /// The row with this key.
+    /// Returns the row with this key.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -90,7 +93,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         Ok(self.ascending(key..=key, 1).await?.pop().map(|(_, message)| message))
     }
 
-    /// The rows with the lowest keys of a range, at most `limit`, the lowest first.
+    /// Returns the first `limit` rows of a key range, in ascending order.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -98,7 +101,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         self.read(self.span(&keys)?, Order::Ascending, limit).await
     }
 
-    /// The rows with the highest keys of a range, at most `limit`, the highest first.
+    /// Returns the last `limit` rows of a key range, in descending order.
     ///
     /// # Errors
     /// See [`StorageError`].
@@ -106,32 +109,33 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
         self.read(self.span(&keys)?, Order::Descending, limit).await
     }
 
-    fn place(&self) -> Result<&(Arc<Driver>, Bytes), StorageError> {
-        let problem = "the rows were not opened: call Rows::open in on_activate";
-        self.place.as_ref().ok_or_else(|| StorageError::Invalid(problem.into()))
+    fn binding(&self) -> Result<&(Arc<Driver>, Bytes), StorageError> {
+        let problem = "the collection is not open: call Rows::open in on_activate";
+        self.binding.as_ref().ok_or_else(|| StorageError::Invalid(problem.into()))
     }
 
     fn span(&self, keys: &impl RangeBounds<K>) -> Result<Range<Bytes>, StorageError> {
-        Ok(span(&self.place()?.1, keys, bytes_of))
+        Ok(span(&self.binding()?.1, keys, bytes_of))
     }
 
     fn change(&self, turn: &Turn, key: &K, change: RowChange) {
         let key = bytes_of(key);
         turn.change(|transaction| {
-            if key.len() > KEY {
-                let problem = format!("the key of a row has {} bytes, {KEY} at most", key.len());
+            if key.len() > MAX_ROW_KEY_BYTES {
+                let problem = format!("the key of a row has {} bytes; the limit is {MAX_ROW_KEY_BYTES}", key.len());
                 return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
             }
-            transaction.change_row([&*self.place()?.1, &key].concat().into(), change).map_err(GrainError::internal)
+            transaction.change_row([&*self.binding()?.1, &key].concat().into(), change).map_err(GrainError::internal)
         });
     }
 
     async fn read(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Vec<(K, M)>, StorageError> {
-        let (driver, prefix) = self.place()?;
+        let (driver, prefix) = self.binding()?;
         let decode = |(key, message): (Bytes, Bytes)| {
             let mut rest = key.get(prefix.len()..).unwrap_or_default();
             let Some(key) = K::read_key(&mut rest).filter(|_| rest.is_empty()) else {
-                let problem = format!("a stored key is no {}: other keys need another name", type_name::<K>());
+                let key_type = type_name::<K>();
+                let problem = format!("a stored key is not a {key_type}: use a new collection name for a new key type");
                 return Err(StorageError::Invalid(problem));
             };
             Ok((key, M::decode(message).map_err(StorageError::Malformed)?))
@@ -140,15 +144,15 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
     }
 }
 
-/// A collection that cannot be used: see [`open`](Self::open).
+/// A placeholder that cannot be used: see [`open`](Self::open).
 impl<K, M> Default for Rows<K, M> {
     fn default() -> Self {
-        Self { place: None, types: PhantomData }
+        Self { binding: None, types: PhantomData }
     }
 }
 
 impl<K, M> fmt::Debug for Rows<K, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rows").field("is_open", &self.place.is_some()).finish()
+        f.debug_struct("Rows").field("is_open", &self.binding.is_some()).finish()
     }
 }

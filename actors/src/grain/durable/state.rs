@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gristmill_core::transaction::NewData;
 use gristmill_storage::internal::has_state;
 use gristmill_storage::internal::state_too_large;
-use gristmill_storage::{GrainStorage, Record, StorageError};
+use gristmill_storage::{Record, StorageError};
 use prost::Message;
 
 use crate::call::storage_error::read_error;
@@ -19,8 +19,8 @@ use crate::node::index::AnyIndex;
 use crate::persistence::Driver;
 use crate::persistence::index_status::outdate_unknown;
 
-/// The state of a grain: a prost message that is saved with each change, and found by the next activation, wherever
-/// that is.
+/// The persistent state of a grain: a prost message that is saved on each change, and loaded by the next activation on
+/// any member.
 ///
 /// ```
 /// use gristmill::{ClusterActor, ClusterConfig, GrainContext, GrainError, MemoryStorage, State};
@@ -65,110 +65,112 @@ use crate::persistence::index_status::outdate_unknown;
 /// # }
 /// ```
 ///
-/// A grain has one state: several values go into its message. Two activations of a grain may overlap after a partition.
-/// Then neither overwrites what the other has saved: see [`StorageError::StaleWriter`].
+/// A grain has one state, so put all its values in one message. If two activations of a grain overlap after a
+/// partition, optimistic concurrency keeps them from overwriting each other: see [`StorageError::StaleWriter`].
 ///
-/// `SCHEMA` is the version of the message, from 1, the default. Make it greater when the message gets a field that must
-/// not be lost, as in `State<Balance, 2>`. A member that still runs the old program then refuses to activate the grain,
-/// instead of saving it without that field.
+/// `SCHEMA` is the version of the message type, starting at the default of 1. Increase it when you add a field that
+/// must not be lost, as in `State<Balance, 2>`. A member that still runs the old program then refuses to activate the
+/// grain, instead of saving it without that field.
 ///
-/// `READS` is the greatest schema that it loads. So that no call fails during an update, first deploy the new field as
-/// `State<Balance, 1, 2>` without using it, and then `State<Balance, 2>`. A stored schema never goes down.
+/// `READS` is the highest schema that can be loaded. To avoid failed calls during a rolling upgrade, first deploy the
+/// new field as `State<Balance, 1, 2>` without using it, and then deploy `State<Balance, 2>`. A stored schema number
+/// never decreases.
 pub struct State<T, const SCHEMA: u32 = 1, const READS: u32 = SCHEMA> {
     value: T,
-    /// None before it is loaded.
-    place: Option<Place>,
+    /// `None` until the state is loaded.
+    binding: Option<StateBinding>,
 }
 
-/// Where a state is stored.
-struct Place {
+/// Connects a loaded state to its stored record.
+struct StateBinding {
     driver: Arc<Driver>,
     cluster: ClusterContext,
     is_saved: bool,
-    /// With which it is saved.
+    /// The schema number to save with.
     schema: u32,
-    /// The largest size that may be saved. A state that was stored with more keeps that size.
+    /// The maximum size to save. If the stored state is larger than the configured limit, its size is the limit.
     limit: usize,
-    /// Of the state in memory, in the indexes of its kind.
+    /// The index entries of the state in memory.
     entries: BTreeSet<Bytes>,
 }
 
 impl<T: Message + Default + Clone, const SCHEMA: u32, const READS: u32> State<T, SCHEMA, READS> {
-    /// Loads the state of a grain; the default value if none was saved. To be called in `on_activate`.
+    /// Loads the state of a grain, or the default value if none was saved. Call it in `on_activate`.
     ///
     /// # Errors
-    /// With `?` the grain does not activate. If the storage has failed, its callers try again, as after an
-    /// overload.
+    /// Propagating the error with `?` fails the activation. If the storage backend has failed, the callers retry, as
+    /// they do after an overload.
     pub async fn load(context: &GrainContext) -> Result<Self, StorageError> {
-        const { assert!(READS >= SCHEMA, "a state reads the schema that it writes: `State<T, 1, 2>`") }
+        const { assert!(READS >= SCHEMA, "`READS` must be at least `SCHEMA`, as in `State<T, 1, 2>`") }
         let driver = Arc::clone(context.driver().ok_or(StorageError::NoStorage)?);
         if driver.has_state() {
             return Err(StorageError::LoadedTwice);
         }
         let (cluster, limit) = (context.cluster.clone(), context.cluster.instance().config.max_state_size);
-        let mut place = Place { driver, cluster, is_saved: false, schema: SCHEMA, limit, entries: BTreeSet::new() };
-        let value = place.load(READS).await.map_err(|error| match error {
+        let mut binding =
+            StateBinding { driver, cluster, is_saved: false, schema: SCHEMA, limit, entries: BTreeSet::new() };
+        let value = binding.load(READS).await.map_err(|error| match error {
             StorageError::Failed(failure) => StorageError::Unavailable(failure),
             other => other,
         })?;
-        Ok(Self { value, place: Some(place) })
+        Ok(Self { value, binding: Some(binding) })
     }
 
-    /// Whether it was ever saved, and not cleared since. It is called as `State::is_saved(&self.balance)`, so that it
-    /// hides no method of the message.
+    /// Returns `true` if the state has been saved and not cleared since. Call it as `State::is_saved(&self.balance)`;
+    /// it is an associated function so that it does not shadow a method of the message.
     #[must_use]
     pub fn is_saved(this: &Self) -> bool {
-        this.place.as_ref().is_some_and(|place| place.is_saved)
+        this.binding.as_ref().is_some_and(|binding| binding.is_saved)
     }
 
-    /// Changes the state and saves it. When this returns, a crash does not undo the change. After an error the state is
-    /// what the storage has, or the activation ends.
+    /// Changes the state and saves it. When this returns, the change is durable. After an error, either the state
+    /// matches what is stored or the activation ends.
     ///
-    /// In a [`Turn`](crate::Turn) this only changes the state: it is saved at the end of the turn, with all that the
-    /// turn does. It fails there only with [`StateTooLarge`](StorageError::StateTooLarge), and then the turn fails too.
+    /// In a [`Turn`](crate::Turn), this only changes the state in memory, and the turn's commit saves it. The only
+    /// error there is [`StateTooLarge`](StorageError::StateTooLarge), which also fails the turn.
     ///
-    /// If the future is dropped before that, the activation ends, since it is not known what was saved.
+    /// If the future is dropped before it completes, the activation ends, because the outcome is unknown.
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn save(&mut self, change: impl FnOnce(&mut T)) -> Result<(), StorageError> {
-        let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
-        if place.driver.turn(|turn| turn.transaction.touch()).is_some() {
+        let binding = self.binding.as_mut().ok_or(StorageError::NotLoaded)?;
+        if binding.driver.turn(|turn| turn.transaction.touch()).is_some() {
             change(&mut self.value);
-            let record = place.encode(&self.value);
-            let record = record.inspect_err(|error| _ = place.driver.turn(|turn| turn.fail(error.clone().into())))?;
-            place.save_with_turn(Some(record));
+            let record = binding.encode(&self.value);
+            let record = record.inspect_err(|error| _ = binding.driver.turn(|turn| turn.fail(error.clone().into())))?;
+            binding.save_with_turn(Some(record));
             return Ok(());
         }
         let mut value = self.value.clone();
         change(&mut value);
-        place.save(Some(place.encode(&value)?)).await?;
+        binding.save(Some(binding.encode(&value)?)).await?;
         self.value = value;
         Ok(())
     }
 
-    /// Removes the stored state. The state is the default value then. Otherwise as [`save`](Self::save).
-    /// The grain stays among those that are [found](crate::ClusterContext::find_all) only if it has rows. To remove all
-    /// that a grain has, use [`Turn::delete_grain`](crate::Turn::delete_grain).
+    /// Removes the stored state and resets it to the default value. Otherwise it behaves like [`save`](Self::save).
+    /// [`find_all`](crate::ClusterContext::find_all) then returns the grain only if it has rows. To remove all of a
+    /// grain's data, use [`Turn::delete_grain`](crate::Turn::delete_grain).
     ///
     /// # Errors
     /// See [`StorageError`].
     pub async fn clear(&mut self) -> Result<(), StorageError> {
-        let place = self.place.as_mut().ok_or(StorageError::NotLoaded)?;
-        let has_rows = place.driver.has_rows().await.map_err(read_error)?;
+        let binding = self.binding.as_mut().ok_or(StorageError::NotLoaded)?;
+        let has_rows = binding.driver.has_rows().await.map_err(read_error)?;
         // Rows need a record, whose version fences stale activations.
         let record = has_rows.then(|| Record { version: 0, schema: 0, data: Bytes::new() });
-        if place.driver.turn(|_| ()).is_some() {
-            place.save_with_turn(record);
+        if binding.driver.turn(|_| ()).is_some() {
+            binding.save_with_turn(record);
         } else {
-            place.save(record).await?;
+            binding.save(record).await?;
         }
         self.value = T::default();
         Ok(())
     }
 }
 
-impl Place {
+impl StateBinding {
     fn indexes(&self) -> impl Iterator<Item = &AnyIndex> {
         self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.driver.grain().kind)
     }
@@ -199,7 +201,7 @@ impl Place {
         Ok(value)
     }
 
-    /// The commit gives the record its version.
+    /// Encodes a record. The commit assigns its version.
     fn encode(&self, value: &impl Message) -> Result<Record, StorageError> {
         let bytes = value.encoded_len();
         if bytes > self.limit {
@@ -239,7 +241,7 @@ impl<T, const SCHEMA: u32, const READS: u32> Deref for State<T, SCHEMA, READS> {
 /// The default value, which cannot be saved: see [`load`](Self::load).
 impl<T: Default, const SCHEMA: u32, const READS: u32> Default for State<T, SCHEMA, READS> {
     fn default() -> Self {
-        Self { value: T::default(), place: None }
+        Self { value: T::default(), binding: None }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Turns that store everything at their end: [`Turn`].
+//! Transactional turns: [`Turn`].
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,21 +21,22 @@ use crate::call::{ErrorCode, GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
 
-/// No call waits for longer.
-const LATEST: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
+/// The latest due time of a scheduled call, since the Unix epoch.
+const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 
-/// Consecutive durable calls in one trace. The limit ends the trace of grains that call each other forever.
+/// The maximum number of consecutive durable calls in one trace. It bounds the trace of grains that call each other
+/// forever.
 const MAX_TRACE_DEPTH: u32 = 32;
 
-/// Bytes of the message of a durable call.
-pub(crate) const BYTES: usize = 64 * 1024;
+/// The maximum size of the message of a durable call.
+pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
 
-/// A turn that stores everything at its end, in one commit: the state, [`Rows`](crate::Rows), the calls that it sends,
-/// and [statements](Self::execute) for your own tables. A method gets one as its last argument. Otherwise it is the
-/// [`GrainContext`].
+/// A transactional turn. When the method returns, one commit stores its state, its [`Rows`](crate::Rows), the calls
+/// that it sends, and its [statements](Self::execute) on your own tables. A method takes `&Turn` as its last argument.
+/// It dereferences to the [`GrainContext`].
 ///
-/// If the method returns an error, or the process ends before the commit, nothing has happened. If the commit is
-/// stored, each call that was [sent](Self::send) changes the state of its grain exactly once, whatever ends in between.
+/// If the method returns an error, or the process crashes before the commit, the turn has no effect. Once it has
+/// committed, each call that it [sent](Self::send) takes effect exactly once, despite any crashes.
 ///
 /// ```
 /// use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainContext, GrainError, MemoryStorage, State, Turn};
@@ -78,7 +79,7 @@ pub(crate) const BYTES: usize = 64 * 1024;
 ///
 ///     async fn pay(&mut self, Payment { to, cents }: Payment, turn: &Turn) -> Result<i64, GrainError> {
 ///         if self.balance.cents < cents {
-///             return Err(GrainError::new(ErrorCode::FailedPrecondition, "there is not enough money"));
+///             return Err(GrainError::new(ErrorCode::FailedPrecondition, "insufficient funds"));
 ///         }
 ///         self.balance.save(|balance| balance.cents -= cents).await?;
 ///         turn.send(AccountClient::new(turn.cluster(), to).deposit(cents));
@@ -94,14 +95,15 @@ pub(crate) const BYTES: usize = 64 * 1024;
 /// alice.deposit(100).await?;
 /// let payment = Payment { to: "bob".into(), cents: 30 };
 /// assert_eq!(alice.once("order-17").pay(payment.clone()).await?, 70);
-/// // The same key: it was paid already.
+/// // The same idempotency key: returns the stored reply without paying again.
 /// assert_eq!(alice.once("order-17").pay(payment).await?, 70);
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// The next turn of the grain begins before this one is stored. The answer of the next one, and the calls that it
-/// awaits, wait for that. So a busy grain stores many turns with one commit.
+/// Turns are pipelined: the grain's next turn starts before this one has committed, but its reply and the calls that it
+/// awaits wait for that commit. A busy grain therefore stores many turns at once (group commit).
+#[doc(alias = "transaction")]
 #[derive(Debug)]
 pub struct Turn {
     context: GrainContext,
@@ -109,34 +111,35 @@ pub struct Turn {
 }
 
 pin_project! {
-    /// A call to a grain: await it, or hand it to a [`Turn`], which stores it.
-    #[must_use = "a call does nothing unless it is awaited, or handed to a turn"]
+    /// A call to a grain. Await it to call directly, or pass it to a [`Turn`] to send it as a durable call.
+    #[must_use = "a call does nothing unless it is awaited or passed to a turn"]
     pub struct GrainCall<F> {
         #[pin]
         call: F,
     }
 }
 
-/// A call that a turn sends.
+/// A durable call that a turn sends. Use [`or`](Self::or) to add a fallback.
 #[derive(Debug)]
 pub struct Sent<'a> {
     driver: &'a Driver,
-    /// None if it cannot be sent: then the turn fails.
+    /// `None` if the call cannot be sent, in which case the turn fails.
     position: Option<usize>,
 }
 
-/// When a call is to be handled: see [`Turn::at`].
+/// A builder for a scheduled call: see [`Turn::at`].
+#[doc(alias = "scheduled call")]
 #[derive(Debug)]
 pub struct Later<'a> {
     turn: &'a Turn,
     due: SystemTime,
-    /// The hash of its name.
+    /// The hash of the call's name, if it has one.
     id: Option<[u8; 16]>,
 }
 
 thread_local! {
-    /// Whether the next call is taken instead of made, and the one that was.
-    static TAKES: RefCell<Option<Option<StoredCall>>> = const { RefCell::new(None) };
+    /// `Some` while the next call is to be captured instead of sent. The inner value is the captured call.
+    static CAPTURE: RefCell<Option<Option<StoredCall>>> = const { RefCell::new(None) };
 }
 
 impl Turn {
@@ -152,64 +155,67 @@ impl Turn {
         &self.context.identity.identity
     }
 
-    /// Sends a durable call when this turn is stored. It is handled once, however often a process ends: its grain
-    /// removes it from the storage in the commit that has its changes.
+    /// Sends a durable call when this turn commits (transactional outbox). The call takes effect exactly once, despite
+    /// crashes, because the receiving grain removes it from storage in the same commit that stores its changes.
     ///
-    /// Calls from one grain to another are handled in the order in which they were sent. If the grain refuses the call,
-    /// with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a [code](ErrorCode) of your own, it becomes a dead
-    /// letter: see [`or`](Sent::or) and [`durable_calls`](crate::ClusterContext::durable_calls). After other errors it
-    /// is retried with a backoff from a second up to ten minutes, and the calls behind it pass it.
+    /// Calls from one grain to another are handled in the order in which they were sent. If the receiver rejects the
+    /// call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom [code](ErrorCode), it becomes a dead
+    /// letter: see [`or`](Sent::or) and [`durable_calls`](crate::ClusterContext::durable_calls). After any other error,
+    /// it is retried with a backoff of one second to ten minutes, and later calls overtake it.
     ///
-    /// The turn fails if it sends more than 1,000 calls, or one of more than 64 KiB.
+    /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
+    #[doc(alias("durable call", "outbox"))]
     pub fn send<F: Future>(&self, call: GrainCall<F>) -> Sent<'_> {
-        self.add(take(call).map(|call| Outgoing::Send(self.sent(call))))
+        self.add(capture(call).map(|call| Outgoing::Send(self.sent(call))))
     }
 
-    /// Schedules a call for this time; it comes about a second later at most. A call is scheduled once: if an equal
-    /// call (the same grain, method and message) is still waiting, this one replaces it. See also [`Later::named`].
-    #[must_use = "it has to be told which call to send"]
+    /// Schedules a call for the given time. It runs at most about a second late. If an equal call (the same grain,
+    /// method and message) is already scheduled, this one replaces it. See also [`Later::named`].
+    #[doc(alias = "schedule")]
+    #[must_use = "nothing is scheduled until `send` is called"]
     pub const fn at(&self, due: SystemTime) -> Later<'_> {
         Later { turn: self, due, id: None }
     }
 
-    /// As [`at`](Self::at), this long after the turn.
-    #[must_use = "it has to be told which call to send"]
-    pub fn after(&self, pause: Duration) -> Later<'_> {
-        self.at(SystemTime::UNIX_EPOCH + since_1970().saturating_add(pause).min(LATEST))
+    /// Schedules a call to run after a delay. See [`at`](Self::at).
+    #[must_use = "nothing is scheduled until `send` is called"]
+    pub fn after(&self, delay: Duration) -> Later<'_> {
+        self.at(SystemTime::UNIX_EPOCH + since_1970().saturating_add(delay).min(MAX_DUE))
     }
 
-    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name, if it is still waiting.
-    /// Otherwise the miss is logged, and counted in the metric `missed_cancellations`.
+    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name. If no such call is pending, the
+    /// miss is logged and counted in the metric `missed_cancellations`.
     pub fn cancel<F: Future>(&self, call: GrainCall<F>) {
-        self.add(take(call).map(|call| Outgoing::Cancel(call.hash(), call.method)));
+        self.add(capture(call).map(|call| Outgoing::Cancel(call.hash(), call.method)));
     }
 
-    /// As [`cancel`](Self::cancel), for the call that this grain has scheduled with this [name](Later::named).
+    /// Like [`cancel`](Self::cancel), for the call that this grain has scheduled with this [name](Later::named).
     pub fn cancel_named(&self, name: &str) {
         self.add(Ok(Outgoing::Cancel(StoredCall::hash_of_name(name), name.into())));
     }
 
-    /// Deletes this grain in the commit of this turn: its state, rows and index entries, the answers to its idempotency
-    /// keys, the calls that it has scheduled, and the calls to it that are waiting, failing or refused. The activation
-    /// then ends without `on_deactivate`.
+    /// Deletes this grain in this turn's commit: its state, rows and index entries, the stored replies for its
+    /// idempotency keys, the calls that it has scheduled, and the pending, failing and dead-lettered calls to it. The
+    /// activation then ends without `on_deactivate`.
     ///
-    /// - Its reminders are removed just before the commit, and put back if a statement is rejected. After a crash or a
-    ///   failure of the storage the grain may be left without them: delete it again.
-    /// - Calls that it has sent to other grains are still delivered, including those of this turn. The statements of
-    ///   this turn run too, so that it can delete from your tables. Its other changes are dropped.
-    /// - A call to it that has a [fallback](Sent::or) counts as refused, so that the fallback is sent, unless
-    ///   that is a call to this grain too.
-    /// - A later call finds a new grain, which knows none of the old keys. That includes the key of this call.
+    /// - Its reminders are removed just before the commit, and restored if a statement is rejected. After a crash or a
+    ///   storage failure, the grain may remain without its reminders, so delete it again.
+    /// - Calls that it has sent to other grains are still delivered, including those of this turn. This turn's
+    ///   statements run too, so it can delete from your tables. Its other changes are discarded.
+    /// - A call to it that has a [fallback](Sent::or) counts as rejected, so the fallback is sent, unless the fallback
+    ///   also targets this grain.
+    /// - A later call activates a new grain that knows none of the old idempotency keys, including the key of this
+    ///   call.
     pub fn delete_grain(&self) {
         self.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
     }
 
-    /// Runs a statement on your own tables, in the commit of this turn: all of it is stored or nothing, and a stale
-    /// activation writes nothing. Statements run in their order after the method has returned, so they return no rows.
+    /// Executes an SQL statement on your own tables, atomically with this turn's commit. A stale activation writes
+    /// nothing. Statements run in order after the method has returned, so they cannot return rows.
     ///
-    /// If one violates a constraint, the method's answer is replaced by a refusal with its name: see
-    /// [`StorageError::Constraint`]. The grain is then reloaded from what is stored. Its next turn waits for this
-    /// commit, so that no other call fails with it.
+    /// If a statement violates a constraint, the method's reply is replaced by a rejection that names the constraint:
+    /// see [`StorageError::Constraint`]. The grain is then reloaded from storage. The next turn waits for this commit,
+    /// so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
         let checked = if self.driver.storage().runs_sql() { sql.check() } else { Err(StorageError::NoSql) };
         self.change(|transaction| {
@@ -219,30 +225,30 @@ impl Turn {
         });
     }
 
-    /// Changes rows or statements of the transaction. After an error the turn fails.
+    /// Adds row changes or statements to the transaction. An error fails the turn.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
         self.driver.turn(|turn| {
-            // Fields of the grain may mirror it.
+            // The grain's fields may mirror the change, so a rollback must reload the grain.
             turn.transaction.touch();
             change(&mut turn.transaction).unwrap_or_else(|problem| turn.fail(problem));
         });
     }
 
-    /// The same each time a durable call, or one with a key, is attempted. Use it as the idempotency key for other
-    /// services, such as a payment provider.
+    /// An id that is the same in every attempt of a durable call, or of a call with an idempotency key. Use it as the
+    /// idempotency key for external services, such as a payment provider.
     #[must_use]
     pub fn id(&self) -> String {
         self.driver.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
     }
 
-    /// The time for which this call was scheduled, rounded up to a millisecond. For other calls it is now.
+    /// The time for which this call was scheduled, rounded up to a millisecond. For other calls, the current time.
     #[must_use]
     pub fn due(&self) -> SystemTime {
         let due = self.driver.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
         SystemTime::UNIX_EPOCH + due.unwrap_or_else(since_1970)
     }
 
-    /// Adds who sends a call, and when.
+    /// Adds the sender, the send time and the trace context to a call.
     fn sent(&self, call: StoredCall) -> StoredCall {
         self.traced(StoredCall { sent: wall_clock(), sender: Some(self.identity().clone()), ..call })
     }
@@ -272,10 +278,11 @@ impl Turn {
 }
 
 impl Sent<'_> {
-    /// Sends a fallback instead if the grain refuses this call, or has not handled it within a day for any reason.
-    /// Exactly one of the two changes something.
+    /// Sets a fallback call, which is sent instead if the receiver rejects this call or, for any reason, has not
+    /// handled it within a day. Exactly one of the two calls takes effect.
+    #[doc(alias("fallback", "compensation"))]
     pub fn or<F: Future>(self, call: GrainCall<F>) {
-        let call = take(call);
+        let call = capture(call);
         self.driver.turn(|turn| match (call, self.position) {
             (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
             (Err(problem), _) => turn.fail(problem),
@@ -288,22 +295,22 @@ impl<'a> Later<'a> {
     /// Identifies the call by a name instead of by its contents. It replaces the call that this grain has scheduled
     /// with that name, and [`Turn::cancel_named`] cancels it.
     ///
-    /// Use a name if the message differs each time, if its type will change, or if equal values of it can have
-    /// different bytes, as JSON of a `HashSet` in a field has.
-    #[must_use = "it has to be told which call to send"]
+    /// Use a name if the message differs each time, if its type will change, or if equal values can be encoded
+    /// differently, such as a field that holds the JSON of a `HashSet`.
+    #[must_use = "nothing is scheduled until `send` is called"]
     pub fn named(self, name: &str) -> Self {
         Self { id: Some(StoredCall::hash_of_name(name)), ..self }
     }
 
-    /// Sends a call at that time, see [`Turn::send`].
+    /// Sends a durable call at the scheduled time. See [`Turn::send`].
     pub fn send<F: Future>(self, call: GrainCall<F>) -> Sent<'a> {
         let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        // Rounded up, so that the call is never early. Zero stands for no time.
+        // Rounded up so that the call is never early. Zero means that a call is not scheduled.
         let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
         let schedule = |call: StoredCall| {
             Outgoing::Schedule(self.id.unwrap_or_else(|| call.hash()), self.turn.sent(StoredCall { due, ..call }))
         };
-        self.turn.add(take(call).map(schedule))
+        self.turn.add(capture(call).map(schedule))
     }
 }
 
@@ -336,27 +343,27 @@ impl<F> fmt::Debug for GrainCall<F> {
     }
 }
 
-/// Gets the message of a call that is not made.
-fn take<F: Future>(call: GrainCall<F>) -> Result<StoredCall, GrainError> {
-    let before = TAKES.replace(Some(None));
-    // It makes no progress after the call was taken.
+/// Captures the target and message of a call without sending it.
+fn capture<F: Future>(call: GrainCall<F>) -> Result<StoredCall, GrainError> {
+    let before = CAPTURE.replace(Some(None));
+    // The future stays pending once the call is captured.
     let _ = pin!(call).poll(&mut Context::from_waker(Waker::noop()));
-    let taken = TAKES.replace(before).flatten();
-    let call = taken.ok_or_else(|| GrainError::internal("a turn sends only calls that were not awaited before"))?;
+    let captured = CAPTURE.replace(before).flatten();
+    let call = captured.ok_or_else(|| GrainError::internal("a turn cannot send a call that was already awaited"))?;
     call.target().validate().map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))?;
-    if call.message.len() > BYTES {
-        let problem = format!("a durable call has {} bytes, {BYTES} at most", call.message.len());
+    if call.message.len() > MAX_CALL_BYTES {
+        let problem = format!("a durable call has {} bytes; the limit is {MAX_CALL_BYTES}", call.message.len());
         return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
     }
     Ok(call)
 }
 
-/// Whether a call was taken, and must not be made.
+/// Captures the call if a turn is asking for it. If this returns `true`, the call must not be sent.
 #[inline]
-pub(crate) fn is_taken<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
-    TAKES.with_borrow_mut(|takes| {
-        let Some(place) = takes else { return false };
-        *place = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
+pub(crate) fn try_capture<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
+    CAPTURE.with_borrow_mut(|capture| {
+        let Some(slot) = capture else { return false };
+        *slot = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
         true
     })
 }

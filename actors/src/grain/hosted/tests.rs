@@ -8,7 +8,7 @@ use super::*;
 use crate::call::Origin;
 use crate::{ClusterActor, ClusterConfig, Kind, Shutdown, Timing};
 
-/// Passes its calls on.
+/// Forwards its calls to the test.
 struct Keeper(mpsc::UnboundedSender<HostedCall>);
 
 impl Actor for Keeper {
@@ -50,19 +50,19 @@ async fn actor_with_a_call_to_answer_is_not_idle() {
 
     deliver();
     let call = kept.recv().await.unwrap();
-    assert_eq!(sweeps(), [false; 3], "it has not opened it");
+    assert_eq!(sweeps(), [false; 3], "the call is unopened");
     let answer = call.open(|_, answer| answer);
-    assert_eq!(sweeps(), [false; 3], "it has not answered it");
+    assert_eq!(sweeps(), [false; 3], "the call is unanswered");
     drop(answer);
     assert_eq!(sweeps(), [false, true, true]);
 
     deliver();
     drop(kept.recv().await.unwrap());
-    assert_eq!(sweeps(), [false, true, true], "it was given back");
+    assert_eq!(sweeps(), [false, true, true], "the call was dropped");
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
-/// Starts when all these errors have been returned.
+/// Fails to start once for each of these errors.
 struct Late(Arc<Mutex<Vec<ActorProcessingErr>>>);
 
 impl Actor for Late {
@@ -81,15 +81,15 @@ impl Actor for Late {
 }
 
 #[tokio::test]
-async fn actor_whose_storage_was_away_is_tried_again() {
+async fn actor_start_is_retried_after_a_storage_outage() {
     let errors = Arc::new(Mutex::new(Vec::new()));
     let shared = Arc::clone(&errors);
     let kind = Kind::actor("late", move || Late(Arc::clone(&shared)));
     let config = ClusterConfig::builder("hosted").timing(Timing::test()).kind(kind).build().unwrap();
     let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
     let grain = context.grain(("late", "a")).deadline(Duration::from_secs(30));
-    let away = StorageError::Unavailable("away".into());
-    *lock(&errors) = vec![away.clone().into(), GrainError::from(away).into(), RequestError::Overloaded.into()];
+    let outage = StorageError::Unavailable("outage".into());
+    *lock(&errors) = vec![outage.clone().into(), GrainError::from(outage).into(), RequestError::Overloaded.into()];
     assert_eq!(grain.request::<_, ()>(()).await, Ok(()));
 
     grain.deactivate().await.unwrap();

@@ -133,10 +133,10 @@ impl Key for SystemTime {
 }
 
 macro_rules! tuple {
-    ($($part:ident $place:tt),*) => {
+    ($($part:ident $index:tt),*) => {
         impl<$($part: Key),*> Key for ($($part,)*) {
             fn write_key(&self, to: &mut Vec<u8>) {
-                $(self.$place.write_key(to);)*
+                $(self.$index.write_key(to);)*
             }
 
             fn read_key(from: &mut &[u8]) -> Option<Self> {
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
 
-    fn sort_and_come_back<K: Key + Ord + Debug>(keys: &[K]) {
+    fn assert_order_and_round_trip<K: Key + Ord + Debug>(keys: &[K]) {
         for one in keys {
             assert_eq!(K::read_key(&mut &*bytes_of(one)).as_ref(), Some(one));
             for other in keys {
@@ -172,13 +172,15 @@ mod tests {
     }
 
     #[test]
-    fn bytes_sort_as_their_keys() {
-        sort_and_come_back(&[i64::MIN, -256, -1, 0, 1, 255, 256, i64::MAX]);
-        sort_and_come_back(&[0, 255, u32::MAX]);
+    fn encoding_preserves_key_order() {
+        assert_order_and_round_trip(&[i64::MIN, -256, -1, 0, 1, 255, 256, i64::MAX]);
+        assert_order_and_round_trip(&[0, 255, u32::MAX]);
         let texts = ["", "\0", "\0\0", "a", "a\0", "a\u{1}", "ab", "ä"];
-        sort_and_come_back(texts.map(|text| [0, u8::MAX].map(|number| (text.to_owned(), number))).as_flattened());
+        assert_order_and_round_trip(
+            texts.map(|text| [0, u8::MAX].map(|number| (text.to_owned(), number))).as_flattened(),
+        );
         let (zero, moment) = (SystemTime::UNIX_EPOCH, Duration::from_nanos(100));
-        sort_and_come_back(&[zero - moment, zero, zero + moment, SystemTime::now()]);
+        assert_order_and_round_trip(&[zero - moment, zero, zero + moment, SystemTime::now()]);
     }
 
     #[test]

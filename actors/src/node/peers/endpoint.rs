@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use crate::runtime::sync::lock;
 
 /// How long a refused connection is reported as refused, which is evidence for the membership.
-const FRESH: Duration = Duration::from_millis(500);
+const REFUSAL_TTL: Duration = Duration::from_millis(500);
 
 /// The reconnect backoff is random, up to a limit that doubles from the initial to the maximum value.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A peer and its connections, which senders read directly.
 pub(crate) struct Endpoint {
@@ -36,22 +36,22 @@ pub(crate) struct Endpoint {
 
 struct Dialing {
     dialer: Arc<Dialer>,
-    lanes: [Attempts; 2],
+    lanes: [DialState; 2],
 }
 
 #[derive(Default)]
-struct Attempts {
+struct DialState {
     /// Non-empty exactly while an attempt is in flight.
     waiters: Vec<Waiter>,
     /// Failures since the last connection.
     failures: u32,
-    failed: Option<Failed>,
+    failed: Option<DialFailure>,
 }
 
 type Waiter = oneshot::Sender<Result<Arc<Connection>, ContactError>>;
 
 /// The last failure. No attempt is made before `until`.
-struct Failed {
+struct DialFailure {
     error: ContactError,
     at: Instant,
     until: Instant,
@@ -91,7 +91,7 @@ pub(crate) enum ContactError {
     Unreachable(String),
     /// The peer's host has just refused the connection: no process listens there.
     #[error("{0}")]
-    NobodyListens(String),
+    NotListening(String),
     /// Another member has proven that it listens at the peer's address: the peer's process is gone.
     #[error("{0} listens at its address")]
     Superseded(MemberId),
@@ -112,9 +112,9 @@ impl ContactError {
     }
 
     /// The error to report `after` the failure. An old refusal is downgraded, because a process may be listening again.
-    fn remembered(&self, after: Duration) -> Self {
+    fn aged(&self, after: Duration) -> Self {
         match self {
-            Self::NobodyListens(reason) if after > FRESH => Self::Unreachable(reason.clone()),
+            Self::NotListening(reason) if after > REFUSAL_TTL => Self::Unreachable(reason.clone()),
             other => other.clone(),
         }
     }
@@ -125,11 +125,11 @@ impl From<ConnectError> for ContactError {
         let with_cause = || error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
         match &error {
             ConnectError::Unreachable { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
-                Self::NobodyListens(with_cause())
+                Self::NotListening(with_cause())
             }
             // Behind a proxy or a name with several hosts, the responding member advertises a different address.
             ConnectError::MetAnother { address, met }
-                if met.address.as_ref().is_some_and(|told| told.as_str() == address) =>
+                if met.address.as_ref().is_some_and(|advertised| advertised.as_str() == address) =>
             {
                 Self::Superseded(met.member)
             }
@@ -215,7 +215,7 @@ impl Endpoint {
     ) -> Option<Result<Option<PendingCall>, CallError>> {
         let connection = self.lane(lane).load();
         let connection = connection.as_deref().filter(|connection| !connection.is_closed())?;
-        connection.try_tell(request, grain, time).map(|told| told.map(|()| None))
+        connection.try_tell(request, grain, time).map(|sent| sent.map(|()| None))
     }
 
     /// Whether there is any connection.
@@ -257,7 +257,7 @@ impl Endpoint {
         }
         let (attempts, now) = (pick(lanes.each_mut(), lane), Instant::now());
         if let Some(failed) = attempts.failed.as_ref().filter(|failed| failed.until > now) {
-            return drop(waiter.send(Err(failed.error.remembered(now - failed.at))));
+            return drop(waiter.send(Err(failed.error.aged(now - failed.at))));
         }
         attempts.waiters.push(waiter);
         if attempts.waiters.len() > 1 {
@@ -296,9 +296,9 @@ impl Endpoint {
                 Ok(Arc::new(connection))
             }
             Err(error) => {
-                let (at, pause) = (Instant::now(), longest_pause(attempts.failures).mul_f64(rand::random()));
+                let (at, backoff) = (Instant::now(), backoff_limit(attempts.failures).mul_f64(rand::random()));
                 attempts.failures = attempts.failures.saturating_add(1);
-                attempts.failed = Some(Failed { error: error.clone(), at, until: at + pause });
+                attempts.failed = Some(DialFailure { error: error.clone(), at, until: at + backoff });
                 Err(error)
             }
         };
@@ -327,8 +327,8 @@ impl Endpoint {
 }
 
 /// The upper limit of the next backoff, given the number of earlier failures.
-fn longest_pause(failures: u32) -> Duration {
-    LONGEST_PAUSE.min(FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures)))
+fn backoff_limit(failures: u32) -> Duration {
+    MAX_BACKOFF.min(INITIAL_BACKOFF.saturating_mul(2_u32.saturating_pow(failures)))
 }
 
 fn pick<T>([data, control]: [T; 2], lane: Lane) -> T {
@@ -356,18 +356,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_ten_seconds() {
-        let pauses = [0, 1, 2, 6, 7, u32::MAX].map(|failures| longest_pause(failures).as_millis());
-        assert_eq!(pauses, [100, 200, 400, 6_400, 10_000, 10_000]);
+    fn backoff_doubles_up_to_ten_seconds() {
+        let limits = [0, 1, 2, 6, 7, u32::MAX].map(|failures| backoff_limit(failures).as_millis());
+        assert_eq!(limits, [100, 200, 400, 6_400, 10_000, 10_000]);
     }
 
     #[test]
-    fn an_old_refusal_is_no_evidence() {
-        let refused = ContactError::NobodyListens("refused".into());
-        assert_eq!(refused.remembered(FRESH), refused);
-        let stale = refused.remembered(FRESH + Duration::from_millis(1));
+    fn stale_refusal_is_reported_as_unreachable() {
+        let refused = ContactError::NotListening("refused".into());
+        assert_eq!(refused.aged(REFUSAL_TTL), refused);
+        let stale = refused.aged(REFUSAL_TTL + Duration::from_millis(1));
         assert_eq!(stale, ContactError::Unreachable("refused".into()));
         let met = ContactError::Superseded(MemberId::new(2));
-        assert_eq!(met.remembered(10 * FRESH), met);
+        assert_eq!(met.aged(10 * REFUSAL_TTL), met);
     }
 }

@@ -9,13 +9,13 @@ use super::*;
 use crate::system::remoting::Router;
 use crate::{Cluster, ClusterActor, ClusterConfig, ClusterContext, ClusterEvent, Shutdown, Timing};
 
-const LONG: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A host on which the name `svc` resolves to the given address.
 #[derive(Debug)]
-struct Named(MemoryHost, &'static str);
+struct AliasedHost(MemoryHost, &'static str);
 
-impl Network for Named {
+impl Network for AliasedHost {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.0.listen(address)
     }
@@ -35,10 +35,10 @@ async fn start(network: impl Network, host: &str, seeds: &[&str]) -> (Cluster, C
 }
 
 #[tokio::test]
-async fn a_peer_is_known_by_the_address_that_it_tells() {
+async fn peer_is_stored_under_its_advertised_address() {
     let network = MemoryNetwork::new();
     let (met, context) = start(network.host("a"), "a", &[]).await;
-    let (joiner, other) = start(Named(network.host("b"), "a:1"), "b", &["svc:1"]).await;
+    let (joiner, other) = start(AliasedHost(network.host("b"), "a:1"), "b", &["svc:1"]).await;
     let endpoint = other.node().peers.known(context.id()).unwrap();
     assert!(endpoint.is_at(&"a:1".into()), "{endpoint:?}");
     for cluster in [met, joiner] {
@@ -48,9 +48,9 @@ async fn a_peer_is_known_by_the_address_that_it_tells() {
 
 /// A network whose connection attempts alternately panic and fail.
 #[derive(Debug, Default)]
-struct Broken(AtomicUsize);
+struct FailingNetwork(AtomicUsize);
 
-impl Network for Broken {
+impl Network for FailingNetwork {
     fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
@@ -63,19 +63,19 @@ impl Network for Broken {
     }
 }
 
-fn remoting(network: Arc<dyn Network>) -> Peers {
+fn peers(network: Arc<dyn Network>) -> Peers {
     let local = LocalPeer { cluster: "test".into(), member: MemberId::new(1), address: None, secret: <_>::default() };
     let local = Local::new(local, TransportConfig::lan()).unwrap();
     Peers::new(network, local, Arc::new(Router::default()))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dial_that_panics_is_retried() {
-    let network = Arc::new(Broken::default());
-    let remoting = remoting(Arc::clone(&network) as Arc<_>);
-    let endpoint = remoting.endpoint(MemberId::new(2), &"b:1".into());
+async fn panicking_dial_is_retried() {
+    let network = Arc::new(FailingNetwork::default());
+    let peers = peers(Arc::clone(&network) as Arc<_>);
+    let endpoint = peers.endpoint(MemberId::new(2), &"b:1".into());
     let dials = || network.0.load(Ordering::Relaxed);
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + TIMEOUT;
     let error = endpoint.connection(Lane::Data, deadline).await.unwrap_err();
     assert!(error.to_string().contains("panicked"), "{error}");
     while dials() < 2 {
@@ -86,19 +86,19 @@ async fn a_dial_that_panics_is_retried() {
 }
 
 #[tokio::test]
-async fn a_reconnected_client_is_not_forgotten() {
+async fn reconnected_client_is_not_removed() {
     let network = MemoryNetwork::new();
     let (member, context) = start(network.host("a"), "a", &[]).await;
     let config = ClusterConfig::builder("test").network(Arc::new(network.host("c"))).seeds(["a:1"]);
     let (client, called) = ClusterActor::start_client(config.timing(Timing::test()).build().unwrap()).await.unwrap();
-    let remoting = &context.node().peers;
-    let is_connected = || remoting.known(called.id()).is_some_and(|endpoint| endpoint.is_connected());
+    let peers = &context.node().peers;
+    let is_connected = || peers.known(called.id()).is_some_and(|endpoint| endpoint.is_connected());
     assert!(is_connected());
-    remoting.client_disconnected(called.id());
+    peers.client_disconnected(called.id());
     assert!(is_connected());
     client.shutdown(Shutdown::immediate()).await.unwrap();
-    let deadline = Instant::now() + LONG;
-    while remoting.known(called.id()).is_some() {
+    let deadline = Instant::now() + TIMEOUT;
+    while peers.known(called.id()).is_some() {
         assert!(Instant::now() < deadline, "never forgotten");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -107,9 +107,9 @@ async fn a_reconnected_client_is_not_forgotten() {
 
 /// A host whose connection attempts to one address hang while the flag is set.
 #[derive(Debug)]
-struct Cut(MemoryHost, &'static str, Arc<AtomicBool>);
+struct HangingHost(MemoryHost, &'static str, Arc<AtomicBool>);
 
-impl Network for Cut {
+impl Network for HangingHost {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.0.listen(address)
     }
@@ -126,55 +126,55 @@ impl Network for Cut {
 
 // proves MG-3.2, FT-8
 #[tokio::test]
-async fn a_dead_member_learns_of_it_in_a_handshake() {
+async fn evicted_member_is_notified_in_the_handshake() {
     let (network, cut) = (MemoryNetwork::new(), Arc::new(AtomicBool::new(false)));
     // Long enough for a slow machine.
     let mut timing = Timing::test();
-    timing.membership.quarantine_ttl = 2 * LONG;
+    timing.membership.quarantine_ttl = 2 * TIMEOUT;
     let mut nodes = Vec::new();
     for (name, seeds) in [("a", vec![]), ("b", vec!["a:1"]), ("c", vec!["a:1"])] {
         let config = ClusterConfig::builder("test")
             .listen(format!("{name}:1"))
             .seeds(seeds)
-            .network(Arc::new(Cut(network.host(name), "c:1", Arc::clone(&cut))))
+            .network(Arc::new(HangingHost(network.host(name), "c:1", Arc::clone(&cut))))
             .downing(crate::Downing::Off)
             .timing(timing.clone());
         let config = config.build().unwrap();
         let events = config.events();
         nodes.push((ClusterActor::start_member(config).await.unwrap(), events));
     }
-    let [((a, a_knows), mut a_hears), ((b, b_knows), mut b_hears), ((c, c_knows), mut c_hears)] =
+    let [((a, a_context), mut a_events), ((b, b_context), mut b_events), ((c, c_context), mut c_events)] =
         <[_; 3]>::try_from(nodes).unwrap_or_else(|_| unreachable!());
-    let deadline = Instant::now() + LONG;
-    while [&a_knows, &b_knows, &c_knows].iter().any(|context| context.topology().members().len() < 3) {
+    let deadline = Instant::now() + TIMEOUT;
+    while [&a_context, &b_context, &c_context].iter().any(|context| context.topology().members().len() < 3) {
         assert!(Instant::now() < deadline, "the cluster did not reach three members");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     cut.store(true, Ordering::SeqCst);
-    for context in [&a_knows, &b_knows] {
-        context.node().peers.forget(c_knows.id(), "the test cuts it");
+    for context in [&a_context, &b_context] {
+        context.node().peers.forget(c_context.id(), "the test cuts it");
     }
-    let stops = async {
-        let blocks = |context: &ClusterContext| context.topology().is_blocked(c_knows.id());
-        while !blocks(&a_knows) && !blocks(&b_knows) {
+    let eviction = async {
+        let blocks = |context: &ClusterContext| context.topology().is_blocked(c_context.id());
+        while !blocks(&a_context) && !blocks(&b_context) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        while !matches!(c_hears.next().await.unwrap(), ClusterEvent::Fenced { .. }) {}
-        let told = |event| match event {
+        while !matches!(c_events.next().await.unwrap(), ClusterEvent::Fenced { .. }) {}
+        let block_reason = |event| match event {
             ClusterEvent::ConnectionRefused { reason, .. } if reason.contains("blocked") => Some(reason),
             _ => None,
         };
         loop {
             let event = tokio::select! {
-                event = a_hears.next() => event,
-                event = b_hears.next() => event,
+                event = a_events.next() => event,
+                event = b_events.next() => event,
             };
-            if let Some(reason) = told(event.unwrap()) {
+            if let Some(reason) = block_reason(event.unwrap()) {
                 break reason;
             }
         }
     };
-    let reason = tokio::time::timeout(LONG, stops).await.expect("the evicted member keeps running");
+    let reason = tokio::time::timeout(TIMEOUT, eviction).await.expect("the evicted member keeps running");
     assert!(reason.contains("; for ") && reason.ends_with("s more"), "lacks the cause or duration: {reason}");
     for cluster in [a, b, c] {
         drop(cluster.shutdown(Shutdown::immediate()).await);

@@ -23,7 +23,7 @@ pub(crate) struct Backlog {
 
 #[derive(Debug, Default)]
 struct Queues {
-    of: HashMap<Arc<ClusterIdentity>, Queue>,
+    by_grain: HashMap<Arc<ClusterIdentity>, Queue>,
     messages: usize,
     bytes: usize,
 }
@@ -31,16 +31,16 @@ struct Queues {
 #[derive(Debug, Default)]
 struct Queue {
     /// Messages that an activation had accepted. They are older than all others.
-    returned: Vec<Late>,
-    refused: Vec<Late>,
+    returned: Vec<BacklogEntry>,
+    refused: Vec<BacklogEntry>,
     /// The number of one-way messages dropped because the backlog was full.
     lost: usize,
     /// Whether a task is delivering this queue.
-    is_served: bool,
+    has_task: bool,
 }
 
 /// A message and the time at which it began to wait.
-pub(crate) type Late = (Instant, Envelope);
+pub(crate) type BacklogEntry = (Instant, Envelope);
 
 impl Backlog {
     /// The maximum number of waiting messages on a node. Further messages are dropped.
@@ -52,7 +52,7 @@ impl Backlog {
     /// Whether the grain has waiting messages. If so, later messages must queue behind them.
     #[inline]
     pub(crate) fn has(&self, grain: &ClusterIdentity) -> bool {
-        self.grains.load(Ordering::Acquire) > 0 && lock(&self.queues).of.contains_key(grain)
+        self.grains.load(Ordering::Acquire) > 0 && lock(&self.queues).by_grain.contains_key(grain)
     }
 
     /// Whether no grain has waiting messages.
@@ -74,15 +74,15 @@ impl Backlog {
         &self,
         grain: &Arc<ClusterIdentity>,
         messages: impl IntoIterator<Item = Envelope>,
-        place: fn(&mut Queue) -> &mut Vec<Late>,
+        select_list: fn(&mut Queue) -> &mut Vec<BacklogEntry>,
     ) {
         let mut messages = messages.into_iter().peekable();
         if messages.peek().is_none() {
             return;
         }
         let (mut queues, now) = (lock(&self.queues), Instant::now());
-        let Queues { of, messages: count, bytes } = &mut *queues;
-        let queue = of.entry(Arc::clone(grain)).or_default();
+        let Queues { by_grain, messages: count, bytes } = &mut *queues;
+        let queue = by_grain.entry(Arc::clone(grain)).or_default();
         for mut message in messages {
             if *count >= Self::MESSAGES || *bytes >= Self::BYTES {
                 queue.lost += usize::from(message.is_one_way());
@@ -95,25 +95,25 @@ impl Backlog {
             if message.is_one_way() {
                 message.reply = ReplyTo::late(since);
             }
-            place(queue).push((since, message));
+            select_list(queue).push((since, message));
         }
-        self.grains.store(of.len(), Ordering::Release);
+        self.grains.store(by_grain.len(), Ordering::Release);
     }
 
     /// Returns true if the grain has messages but no delivery task. The caller must then start one.
-    pub(crate) fn needs_service(&self, grain: &ClusterIdentity) -> bool {
+    pub(crate) fn claim_delivery(&self, grain: &ClusterIdentity) -> bool {
         let mut queues = lock(&self.queues);
-        queues.of.get_mut(grain).is_some_and(|queue| !std::mem::replace(&mut queue.is_served, true))
+        queues.by_grain.get_mut(grain).is_some_and(|queue| !std::mem::replace(&mut queue.has_task, true))
     }
 
     /// Merges new messages into `messages`, the undelivered rest of earlier takes. Returns the number of messages that
     /// were dropped because the backlog was full.
     ///
     /// If no messages remain, the queue is removed, and the next message goes directly to the grain.
-    pub(crate) fn take(&self, grain: &ClusterIdentity, messages: &mut VecDeque<Late>) -> usize {
+    pub(crate) fn take(&self, grain: &ClusterIdentity, messages: &mut VecDeque<BacklogEntry>) -> usize {
         let mut queues = lock(&self.queues);
-        let Queues { of, messages: count, bytes } = &mut *queues;
-        let Some(queue) = of.get_mut(grain) else { return 0 };
+        let Queues { by_grain, messages: count, bytes } = &mut *queues;
+        let Some(queue) = by_grain.get_mut(grain) else { return 0 };
         let (returned, refused, lost) = (take(&mut queue.returned), take(&mut queue.refused), take(&mut queue.lost));
         for (_, message) in returned.iter().chain(&refused) {
             *count -= 1;
@@ -122,8 +122,8 @@ impl Backlog {
         returned.into_iter().rev().for_each(|late| messages.push_front(late));
         messages.extend(refused);
         if messages.is_empty() && lost == 0 {
-            of.remove(grain);
-            self.grains.store(of.len(), Ordering::Release);
+            by_grain.remove(grain);
+            self.grains.store(by_grain.len(), Ordering::Release);
         }
         lost
     }
@@ -141,16 +141,16 @@ mod tests {
         Envelope { message: name.into(), data, origin, reply: ReplyTo::default() }
     }
 
-    fn names(messages: &VecDeque<Late>) -> Vec<&str> {
+    fn names(messages: &VecDeque<BacklogEntry>) -> Vec<&str> {
         messages.iter().map(|(_, message)| &*message.message).collect()
     }
 
     #[test]
-    fn what_was_taken_in_comes_first() {
+    fn returned_messages_precede_refused_ones() {
         let (backlog, grain) = (Backlog::default(), Arc::new(ClusterIdentity::new("account", "alice")));
         backlog.add(&grain, message("c", 1));
         backlog.give_back(&grain, [message("a", 1), message("b", 1)]);
-        assert!(backlog.has(&grain) && backlog.needs_service(&grain) && !backlog.needs_service(&grain));
+        assert!(backlog.has(&grain) && backlog.claim_delivery(&grain) && !backlog.claim_delivery(&grain));
         let mut taken = VecDeque::new();
         assert_eq!(backlog.take(&grain, &mut taken), 0);
         assert_eq!(names(&taken), ["a", "b", "c"]);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn number_and_bytes_are_bounded() {
+    fn message_count_and_size_are_bounded() {
         for (bytes, fit) in [(0, Backlog::MESSAGES), (Backlog::BYTES / 4, 4)] {
             let (backlog, grain) = (Backlog::default(), Arc::new(ClusterIdentity::new("account", "alice")));
             let mut taken = VecDeque::new();

@@ -6,13 +6,13 @@ use crate::runtime::sharded::Sharded;
 /// Counts the in-flight calls of a node instance, so that its shutdown can wait for them.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
-    parts: Sharded<Part>,
+    shards: Sharded<InFlightShard>,
     closed: AtomicBool,
 }
 
 /// A call may start on one thread and end on another, so only the sums over all shards match.
 #[derive(Debug, Default)]
-struct Part {
+struct InFlightShard {
     begun: AtomicU64,
     ended: AtomicU64,
 }
@@ -25,7 +25,7 @@ impl InFlight {
     #[inline]
     pub(crate) fn enter(&self) -> Option<Entered<'_>> {
         // Increment before checking, so that the closing thread sees every call that was admitted.
-        self.parts.local().begun.fetch_add(1, SeqCst);
+        self.shards.local().begun.fetch_add(1, SeqCst);
         Some(Entered(self)).filter(|_| !self.is_closed())
     }
 
@@ -40,15 +40,15 @@ impl InFlight {
 
     pub(crate) fn is_empty(&self) -> bool {
         // Read `ended` first: every end that is counted then has its start counted too, and cannot hide another call.
-        let ended: u64 = self.parts.iter().map(|part| part.ended.load(SeqCst)).sum();
-        ended == self.parts.iter().map(|part| part.begun.load(SeqCst)).sum::<u64>()
+        let ended: u64 = self.shards.iter().map(|shard| shard.ended.load(SeqCst)).sum();
+        ended == self.shards.iter().map(|shard| shard.begun.load(SeqCst)).sum::<u64>()
     }
 }
 
 impl Drop for Entered<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.0.parts.local().ended.fetch_add(1, SeqCst);
+        self.0.shards.local().ended.fetch_add(1, SeqCst);
     }
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use crate::runtime::sharded::SHARDS;
 
     #[test]
-    fn a_call_may_end_on_another_thread() {
+    fn call_may_end_on_another_thread() {
         let in_flight = InFlight::default();
         let calls: Vec<_> = (0..SHARDS).map(|_| in_flight.enter().unwrap()).collect();
         in_flight.close();

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 pub(crate) struct Lease(watch::Sender<Instant>);
 
 impl Lease {
-    const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+    const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
     /// Creates a lease that does not expire until it is [set](Self::set).
     pub(crate) fn new() -> Self {
-        Self(watch::Sender::new(Instant::now() + Self::ENDLESS))
+        Self(watch::Sender::new(Instant::now() + Self::FOREVER))
     }
 
     /// Whether the lease is valid. Call this with the current time, immediately before starting work. `known` caches

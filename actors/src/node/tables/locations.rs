@@ -33,22 +33,22 @@ impl Pid {
 
 /// A cached activation. Grain references share it, and check its state to detect that it was invalidated.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct CachedPid {
     pub(crate) pid: Pid,
-    /// [`KNOWN`], then possibly [`RECIPIENT`], then [`FORGOTTEN`].
+    /// [`VALID`], then possibly [`RECIPIENT`], then [`INVALIDATED`].
     state: AtomicU8,
 }
 
-const KNOWN: u8 = 0;
+const VALID: u8 = 0;
 /// Valid, and recorded as a [`Recipient`].
 const RECIPIENT: u8 = 1;
-const FORGOTTEN: u8 = 2;
+const INVALIDATED: u8 = 2;
 
-impl Place {
+impl CachedPid {
     /// Whether this is still in the cache.
     #[inline]
     pub(crate) fn is_known(&self) -> bool {
-        self.state.load(Ordering::Relaxed) != FORGOTTEN
+        self.state.load(Ordering::Relaxed) != INVALIDATED
     }
 
     /// Whether a one-way message that was just sent here needs no [`PidCache::add_recipient`]. Checked after sending,
@@ -92,7 +92,7 @@ pub(crate) struct PidCache {
 #[derive(Debug)]
 struct Entry {
     identity: Arc<ClusterIdentity>,
-    place: Option<Arc<Place>>,
+    cached: Option<Arc<CachedPid>>,
     /// Boxed, since most grains receive no one-way messages.
     recipients: Option<Box<Recipients>>,
 }
@@ -107,7 +107,7 @@ struct Recipients {
 
 impl Entry {
     const fn new(identity: Arc<ClusterIdentity>) -> Self {
-        Self { identity, place: None, recipients: None }
+        Self { identity, cached: None, recipients: None }
     }
 
     fn recipients(&self) -> &[Recipient] {
@@ -115,13 +115,13 @@ impl Entry {
     }
 
     fn is_empty(&self) -> bool {
-        self.place.is_none() && self.recipients().is_empty()
+        self.cached.is_none() && self.recipients().is_empty()
     }
 
     /// Invalidates the cached PID if `condition` holds for it, and returns whether it did.
-    fn forget_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
-        let place = self.place.take_if(|place| condition(&place.pid));
-        place.inspect(|place| place.state.store(FORGOTTEN, Ordering::Relaxed)).is_some()
+    fn invalidate_if(&mut self, condition: impl FnOnce(&Pid) -> bool) -> bool {
+        let cached = self.cached.take_if(|cached| condition(&cached.pid));
+        cached.inspect(|cached| cached.state.store(INVALIDATED, Ordering::Relaxed)).is_some()
     }
 
     fn add_recipient(&mut self, pid: &Pid, sequence: u64) {
@@ -132,16 +132,16 @@ impl Entry {
         recipients.list.retain(|recipient| recipient.member != new.member);
         recipients.list.reserve_exact(1);
         recipients.list.push(new);
-        self.forget_if(|cached| !new.is(cached));
-        if let Some(place) = &self.place {
-            place.state.store(RECIPIENT, Ordering::Release);
+        self.invalidate_if(|cached| !new.is(cached));
+        if let Some(cached) = &self.cached {
+            cached.state.store(RECIPIENT, Ordering::Release);
         }
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.forget_if(|_| true);
+        self.invalidate_if(|_| true);
     }
 }
 
@@ -151,18 +151,18 @@ impl PidCache {
         Self { entries: DashMap::default(), seed: rand::random(), len, capacity, next_sequence }
     }
 
-    const fn place(&self, hash: u64) -> u64 {
+    const fn key(&self, hash: u64) -> u64 {
         StableHasher::mix(hash ^ self.seed)
     }
 
-    pub(crate) fn get(&self, hash: u64, identity: &ClusterIdentity) -> Option<Arc<Place>> {
-        self.entries.get(&self.place(hash)).filter(|entry| *entry.identity == *identity)?.place.clone()
+    pub(crate) fn get(&self, hash: u64, identity: &ClusterIdentity) -> Option<Arc<CachedPid>> {
+        self.entries.get(&self.key(hash)).filter(|entry| *entry.identity == *identity)?.cached.clone()
     }
 
     /// Invalidates an activation, unless another one has replaced it.
     pub(crate) fn remove(&self, hash: u64, activation: ActivationId) {
-        let removed = self.entries.remove_if_mut(&self.place(hash), |_, entry| {
-            entry.forget_if(|pid| pid.activation() == activation);
+        let removed = self.entries.remove_if_mut(&self.key(hash), |_, entry| {
+            entry.invalidate_if(|pid| pid.activation() == activation);
             entry.is_empty()
         });
         if removed.is_some() {
@@ -173,9 +173,9 @@ impl PidCache {
     /// Adds an activation, unless another one has to be flushed first.
     pub(crate) fn insert(&self, identity: Arc<ClusterIdentity>, pid: Pid) {
         self.upsert(identity.stable_hash(), identity, |entry| {
-            entry.forget_if(|_| true);
+            entry.invalidate_if(|_| true);
             if entry.recipients().iter().all(|recipient| recipient.is(&pid)) {
-                entry.place = Some(Arc::new(Place { pid, state: AtomicU8::new(KNOWN) }));
+                entry.cached = Some(Arc::new(CachedPid { pid, state: AtomicU8::new(VALID) }));
             }
         });
     }
@@ -194,7 +194,7 @@ impl PidCache {
         next: &Pid,
         deadline: impl Fn() -> Instant,
     ) -> Vec<Recipient> {
-        let entry = self.entries.get_mut(&self.place(hash));
+        let entry = self.entries.get_mut(&self.key(hash));
         let Some(mut entry) = entry.filter(|entry| *entry.identity == *identity) else { return Vec::new() };
         let all = entry.recipients.iter_mut().flat_map(|recipients| &mut recipients.list);
         let begin = |recipient: &mut Recipient| {
@@ -203,7 +203,7 @@ impl PidCache {
         };
         let former: Vec<_> = all.filter(|recipient| !recipient.is(next)).map(begin).collect();
         // Further messages to a former recipient have to be recorded again.
-        entry.forget_if(|cached| former.iter().any(|recipient| recipient.is(cached)));
+        entry.invalidate_if(|cached| former.iter().any(|recipient| recipient.is(cached)));
         former
     }
 
@@ -219,7 +219,7 @@ impl PidCache {
 
     /// The members that may hold one-way messages of this node to a grain.
     pub(crate) fn recipients(&self, identity: &ClusterIdentity) -> Vec<MemberId> {
-        let entry = self.entries.get(&self.place(identity.stable_hash())).filter(|entry| *entry.identity == *identity);
+        let entry = self.entries.get(&self.key(identity.stable_hash())).filter(|entry| *entry.identity == *identity);
         entry.iter().flat_map(|entry| entry.recipients()).map(|recipient| recipient.member).collect()
     }
 
@@ -235,7 +235,7 @@ impl PidCache {
     /// Removes the entries that have had no cached PID since the previous sweep.
     pub(crate) fn sweep(&self) {
         self.retain(|entry| {
-            let is_cached = entry.place.is_some();
+            let is_cached = entry.cached.is_some();
             let was_stale = entry.recipients.as_mut().is_none_or(|it| std::mem::replace(&mut it.is_stale, !is_cached));
             is_cached || !was_stale
         });
@@ -246,7 +246,7 @@ impl PidCache {
         let is_there = |pid: &Pid| matches!(pid, Pid::Remote { endpoint, .. } if endpoint.peer() == member);
         let mut forgotten = 0;
         self.retain(|entry| {
-            forgotten += usize::from(entry.forget_if(is_there));
+            forgotten += usize::from(entry.invalidate_if(is_there));
             !entry.is_empty()
         });
         forgotten
@@ -262,14 +262,14 @@ impl PidCache {
 
     /// Updates the entry of an identity, creating it if necessary. A full table first evicts one entry in sixteen.
     fn upsert(&self, hash: u64, identity: Arc<ClusterIdentity>, change: impl FnOnce(&mut Entry)) {
-        if self.len.load(Ordering::Relaxed) >= self.capacity && !self.entries.contains_key(&self.place(hash)) {
-            let mut place = 0_usize;
+        if self.len.load(Ordering::Relaxed) >= self.capacity && !self.entries.contains_key(&self.key(hash)) {
+            let mut index = 0_usize;
             self.retain(|_| {
-                place = place.wrapping_add(1);
-                !place.is_multiple_of(16.min(self.capacity))
+                index = index.wrapping_add(1);
+                !index.is_multiple_of(16.min(self.capacity))
             });
         }
-        match self.entries.entry(self.place(hash)) {
+        match self.entries.entry(self.key(hash)) {
             Slot::Occupied(mut slot) => {
                 if slot.get().identity != identity {
                     slot.insert(Entry::new(identity));
@@ -323,13 +323,13 @@ mod tests {
             assert_eq!(pids.get(hash, &grain).is_none(), is_sent_meanwhile);
         }
         // A sender that was preempted during the flush.
-        let place = pids.get(hash, &grain).unwrap();
+        let cached = pids.get(hash, &grain).unwrap();
         pids.add_recipient(hash, &grain, &old);
-        assert!(!place.is_known() && pids.get(hash, &grain).is_none());
+        assert!(!cached.is_known() && pids.get(hash, &grain).is_none());
     }
 
     #[tokio::test]
-    async fn recipient_outlives_its_place_by_one_sweep() {
+    async fn recipient_outlives_its_pid_by_one_sweep() {
         let (node, grain) = (test_node::alone(), Arc::new(ClusterIdentity::new("account", "alice")));
         let (pids, old) = (&node.pids, pid(&node, 2));
         pids.insert(Arc::clone(&grain), old.clone());

@@ -20,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task;
 use tokio::time::Instant;
 
-use crate::call::{Answered, Earlier};
+use crate::call::{Answered, EarlierCommits};
 use crate::node::Clock;
 use crate::runtime::sync::lock;
 
@@ -29,11 +29,11 @@ const SHARDS: usize = 256;
 
 /// The send queues of a node.
 pub(crate) struct SendQueues {
-    shards: Box<[Shard; SHARDS]>,
+    shards: Box<[QueueShard; SHARDS]>,
 }
 
 #[derive(Default)]
-struct Shard {
+struct QueueShard {
     /// The number of queues.
     len: AtomicUsize,
     queues: Mutex<HashMap<QueueKey, BTreeMap<Position, Queued>, FxBuildHasher>>,
@@ -68,7 +68,7 @@ pub(crate) struct Unsent {
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
     /// Commits of the calling grain that must finish first.
-    pub(crate) earlier: Option<watch::Receiver<Earlier>>,
+    pub(crate) earlier: Option<watch::Receiver<EarlierCommits>>,
     pub(crate) retries: Retries,
     /// The end of the backoff after the last failed attempt.
     pub(crate) retry_at: Option<Instant>,
@@ -84,20 +84,20 @@ pub(crate) struct Retries {
 /// The result that a caller receives when its message leaves the queue.
 pub(crate) struct Dequeued {
     /// The outer error is final. The caller handles the inner one like any failed attempt.
-    pub(crate) result: Result<Result<Begun, Failure>, crate::call::request_error::RequestError>,
+    pub(crate) result: Result<Result<Dispatched, Failure>, crate::call::request_error::RequestError>,
     pub(crate) retries: Retries,
     /// The activation of the last attempt.
     pub(crate) tried: Option<ActivationId>,
 }
 
 /// A message that has been handed to a mailbox or a connection.
-pub(crate) enum Begun {
+pub(crate) enum Dispatched {
     /// A one-way message.
-    Told,
+    OneWay,
     /// A call to a grain of this node. The flag says whether the caller needs a timer.
-    Called(oneshot::Receiver<Answered>, bool),
+    Local(oneshot::Receiver<Answered>, bool),
     /// A call to a grain of another member.
-    Sent(PendingCall),
+    Remote(PendingCall),
 }
 
 /// The front of a queue.
@@ -123,7 +123,7 @@ impl Hash for QueueKey {
 
 impl Default for SendQueues {
     fn default() -> Self {
-        Self { shards: Box::new(std::array::from_fn(|_| Shard::default())) }
+        Self { shards: Box::new(std::array::from_fn(|_| QueueShard::default())) }
     }
 }
 
@@ -179,12 +179,12 @@ impl SendQueues {
 
     #[inline]
     #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
-    fn shard(&self, hash: u64) -> &Shard {
+    fn shard(&self, hash: u64) -> &QueueShard {
         &self.shards[(hash % SHARDS as u64) as usize]
     }
 }
 
-impl Shard {
+impl QueueShard {
     #[cold]
     fn has(&self, hash: u64, grain: &Arc<ClusterIdentity>) -> bool {
         lock(&self.queues).contains_key(&QueueKey::current(hash, grain))

@@ -1,4 +1,4 @@
-//! The effects that wait for the storage.
+//! The effects that wait for the storage backend.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::sleep;
 
 use super::turns::outcome_of_error;
-use super::{Caller, Driver, Input, Waits};
+use super::{CommitWaiter, Driver, Input, WaiterKind};
 use crate::call::GrainError;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::changed_nothing;
@@ -73,7 +73,7 @@ impl Driver {
         let (mut commit, is_save) = (Commit::new(state, rows), self.lock().machine.is_saving());
         commit.sql = sql;
         let storage = self.storage.on_behalf_of(self.caller_of_commit());
-        // A storage without transactions has only `replace`.
+        // A backend without transactions supports only `replace`.
         let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
             Some(StateChange { grain, old, new: NewState::Record(new) }) => {
                 storage.replace(grain, *old, Some(new.clone())).await
@@ -87,7 +87,13 @@ impl Driver {
                 let refusal = GrainError::from(error.clone());
                 if !refusal.is_final() {
                     let statements: Vec<_> = commit.sql.iter().take(10).map(Sql::text).collect();
-                    warn_throttled!(self.cluster.instance(), identity = %self.grain, error = %refusal, ?statements, "a turn was not stored");
+                    warn_throttled!(
+                        self.cluster.instance(),
+                        identity = %self.grain,
+                        error = %refusal,
+                        ?statements,
+                        "a turn failed to commit"
+                    );
                 }
                 self.cluster.instance().telemetry.failure(&self.grain, "", Outcome::of(&refusal), &refusal);
                 CommitError::Statement(error, outcome_of_error(&refusal))
@@ -99,17 +105,17 @@ impl Driver {
         })
     }
 
-    /// A commit may take as long as its most patient caller waits. If none waits, it yields to those that do.
+    /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
         let callers = || inner.machine.committing_for();
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();
-        let is_live = |caller: &Caller| caller.deadline.is_some() || matches!(caller.waits, Waits::Save(..));
+        let is_live = |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save(..));
         let background = self.priority.get().filter(|_| !callers().any(is_live)).cloned();
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
-        let activates = is_release || callers().any(|caller| matches!(caller.waits, Waits::Save(_, true)));
+        let activates = is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save(_, true)));
         StorageCaller { deadline: end, is_last_attempt: !activates, background }
     }
 }

@@ -1,4 +1,4 @@
-//! What a grain reads while its commits are pending.
+//! Reads that take a grain's pending commits into account.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use gristmill_storage::{Order, Record, RowChange, Sql, SqlRow, StorageError};
 use super::{Driver, Input};
 
 impl Driver {
-    /// Loads the record, with the changes of all turns that have ended.
+    /// Loads the record after all finished turns have committed.
     pub(crate) async fn load(self: &Arc<Self>) -> Result<Option<Record>, StorageError> {
         self.settled().await;
         let purpose = self.lock().machine.begin_load();
@@ -24,27 +24,27 @@ impl Driver {
         self.lock().has_state
     }
 
-    /// The grain has loaded its state.
+    /// Records that the grain has loaded its state.
     pub(crate) fn set_has_state(&self) {
         self.lock().has_state = true;
     }
 
-    /// Returns the prefix of the keys of a collection.
+    /// Returns the key prefix of a collection.
     pub(crate) async fn open_collection(self: &Arc<Self>, name: &str) -> Result<Bytes, StorageError> {
         self.learn_version().await?;
         self.lock().has_collections = true;
         Ok(keys::collection(&self.grain, name))
     }
 
-    /// Whether a collection of the grain has a row.
+    /// Returns `true` if any collection of the grain has a row.
     pub(crate) async fn has_rows(&self) -> Result<bool, StorageError> {
         let has_collections = self.lock().has_collections;
         Ok(has_collections && !self.read_rows(keys::collections(&self.grain), Order::Ascending, 1).await?.is_empty())
     }
 
-    /// The first rows of a range, as they will be when the running turn is stored.
+    /// Returns the first rows of a range, including the changes of pending commits and of the running turn.
     pub(crate) async fn read_rows(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Rows, StorageError> {
-        // Taken before the scan, so that it does not matter which commits are stored meanwhile.
+        // Copied before the scan, so that it does not matter which commits finish in the meantime.
         let changed: BTreeMap<_, _> = {
             let inner = self.lock();
             let all = inner.machine.pending_rows().chain(inner.turn.as_deref().map(|turn| turn.transaction.rows()));
@@ -65,15 +65,15 @@ impl Driver {
         })
     }
 
-    /// Reads the user's tables when all turns that have ended are stored.
+    /// Queries the user's tables after all finished turns have committed.
     pub(crate) async fn select(self: &Arc<Self>, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
         self.learn_version().await?;
         self.settled().await;
         self.record_failure(self.storage.select(sql).await)
     }
 
-    /// Loads the version of the record, unless it is known. From then on nothing is stored once another activation has
-    /// stored something, so this comes before all reading.
+    /// Loads the version of the record, unless it is known. This must precede all reads: from then on, commits fail if
+    /// another activation has written anything.
     pub(super) async fn learn_version(self: &Arc<Self>) -> Result<(), StorageError> {
         if !self.lock().machine.knows_version() {
             self.load().await?;
@@ -81,7 +81,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Records in the running turn that the storage has failed, so that this does not count against a durable call.
+    /// Records a storage failure in the running turn, so that it does not count against a durable call.
     pub(crate) fn record_failure<T>(&self, read: Result<T, StorageError>) -> Result<T, StorageError> {
         if matches!(read, Err(StorageError::Failed(_) | StorageError::Unavailable(_))) {
             self.turn(|turn| turn.is_interrupted = true);

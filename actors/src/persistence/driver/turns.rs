@@ -1,4 +1,4 @@
-//! What the cell of a grain calls before, in and after a turn.
+//! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Caller, Driver, Input, Next, Waits};
+use super::{CommitWaiter, Continuation, Driver, Input, WaiterKind};
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::node::index;
 
-/// A transactional turn while it runs.
+/// A running transactional turn.
 #[derive(Default)]
 pub(crate) struct OpenTurn {
     pub(crate) transaction: Box<Transaction<Sql>>,
@@ -28,29 +28,29 @@ pub(crate) struct OpenTurn {
     pub(crate) due: u64,
     /// The trace context of the sender, if its durable call starts a trace.
     pub(crate) trace_link: Option<Box<str>>,
-    /// The number of consecutive durable calls in its trace, its own included.
+    /// The number of consecutive durable calls in the trace, including this one.
     pub(crate) trace_depth: u32,
     id: Option<u128>,
     key: Option<IdempotencyKey>,
-    /// Why nothing of it can be stored.
+    /// An error that prevents the turn from committing.
     problem: Option<GrainError>,
     /// A read has failed.
     pub(super) is_interrupted: bool,
 }
 
-/// What the cell has to know after a turn.
+/// The information that the cell needs after a turn.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TurnEnd {
-    /// The caller may not have its answer yet.
+    /// The caller may not have received its reply yet.
     pub(crate) is_pending: bool,
     /// See [`Driver::take_reload`].
     pub(crate) must_reload: bool,
 }
 
-/// What has become of a call with a key.
-pub(crate) enum Keyed {
+/// The next step for a call with an idempotency key.
+pub(crate) enum KeyedStep {
     Runs,
-    /// It gets its answer from the driver.
+    /// The driver replies to the call.
     Duplicate,
     /// See [`Driver::look_up`].
     NeedsLookup,
@@ -62,7 +62,7 @@ impl OpenTurn {
         self.problem.get_or_insert(problem);
     }
 
-    /// The same in each attempt of a durable or keyed call.
+    /// The turn's id, which is the same in each attempt of a durable call or a call with an idempotency key.
     pub(crate) fn id(&mut self) -> u128 {
         let of_key = || self.key.as_ref().map(|key| u128::from_be_bytes(key.turn_id()));
         *self.id.insert(self.id.or_else(of_key).unwrap_or_else(rand::random))
@@ -70,18 +70,18 @@ impl OpenTurn {
 }
 
 impl Driver {
-    /// Begins a transactional turn, unless one runs.
+    /// Begins a transactional turn, unless one is running.
     pub(crate) fn begin_turn(&self) {
         self.lock().turn.get_or_insert_default();
     }
 
-    /// Changes the transactional turn that runs. None if there is none.
+    /// Changes the running transactional turn. Returns `None` if there is none.
     pub(crate) fn turn<T>(&self, change: impl FnOnce(&mut OpenTurn) -> T) -> Option<T> {
         self.lock().turn.as_deref_mut().map(change)
     }
 
-    /// Begins the turn of the next durable call, if the ticket in the mailbox has one. `callers_wait` is asked whether
-    /// the mailbox has a call.
+    /// Redeems a ticket from the mailbox: begins the turn of the next durable call, if there is one. `callers_wait`
+    /// returns whether the mailbox contains a direct call.
     pub(crate) async fn begin_durable(self: &Arc<Self>, callers_wait: impl FnOnce() -> bool) -> Option<Envelope> {
         if self.lock().machine.is_settled() {
             self.priority().lower();
@@ -90,7 +90,7 @@ impl Driver {
             self.priority().raise();
         }
         let call = loop {
-            let Next { durable, pauses, .. } = self.submit(self.lock(), Input::Ticket);
+            let Continuation { durable, pauses, .. } = self.submit(self.lock(), Input::Ticket);
             if !pauses {
                 break durable?;
             }
@@ -110,15 +110,16 @@ impl Driver {
         Some(Envelope { message, data, origin, reply: ReplyTo::default() })
     }
 
-    /// The key of a call.
+    /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
         IdempotencyKey::new(&self.grain, &call.method, &call.key, &call.message).ok_or_else(|| {
-            let problem = format!("a key has {} bytes, about {MAX_KEY_BYTES} at most", call.key.len());
+            let problem =
+                format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
             GrainError::new(ErrorCode::InvalidArgument, problem)
         })
     }
 
-    /// Looks up the answers for these keys.
+    /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
         let ranges = self.submit(self.lock(), Input::LookUp(keys)).lookup;
         let rows = self.storage.first_rows_of_each(ranges, 1).await.map_err(read_error);
@@ -127,54 +128,57 @@ impl Driver {
         result
     }
 
-    /// Begins the turn of a call with a key, and leaves its caller in place. A duplicate's caller is taken instead.
+    /// Begins the turn of a call with an idempotency key, leaving `caller` in place. For a duplicate, takes `caller`
+    /// instead.
     pub(crate) fn begin_keyed(
         self: &Arc<Self>,
         key: &IdempotencyKey,
         caller: &mut ReplyTo,
         deadline: Option<Instant>,
-    ) -> Keyed {
+    ) -> KeyedStep {
         let inner = self.lock();
         if inner.machine.needs_lookup(key) {
-            return Keyed::NeedsLookup;
+            return KeyedStep::NeedsLookup;
         }
-        let waits = Waits::Call(caller.take(), Reply::empty());
-        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), Caller { deadline, waits })).keyed else {
-            return Keyed::Duplicate;
+        let kind = WaiterKind::Call(caller.take(), Reply::empty());
+        let Some(mut runs) = self.submit(inner, Input::KeyedCall(key.clone(), CommitWaiter { deadline, kind })).keyed
+        else {
+            return KeyedStep::Duplicate;
         };
         *caller = runs.take_reply();
         self.lock().turn = Some(Box::new(OpenTurn { key: Some(key.clone()), ..OpenTurn::default() }));
-        Keyed::Runs
+        KeyedStep::Runs
     }
 
-    /// Stores a state outside of a transactional turn, after all turns that have ended.
+    /// Saves a state outside a transactional turn, after all finished turns have committed.
     pub(crate) async fn save(
         self: &Arc<Self>,
         state: NewData,
         entries: Vec<(Bytes, RowChange)>,
     ) -> Result<(), StorageError> {
         let (done, saved) = oneshot::channel();
-        let caller = Caller { deadline: Running::deadline(), waits: Waits::Save(done, !Running::has_activated()) };
+        let caller =
+            CommitWaiter { deadline: Running::deadline(), kind: WaiterKind::Save(done, !Running::has_activated()) };
         self.submit(self.lock(), Input::Save(caller, state, entries));
         let mut guard = SaveGuard(Some(self));
-        let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has ended".into())));
+        let saved = saved.await.unwrap_or_else(|_| Err(StorageError::Failed("the node has stopped".into())));
         guard.0 = None;
         saved
     }
 
-    /// Whether the running turn has to end with [`prepare_exclusive`](Self::prepare_exclusive), and be stored before
-    /// the next one begins.
+    /// Returns `true` if the running turn must end with [`prepare_exclusive`](Self::prepare_exclusive), and commit
+    /// before the next turn starts.
     pub(crate) fn is_exclusive(&self) -> bool {
         self.turn(|turn| turn.transaction.is_exclusive()).unwrap_or(false)
     }
 
-    /// Loads what the commit of such a turn needs. For a deletion, also removes and returns the reminders: they cannot
-    /// be part of a commit, and one that was left would bring the grain back.
+    /// Loads what the commit of an exclusive turn needs. For a deletion, also removes and returns the reminders: they
+    /// cannot be part of a commit, and a remaining one would reactivate the grain.
     pub(crate) async fn prepare_exclusive(self: &Arc<Self>) -> Result<Vec<Reminder>, StorageError> {
         if !self.turn(|turn| turn.transaction.is_deletion() && turn.problem.is_none()).unwrap_or(false) {
             return self.learn_version().await.map(|()| Vec::new());
         }
-        // A storage without transactions fails here, before it has lost a reminder.
+        // A backend without transactions fails here, before any reminder is removed.
         self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
         let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
@@ -188,29 +192,33 @@ impl Driver {
             };
             let Some(reminder) = reminders.into_iter().next() else { return Ok(removed) };
             match self.storage.replace_reminder(&self.grain, &reminder.method, Some(reminder.version), None).await {
-                // A periodic one was called meanwhile.
+                // A periodic reminder fired in the meantime.
                 Err(StorageError::StaleWriter) => {}
                 result => self.record_failure(result).map(|()| removed.push(reminder))?,
             }
         }
     }
 
-    /// Puts back the reminders of a deletion that was rejected. To be called when the driver has
-    /// [settled](Self::settled).
+    /// Restores the reminders after a rejected deletion. Call it once the driver has [settled](Self::settled).
     pub(crate) async fn restore_reminders(&self, reminders: Vec<Reminder>) {
-        // After a failed commit the grain may be deleted nevertheless.
+        // After a failed commit, the grain may have been deleted anyway.
         if self.lock().machine.is_broken() {
             return;
         }
         for reminder in reminders {
             let method = reminder.method.clone();
             if let Err(error) = self.storage.replace_reminder(&self.grain, &method, None, Some(reminder)).await {
-                tracing::warn!(identity = %self.grain, %method, %error, "a rejected deletion has lost a reminder");
+                tracing::warn!(
+                    identity = %self.grain,
+                    %method,
+                    %error,
+                    "failed to restore a reminder after a rejected deletion"
+                );
             }
         }
     }
 
-    /// Ends the running turn. The answer leaves when this turn and all before it are stored.
+    /// Ends the running turn. The reply is sent once this turn and all earlier ones have committed.
     pub(crate) fn end_turn(
         self: &Arc<Self>,
         reply: ReplyTo,
@@ -230,7 +238,7 @@ impl Driver {
         let outcome = match &answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
-                tracing::warn!(identity = %self.grain, %error, "a turn has failed since the storage could not be read");
+                tracing::warn!(identity = %self.grain, %error, "a turn failed because a storage read failed");
                 Outcome::Interrupted
             }
             Err(error) => outcome_of_error(error),
@@ -238,13 +246,13 @@ impl Driver {
         let has_failed = answer.is_err();
         self.submit(
             inner,
-            Input::TurnEnded(Caller { deadline, waits: Waits::Call(reply, answer) }, outcome, transaction),
+            Input::TurnEnded(CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) }, outcome, transaction),
         );
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
     }
 
-    /// Whether the grain has to be created again, since its memory has changes that were rolled back. To be asked when
-    /// the driver has [settled](Self::settled).
+    /// Returns `true` if the grain must be recreated because it holds changes in memory that were rolled back. Call it
+    /// once the driver has [settled](Self::settled).
     pub(crate) fn take_reload(&self) -> bool {
         let mut inner = self.lock();
         inner.has_state &= !inner.must_reload;
@@ -260,7 +268,7 @@ pub(super) fn outcome_of_error(error: &GrainError) -> Outcome {
     Outcome::Rejected(Rejection { code: code.as_str().into(), message, details })
 }
 
-/// Ends an activation whose save was dropped: its memory may not be what is stored.
+/// Deactivates a grain whose save was dropped, because its memory may differ from what is stored.
 struct SaveGuard<'a>(Option<&'a Arc<Driver>>);
 
 impl Drop for SaveGuard<'_> {

@@ -1,68 +1,68 @@
-//! A query as the storage answers it. A node without a storage sends it to a grain on a member that has one.
+//! Executes a query on the storage backend. A node without a backend forwards it to a grain on a member that has one.
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys;
-use gristmill_storage::{GrainStorage, Order, StorageError};
+use gristmill_storage::{Order, StorageError};
 use prost::Message;
 
-use super::PAGE;
+use super::MAX_PAGE_SIZE;
 use crate::call::ErrorCode;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::index::{IndexId, grain_of};
 use crate::node::store::Store;
-use crate::persistence::index_status::Status;
+use crate::persistence::index_status::IndexRecord;
 use crate::request::GrainRef;
 use crate::request::Typed;
 
 pub(crate) const METHOD: &str = "find";
 
-/// How many finders share the queries of clients. Each answers one at a time.
+/// The number of finder grains that share the queries of clients. Each runs one query at a time.
 const FINDERS: u8 = 64;
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Question {
+pub(crate) struct QueryRequest {
     #[prost(string, tag = "1")]
     pub(super) kind: String,
-    /// None: all grains of the kind.
+    /// `None` selects all grains of the kind.
     #[prost(string, optional, tag = "2")]
     pub(super) index: Option<String>,
-    /// The keys of the entries, up to `end`.
+    /// The start of the range of entry keys, which extends up to `end`.
     #[prost(bytes = "bytes", tag = "3")]
     pub(super) start: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
     pub(super) end: Bytes,
     #[prost(bool, tag = "5")]
     pub(super) descending: bool,
-    /// [`Found::next`] of the page before, or nothing.
+    /// [`QueryResponse::next`] of the previous page, or empty.
     #[prost(bytes = "vec", tag = "6")]
     pub(super) after: Vec<u8>,
-    /// None: the grains are counted.
+    /// `None` requests a count.
     #[prost(uint64, optional, tag = "7")]
     pub(super) limit: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Found {
+pub(crate) struct QueryResponse {
     #[prost(string, repeated, tag = "1")]
     pub(super) names: Vec<String>,
-    /// If more follow: the last name, with its value before it if it is from an index.
+    /// The cursor, if more results follow: the last name, preceded by its value in an index query.
     #[prost(bytes = "vec", optional, tag = "2")]
     pub(super) next: Option<Vec<u8>>,
     #[prost(uint64, tag = "3")]
     pub(super) count: u64,
-    /// Why the index cannot answer yet.
+    /// The reason why the index cannot be queried yet.
     #[prost(string, optional, tag = "4")]
     pub(super) incomplete: Option<String>,
 }
 
-impl Question {
+impl QueryRequest {
     pub(super) fn index_id(&self) -> Option<IndexId> {
         self.index.clone().map(|name| IndexId { kind: self.kind.clone(), name })
     }
 
-    pub(super) async fn ask(&self, cluster: &ClusterContext) -> Result<Found, RequestError> {
+    pub(super) async fn execute(&self, cluster: &ClusterContext) -> Result<QueryResponse, RequestError> {
         if cluster.storage().is_some() {
             return self.answer(cluster).await.map_err(|error| RequestError::Rejected(error.into()));
         }
@@ -72,7 +72,7 @@ impl Question {
             let grain = GrainRef::for_one_call(cluster.clone(), (SWEEPER_KIND, finder.to_string()).into());
             finder = (finder + 1) % FINDERS;
             match grain.call(&Typed(METHOD, self), true).await {
-                // Its member has an older version.
+                // The finder's member runs an older version.
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
                 reply => {
                     let unexpected = |error: prost::DecodeError| RequestError::UnexpectedReply {
@@ -85,33 +85,35 @@ impl Question {
         }
     }
 
-    pub(crate) async fn answer(&self, cluster: &ClusterContext) -> Result<Found, StorageError> {
+    pub(crate) async fn answer(&self, cluster: &ClusterContext) -> Result<QueryResponse, StorageError> {
         let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
-        let Some(index) = self.index_id() else { return self.of_kind(&storage).await };
+        let Some(index) = self.index_id() else { return self.query_kind(&storage).await };
         let incomplete = if let Some(member) = index.missing_on(&cluster.topology()) {
-            format!("{} hosts the kind without the index {index}: update this member", member.address)
-        } else if Status::load(&storage, &index).await?.is_complete() {
-            return self.of_index(&storage, &index.keys().start).await;
+            format!("{} hosts the kind without the index {index}: upgrade this member", member.address)
+        } else if IndexRecord::load(&storage, &index).await?.is_complete() {
+            return self.query_index(&storage, &index.keys().start).await;
         } else {
-            // Fails if the storage cannot build one.
+            // Fails if the backend cannot build an index.
             storage.names(&self.kind, None, Order::Ascending, 1).await?;
             format!("{index} is being built")
         };
-        Ok(Found { incomplete: Some(incomplete), ..Found::default() })
+        Ok(QueryResponse { incomplete: Some(incomplete), ..QueryResponse::default() })
     }
 
-    async fn of_kind(&self, storage: &Store) -> Result<Found, StorageError> {
-        let Some(limit) = self.page() else { return storage.count_names(&self.kind).await.map(Found::counted) };
+    async fn query_kind(&self, storage: &Store) -> Result<QueryResponse, StorageError> {
+        let Some(limit) = self.page() else { return storage.count_names(&self.kind).await.map(QueryResponse::counted) };
         let after = str::from_utf8(&self.after).ok().filter(|after| !after.is_empty());
         let mut names = storage.names(&self.kind, after, self.order(), limit + 1).await?;
-        let next = cut(&mut names, limit).map(|last| last.clone().into());
-        Ok(Found { names, next, ..Found::default() })
+        let next = truncate_page(&mut names, limit).map(|last| last.clone().into());
+        Ok(QueryResponse { names, next, ..QueryResponse::default() })
     }
 
-    async fn of_index(&self, storage: &Store, prefix: &[u8]) -> Result<Found, StorageError> {
+    async fn query_index(&self, storage: &Store, prefix: &[u8]) -> Result<QueryResponse, StorageError> {
         let (mut start, mut end) = (self.start.clone(), self.end.clone());
-        let Some(limit) = self.page() else { return storage.count_rows(&start..&end).await.map(Found::counted) };
-        // A cursor may come from a browser: it only narrows the range.
+        let Some(limit) = self.page() else {
+            return storage.count_rows(&start..&end).await.map(QueryResponse::counted);
+        };
+        // A cursor is untrusted input, so it may only narrow the range.
         let last = [prefix, &self.after].concat();
         match self.order() {
             _ if self.after.is_empty() => {}
@@ -119,13 +121,13 @@ impl Question {
             Order::Descending => end = end.min(last.into()),
         }
         let mut entries = storage.scan(&start..&end, self.order(), limit + 1).await?;
-        let next = cut(&mut entries, limit).and_then(|(key, _)| key.strip_prefix(prefix)).map(Vec::from);
+        let next = truncate_page(&mut entries, limit).and_then(|(key, _)| key.strip_prefix(prefix)).map(Vec::from);
         let names = entries.iter().filter_map(|(key, value)| grain_of(key, value)).collect();
-        Ok(Found { names, next, ..Found::default() })
+        Ok(QueryResponse { names, next, ..QueryResponse::default() })
     }
 
     fn page(&self) -> Option<usize> {
-        self.limit.map(|limit| usize::try_from(limit).unwrap_or(PAGE).min(PAGE))
+        self.limit.map(|limit| usize::try_from(limit).unwrap_or(MAX_PAGE_SIZE).min(MAX_PAGE_SIZE))
     }
 
     const fn order(&self) -> Order {
@@ -133,14 +135,14 @@ impl Question {
     }
 }
 
-impl Found {
+impl QueryResponse {
     fn counted(count: u64) -> Self {
         Self { count, ..Self::default() }
     }
 }
 
-/// Keeps so many. Returns the last of them if there were more.
-fn cut<T>(found: &mut Vec<T>, limit: usize) -> Option<&T> {
+/// Truncates to `limit` items. Returns the last remaining item if any were removed.
+fn truncate_page<T>(found: &mut Vec<T>, limit: usize) -> Option<&T> {
     let has_more = found.len() > limit;
     found.truncate(limit);
     found.last().filter(|_| has_more)
@@ -151,8 +153,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn question_encoding_never_changes() {
-        let question = Question {
+    fn request_encoding_never_changes() {
+        let request = QueryRequest {
             kind: "lot".into(),
             index: Some("ends".into()),
             start: "from".into(),
@@ -162,19 +164,19 @@ mod tests {
             limit: Some(300),
         };
         let golden = b"\x0a\x03lot\x12\x04ends\x1a\x04from\x22\x02to\x28\x01\x32\x04vase\x38\xac\x02";
-        assert_eq!(question.encode_to_vec(), golden);
-        assert_eq!(Question::decode(&golden[..]), Ok(question));
+        assert_eq!(request.encode_to_vec(), golden);
+        assert_eq!(QueryRequest::decode(&golden[..]), Ok(request));
         // A limit of zero is sent, because no limit asks for a count.
-        assert_eq!(Question { limit: Some(0), ..Question::default() }.encode_to_vec(), b"\x38\0");
+        assert_eq!(QueryRequest { limit: Some(0), ..QueryRequest::default() }.encode_to_vec(), b"\x38\0");
         assert_eq!(METHOD, "find");
     }
 
     #[test]
-    fn found_encoding_never_changes() {
+    fn response_encoding_never_changes() {
         let names = vec!["lamp".into(), "vase".into()];
-        let found = Found { names, next: Some("next".into()), count: 300, incomplete: Some("why".into()) };
+        let found = QueryResponse { names, next: Some("next".into()), count: 300, incomplete: Some("why".into()) };
         let golden = b"\x0a\x04lamp\x0a\x04vase\x12\x04next\x18\xac\x02\x22\x03why";
         assert_eq!(found.encode_to_vec(), golden);
-        assert_eq!(Found::decode(&golden[..]), Ok(found));
+        assert_eq!(QueryResponse::decode(&golden[..]), Ok(found));
     }
 }

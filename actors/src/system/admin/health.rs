@@ -1,4 +1,4 @@
-//! Whether a node lives and serves: from before its start until its end, and for a container platform over HTTP.
+//! The liveness and readiness of a node over its entire life cycle, as an API and over HTTP.
 
 mod http;
 
@@ -11,14 +11,14 @@ use crate::node::Node;
 use crate::node::context::{ClusterContext, Unhealthy};
 use crate::node::settings::OnEviction;
 
-/// Tells about a node what a container platform asks, also while the node starts: see
+/// Reports the liveness and readiness of a node, even during startup. Returned by
 /// [`ClusterConfig::health`](crate::ClusterConfig::health).
 #[derive(Debug, Clone, Default)]
-pub struct Health(Arc<ArcSwap<Phase>>);
+pub struct Health(Arc<ArcSwap<HealthPhase>>);
 
 #[derive(Debug, Default)]
-pub(crate) enum Phase {
-    /// It has not joined yet.
+pub(crate) enum HealthPhase {
+    /// The node has not joined yet.
     #[default]
     Starting,
     Running(ClusterContext),
@@ -26,54 +26,58 @@ pub(crate) enum Phase {
 }
 
 impl Health {
-    /// Whether the process should go on: it starts, runs or shuts down in order, or may recover by itself.
+    /// The liveness check: succeeds while the node is starting, running or shutting down gracefully, or can recover on
+    /// its own.
     ///
     /// # Errors
-    /// Why it should be restarted.
+    /// Returns the reason that the process should be restarted.
+    #[doc(alias = "liveness")]
     pub fn alive(&self) -> Result<(), Unhealthy> {
         match &**self.0.load() {
-            Phase::Starting => Ok(()),
-            Phase::Running(context) => match context.health() {
+            HealthPhase::Starting => Ok(()),
+            HealthPhase::Running(context) => match context.health() {
                 Err(fenced @ Unhealthy::Fenced(_)) if context.node().config.on_eviction == OnEviction::Stop => {
                     Err(fenced)
                 }
                 _ => Ok(()),
             },
-            Phase::Ended => Err(Unhealthy::NotRunning),
+            HealthPhase::Ended => Err(Unhealthy::NotRunning),
         }
     }
 
-    /// Whether the node has joined and serves calls, as [`ClusterContext::health`] tells.
+    /// The readiness check: succeeds while the node has joined and serves calls. See [`ClusterContext::health`].
     ///
     /// # Errors
-    /// Why it does not. This may end by itself.
+    /// Returns the reason that the node is not ready, which may be temporary.
+    #[doc(alias = "readiness")]
     pub fn ready(&self) -> Result<(), Unhealthy> {
         match &**self.0.load() {
-            Phase::Starting => Err(Unhealthy::Starting),
-            Phase::Running(context) => context.health(),
-            Phase::Ended => Err(Unhealthy::NotRunning),
+            HealthPhase::Starting => Err(Unhealthy::Starting),
+            HealthPhase::Running(context) => context.health(),
+            HealthPhase::Ended => Err(Unhealthy::NotRunning),
         }
     }
 
-    /// What is wrong although the node serves, a sentence for each: other settings on a member; a certificate that
-    /// has expired, is in the last tenth of its time, or was replaced by files that cannot be used; a database that can
-    /// lose commits, or on which the member lacks privileges.
+    /// Problems that do not keep the node from serving, one sentence each:
+    /// - A member has different settings.
+    /// - The certificate has expired, is in the last tenth of its validity period, or was replaced with unusable files.
+    /// - The database can lose commits, or the member lacks privileges on it.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context().map(|context| warnings(context.node())).unwrap_or_default()
     }
 
-    /// The node, from its join until its end.
+    /// The node's context. None before the node has joined, and after it has stopped.
     #[must_use]
     pub fn context(&self) -> Option<ClusterContext> {
-        if let Phase::Running(context) = &**self.0.load() { Some(context.clone()) } else { None }
+        if let HealthPhase::Running(context) = &**self.0.load() { Some(context.clone()) } else { None }
     }
 
-    pub(crate) fn set(&self, phase: Phase) {
+    pub(crate) fn set(&self, phase: HealthPhase) {
         self.0.store(Arc::new(phase));
     }
 
-    /// Answers health checks over HTTP until it is dropped.
+    /// Serves health checks over HTTP until the future is dropped.
     pub(crate) async fn serve(self, listener: Box<dyn Listener>) {
         http::serve(listener, self).await;
     }

@@ -1,4 +1,4 @@
-//! Changes to a running cluster, from any of its nodes: [`Operator`].
+//! Operator commands, which any node of a running cluster can issue.
 
 use std::time::Duration;
 
@@ -9,24 +9,25 @@ use tokio::time::{sleep, timeout};
 
 use crate::node::context::ClusterContext;
 use crate::system::admin::report::{ReportError, Wanted, is_drained, kinds};
-use crate::system::admin::request::command::{Order, Refusal, Task, may_drain};
-use crate::system::admin::request::{AdminRequest, Question, ask, owner};
+use crate::system::admin::request::command::{CommandAction, CommandRefusal, OperatorCommand, may_drain};
+use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};
 
-/// As long as Kubernetes waits for a pod.
-const GRACE: Duration = Duration::from_secs(30);
+/// Matches the default termination grace period of a Kubernetes pod.
+const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 
-/// Idle grains that end in a second: less than half of what `docs/performance.md` has.
+/// A conservative estimate of the deactivation rate of idle grains; `docs/performance.md` has the measurement.
 const GRAINS_PER_SECOND: f64 = 100_000.0;
 
-/// How often the topology is looked at for a member that is to return.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often the topology is polled for a member that is expected to rejoin.
+const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Gives orders in the name of a user. Each leaves a [`ClusterEvent::Ordered`](crate::ClusterEvent::Ordered) on the
-/// member that carries it out. An order that was given goes on if its future is dropped.
+/// Issues operator commands on behalf of a user. The member that executes a command publishes a
+/// [`ClusterEvent::Ordered`](crate::ClusterEvent::Ordered). A command that has been sent continues if its future is
+/// dropped.
 ///
 /// ```
 /// # use gristmill::{ClusterContext, MemberId, OperatorError};
-/// # async fn mend(context: ClusterContext, id: MemberId) -> Result<(), OperatorError> {
+/// # async fn repair(context: ClusterContext, id: MemberId) -> Result<(), OperatorError> {
 /// let operator = context.operator("oncall").reason("the disk is failing");
 /// println!("{} grains move", operator.plan_drain(id).await?.grains);
 /// let drained = operator.drain(id).await?;
@@ -42,77 +43,81 @@ pub struct Operator {
     grace: Duration,
 }
 
-/// What a [drain](Operator::drain) would do.
+/// The expected effect of a [drain](Operator::drain).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DrainPlan {
-    /// The activations that end. Each starts on another member when it is called.
+    /// The number of grains to deactivate. Each activates on another member when it is next called.
     pub grains: u64,
     /// The members that take them over.
     pub takers: Vec<Address>,
-    /// About how long it takes if the grains end at once.
+    /// The estimated duration, if the grains deactivate promptly.
     pub takes: Duration,
-    /// After this time, grains that still run are cut off.
+    /// The grace period, after which grains that are still running are stopped forcibly.
     pub grace: Duration,
 }
 
-/// A member that was drained, or hosts again.
+/// A member that has rejoined, after a drain or to resume hosting.
+#[doc(alias = "rejoined")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Returned {
-    /// Its id from now on.
+    /// The member's new id.
     pub id: MemberId,
-    /// The grains that outlasted the grace, and were stopped without `on_deactivate`.
+    /// The number of grains that outlasted the grace period and were stopped without `on_deactivate`.
     pub cut_off: u64,
 }
 
-/// Why an order was not carried out, or may not have been. Giving it again does no harm, but a member that has carried
-/// it out has another id: look for its address in the topology.
+/// The reason that a command was not executed, or may not have been. Retrying is safe, but a member that has been
+/// drained or has resumed hosting has a new id: look up its address in the topology.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperatorError {
-    /// The member was not found, or did not answer. In that case it may have begun.
+    /// The member was not found, or did not respond. In the latter case it may have started the command.
     #[error(transparent)]
     NotReached(#[from] ReportError),
-    /// It shuts down, or carries out an earlier order. Nothing has changed.
-    #[error("the member leaves just now: wait until it is back")]
+    /// The member is shutting down, or executing an earlier command. Nothing has changed.
+    #[error("the member is leaving; retry after it rejoins")]
     Leaving,
-    /// Its grains would have no place. If that turns out only after the drain, it goes back to hosting by itself.
-    #[error("no other member hosts {}: start one first, or let a drained one host again", kinds.join(", "))]
+    /// No other member could host its grains. If this is detected only after the drain, the member resumes hosting on
+    /// its own.
+    #[error("no other member hosts {}: start one first, or have a drained one resume hosting", kinds.join(", "))]
     LastHost {
         /// The kinds that only this member hosts.
         kinds: Vec<String>,
     },
-    /// The member has begun, and has not joined again in time. It goes on trying unless it has ended.
-    #[error("the member has not joined again within {0:?}: look at its log")]
+    /// The member started the command, but did not rejoin in time. It keeps trying unless it has stopped.
+    #[error("the member did not rejoin within {0:?}: check its log")]
     NotBack(Duration),
 }
 
 impl ClusterContext {
-    /// To drain members and to end grains. The name is only written down: check yourself who may do this.
+    /// Returns a handle for draining members and deactivating grains. `user` is only recorded: authorization is the
+    /// caller's responsibility.
     #[must_use]
     pub fn operator(&self, user: impl Into<String>) -> Operator {
-        Operator { cluster: self.clone(), user: user.into(), reason: String::new(), grace: GRACE }
+        Operator { cluster: self.clone(), user: user.into(), reason: String::new(), grace: DEFAULT_GRACE }
     }
 }
 
 impl Operator {
-    /// Tells those who read the event why.
+    /// Sets the reason that is recorded in the command's event.
     #[must_use]
     pub fn reason(self, reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), ..self }
     }
 
-    /// How long the grains of a drained member may take to end. Default 30 s.
+    /// How long the grains of a drained member may take to deactivate. Default 30 s.
     #[must_use]
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }
 
-    /// Says what [`drain`](Self::drain) would do, and changes nothing.
+    /// Returns what [`drain`](Self::drain) would do, without changing anything.
     ///
     /// # Errors
-    /// Why it would fail.
+    /// Returns the error with which the drain would fail.
+    #[doc(alias = "dry run")]
     pub async fn plan_drain(&self, member: MemberId) -> Result<DrainPlan, OperatorError> {
         let (topology, member) = (self.cluster.topology(), self.member(member)?);
         may_drain(&topology, &member).map_err(refused)?;
@@ -121,15 +126,20 @@ impl Operator {
             |other: &&Member| other.id != member.id && kinds(&member).any(|kind| other.kinds.contains(kind));
         let takers = topology.members().iter().filter(takes_over).map(|other| other.address.clone()).collect();
         let timing = &self.cluster.node().config.timing.membership;
-        let ending = Duration::from_secs_f64(grains as f64 / GRAINS_PER_SECOND).min(self.grace);
-        Ok(DrainPlan { grains, takers, takes: ending + timing.leave_linger + timing.probe_interval, grace: self.grace })
+        let deactivation = Duration::from_secs_f64(grains as f64 / GRAINS_PER_SECOND).min(self.grace);
+        Ok(DrainPlan {
+            grains,
+            takers,
+            takes: deactivation + timing.leave_linger + timing.probe_interval,
+            grace: self.grace,
+        })
     }
 
-    /// Has a member hand over its grains as in a graceful shutdown, and join again as one that hosts none. Returns its
-    /// new id when it is back. It stays drained until it is told to [`host`](Self::host), or its process starts anew.
+    /// Makes a member hand over its grains as in a graceful shutdown, and rejoin without hosting any. Returns its new
+    /// id once it has rejoined. It stays drained until [`host`](Self::host) is called or its process restarts.
     ///
-    /// The calls of its process go on all the time. As in each [rejoin](crate::OnEviction::Rejoin), its subscriptions
-    /// to topics end, and the values that it has shared are gone.
+    /// Its process can make calls throughout. As with any [rejoin](crate::OnEviction::Rejoin), its topic subscriptions
+    /// end and its shared values are removed.
     ///
     /// # Errors
     /// See [`OperatorError`].
@@ -137,7 +147,7 @@ impl Operator {
         self.change(member, false).await
     }
 
-    /// Has a drained member join again with its kinds. Returns its new id when it is back.
+    /// Makes a drained member rejoin with its kinds and resume hosting. Returns its new id once it has rejoined.
     ///
     /// # Errors
     /// See [`OperatorError`].
@@ -145,31 +155,32 @@ impl Operator {
         self.change(member, true).await
     }
 
-    /// Ends the activation of a grain, as [`GrainRef::deactivate`](crate::GrainRef::deactivate) does.
+    /// Deactivates a grain, like [`GrainRef::deactivate`](crate::GrainRef::deactivate).
     ///
     /// # Errors
     /// See [`OperatorError`].
+    #[doc(alias = "deactivate")]
     pub async fn end(&self, grain: impl Into<ClusterIdentity>) -> Result<(), OperatorError> {
         let grain = grain.into();
-        self.order(owner(self.cluster.node(), &grain)?, Task::End(grain)).await
+        self.send(owner(self.cluster.node(), &grain)?, CommandAction::Deactivate(grain)).await
     }
 
     async fn change(&self, id: MemberId, hosts: bool) -> Result<Returned, OperatorError> {
         let member = self.member(id)?;
         let is_done = |it: &&Member| it.address == member.address && is_drained(it) != hosts;
         if !is_done(&&member) {
-            self.order(id, Task::Host(hosts)).await?;
+            self.send(id, CommandAction::Host(hosts)).await?;
         }
-        let back = async {
+        let rejoined = async {
             loop {
-                if let Some(back) = self.cluster.topology().members().iter().find(is_done) {
-                    return back.id;
+                if let Some(rejoined) = self.cluster.topology().members().iter().find(is_done) {
+                    return rejoined.id;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(REJOIN_POLL_INTERVAL).await;
             }
         };
-        let patience = self.grace.saturating_add(self.cluster.node().config.timing.membership.join_timeout * 3);
-        let id = timeout(patience, back).await.map_err(|_| OperatorError::NotBack(patience))?;
+        let limit = self.grace.saturating_add(self.cluster.node().config.timing.membership.join_timeout * 3);
+        let id = timeout(limit, rejoined).await.map_err(|_| OperatorError::NotBack(limit))?;
         if hosts {
             return Ok(Returned { id, cut_off: 0 });
         }
@@ -177,10 +188,11 @@ impl Operator {
         Ok(Returned { id, cut_off: self.cluster.report_of(id, Wanted::default()).await?.cut_off })
     }
 
-    async fn order(&self, member: MemberId, task: Task) -> Result<(), OperatorError> {
+    async fn send(&self, member: MemberId, action: CommandAction) -> Result<(), OperatorError> {
         let (user, reason, grace) = (self.user.clone(), self.reason.clone(), milliseconds(self.grace));
-        let order = AdminRequest::new(Question::Order(Order { user, reason, grace, task: Some(task) }));
-        ask(self.cluster.node(), member, order).await?.refusal.map_or(Ok(()), |why| Err(refused(why)))
+        let command =
+            AdminRequest::new(AdminRequestBody::Command(OperatorCommand { user, reason, grace, action: Some(action) }));
+        ask(self.cluster.node(), member, command).await?.refusal.map_or(Ok(()), |why| Err(refused(why)))
     }
 
     fn member(&self, id: MemberId) -> Result<Member, OperatorError> {
@@ -192,6 +204,6 @@ impl Operator {
     }
 }
 
-fn refused(Refusal { last_of: kinds }: Refusal) -> OperatorError {
+fn refused(CommandRefusal { sole_host_of: kinds }: CommandRefusal) -> OperatorError {
     if kinds.is_empty() { OperatorError::Leaving } else { OperatorError::LastHost { kinds } }
 }

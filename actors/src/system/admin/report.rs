@@ -1,9 +1,9 @@
-//! What nodes tell about themselves and their grains. The page, the metrics and the command line of `gristmill-admin`
-//! read nothing else.
+//! Reports on nodes and their grains. They are the only data source for the dashboard, the metrics and the command-line
+//! interface of `gristmill-admin`.
 //!
-//! A report is made when it is asked for, from counters and short lists: its cost does not grow with the number of
-//! grains. Calls are counted by the node that makes them, which alone knows each outcome. Counters and notes go on when
-//! a node rejoins. Points in time are milliseconds since 1970, on the clock of the node that tells.
+//! A report is built on demand from counters and short lists, so its cost does not grow with the number of grains.
+//! Calls are counted by the calling node, because only it knows every outcome. Counters and the event log survive a
+//! rejoin. Timestamps are milliseconds since the Unix epoch, on the clock of the reporting node.
 //!
 //! ```
 //! use gristmill::report::Wanted;
@@ -28,27 +28,27 @@ pub use crate::telemetry::statistics::{CallCounts, Failure, Level, Minute, Note,
 use gristmill_core::Member;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use crate::call::reserved::{DRAINED, is_own};
+use crate::call::reserved::{DRAINED, is_reserved};
 use crate::node::context::ClusterContext;
 use crate::system::admin::request;
-use crate::system::admin::request::{AdminRequest, Question, ask};
+use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask};
 
 impl ClusterContext {
-    /// The report of this node. It costs no message to another one.
+    /// Returns the report of this node, without contacting any other node.
     pub async fn report(&self, wanted: Wanted) -> NodeReport {
         request::node_report::report(self.node(), wanted).await
     }
 
-    /// Asks a member for its report.
+    /// Requests the report of a member.
     ///
     /// # Errors
     /// See [`ReportError`].
     pub async fn report_of(&self, member: MemberId, wanted: Wanted) -> Result<NodeReport, ReportError> {
-        Ok(ask(self.node(), member, AdminRequest::new(Question::Node(wanted))).await?.node.unwrap_or_default())
+        Ok(ask(self.node(), member, AdminRequest::new(AdminRequestBody::Node(wanted))).await?.node.unwrap_or_default())
     }
 
-    /// Asks through a member for the report of a node that this one does not know: one of its
-    /// [clients](NodeReport::clients), or on a client a member that [leaves](NodeReport::sightings).
+    /// Requests, through a member, the report of a node that this one does not know: one of the member's
+    /// [clients](NodeReport::clients) or, if this node is a client, a member that is [leaving](NodeReport::sightings).
     ///
     /// # Errors
     /// See [`ReportError`].
@@ -58,24 +58,25 @@ impl ClusterContext {
         node: MemberId,
         wanted: Wanted,
     ) -> Result<NodeReport, ReportError> {
-        let admin_request = AdminRequest { client: node.to_string(), ..AdminRequest::new(Question::Node(wanted)) };
+        let admin_request =
+            AdminRequest { client: node.to_string(), ..AdminRequest::new(AdminRequestBody::Node(wanted)) };
         Ok(ask(self.node(), member, admin_request).await?.node.unwrap_or_default())
     }
 
-    /// Asks the owner of a grain about it. The grain is neither activated nor called.
+    /// Requests the report on a grain from its owner. The grain is neither activated nor called.
     ///
     /// # Errors
     /// See [`ReportError`].
     pub async fn grain_report(&self, grain: impl Into<ClusterIdentity>) -> Result<GrainReport, ReportError> {
         let (node, grain) = (self.node(), grain.into());
         let owner = request::owner(node, &grain)?;
-        Ok(ask(node, owner, AdminRequest::new(Question::Grain(grain))).await?.grain.unwrap_or_default())
+        Ok(ask(node, owner, AdminRequest::new(AdminRequestBody::Grain(grain))).await?.grain.unwrap_or_default())
     }
 }
 
-/// Your kinds that a member hosts, without those of the library.
+/// The application's kinds that a member hosts, excluding the library's internal ones.
 pub fn kinds(member: &Member) -> impl Iterator<Item = &str> {
-    member.kinds.iter().map(|kind| kind.as_str()).filter(|kind| !is_own(kind))
+    member.kinds.iter().map(|kind| kind.as_str()).filter(|kind| !is_reserved(kind))
 }
 
 /// Whether a member was [drained](crate::Operator::drain).

@@ -1,7 +1,7 @@
-//! The questions and orders of operators on their way to a node, and how that answers them.
+//! Admin requests, which fetch reports and carry operator commands: their messages, sender and handler.
 //!
-//! The messages are not in `proto/`, whose generated structs can never get another field. The reports among them are
-//! public and will grow. A test pins the numbers of their fields.
+//! The messages are not in `proto/`, whose generated structs can never gain a field, because the reports are public and
+//! will grow. A test pins their field numbers.
 
 pub(crate) mod command;
 pub(crate) mod grain_report;
@@ -15,68 +15,69 @@ use gristmill_messages::{ClusterIdentity, InvalidIdentity, MemberId};
 use gristmill_transport::Lane;
 use prost::{Message, Name, Oneof};
 
-use self::command::{Order, Refusal};
+use self::command::{CommandRefusal, OperatorCommand};
 use self::grain_report::GrainReport;
 use self::node_report::{NodeReport, Wanted};
 use crate::node::peers::{ContactError, Endpoint};
 use crate::node::{Node, PeerRequest, refuse_unknown};
 use crate::runtime::timer::deadline_in;
 
-/// The first protocol that knows an [`AdminRequest`].
-const SINCE: u32 = 5;
+/// The first protocol version that supports [`AdminRequest`].
+const MIN_PROTOCOL: u32 = 5;
 
-/// Why a node has told nothing.
+/// The reason that a report is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReportError {
-    /// The id is not in the topology of this node. A member gets a new one each time it joins.
-    #[error("{0} is no member: look at the members again")]
+    /// The id is not in this node's topology. A member gets a new id each time it joins.
+    #[error("{0} is not a member: refresh the member list")]
     NoMember(MemberId),
     /// The grain has no owner.
     #[error("no member hosts the kind \"{0}\"")]
     UnknownKind(String),
-    /// The caller's fault.
+    /// The caller passed an invalid identity.
     #[error("invalid identity: {0}")]
     InvalidIdentity(#[from] InvalidIdentity),
-    /// The member speaks protocol 4.
-    #[error("the member runs an older version of Gristmill, which cannot be asked")]
+    /// The member uses protocol 4 (version 0.1.0).
+    #[error("the member runs an older version of Gristmill, which does not support admin requests")]
     OlderVersion,
-    /// There was no answer within the request timeout. Asking again does no harm.
+    /// There was no response within the request timeout. Retrying is safe.
     #[error("no answer: {0}")]
     Unanswered(String),
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AdminRequest {
-    /// Unless it is empty, the receiver passes the question on to its peer with this id.
+    /// If not empty, the receiver forwards the request to its peer with this id.
     #[prost(string, tag = "1")]
     pub(crate) client: String,
-    #[prost(oneof = "Question", tags = "2, 3, 4")]
-    pub(crate) question: Option<Question>,
+    #[prost(oneof = "AdminRequestBody", tags = "2, 3, 4")]
+    pub(crate) body: Option<AdminRequestBody>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(crate) enum Question {
+pub(crate) enum AdminRequestBody {
     #[prost(message, tag = "2")]
     Node(Wanted),
     #[prost(message, tag = "3")]
     Grain(ClusterIdentity),
     #[prost(message, tag = "4")]
-    Order(Order),
+    Command(OperatorCommand),
 }
 
-/// Has the field for its question.
+/// Only the field that corresponds to the request is set.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AdminResponse {
     #[prost(message, optional, tag = "2")]
     pub(crate) node: Option<NodeReport>,
     #[prost(message, optional, tag = "3")]
     pub(crate) grain: Option<GrainReport>,
-    /// Why an order is not carried out.
+    /// Set if a command was refused.
     #[prost(message, optional, tag = "4")]
-    pub(crate) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<CommandRefusal>,
 }
 
+// "Inquiry" and "Findings" are the names on the wire, and must not change.
 impl Name for AdminRequest {
     const NAME: &str = "Inquiry";
     const PACKAGE: &str = "gristmill";
@@ -88,8 +89,8 @@ impl Name for AdminResponse {
 }
 
 impl AdminRequest {
-    pub(crate) const fn new(question: Question) -> Self {
-        Self { client: String::new(), question: Some(question) }
+    pub(crate) const fn new(body: AdminRequestBody) -> Self {
+        Self { client: String::new(), body: Some(body) }
     }
 }
 
@@ -98,7 +99,7 @@ pub(crate) fn owner(node: &Node, grain: &ClusterIdentity) -> Result<MemberId, Re
     node.owner(grain).map(|owner| owner.id).ok_or_else(|| ReportError::UnknownKind(grain.kind.clone()))
 }
 
-/// Asks a member, which may be this one.
+/// Sends a request to a member, which may be this node.
 pub(crate) async fn ask(
     node: &Arc<Node>,
     id: MemberId,
@@ -113,7 +114,7 @@ pub(crate) async fn ask(
     ask_peer(node, &endpoint, &admin_request).await
 }
 
-/// Answers a peer, in a task. The request keeps its place in the inbox meanwhile, which bounds these tasks.
+/// Answers a peer in a task. The request holds its inbox slot until then, which bounds the number of these tasks.
 pub(crate) fn serve(node: &Arc<Node>, request: PeerRequest) {
     let Ok(admin_request) = request.decode() else { return refuse_unknown(node, request) };
     let node = Arc::clone(node);
@@ -125,21 +126,19 @@ pub(crate) fn serve(node: &Arc<Node>, request: PeerRequest) {
     });
 }
 
-async fn answer(
-    node: &Arc<Node>,
-    AdminRequest { client, question }: AdminRequest,
-) -> Result<AdminResponse, ReportError> {
-    let question = question.ok_or(ReportError::OlderVersion)?;
+async fn answer(node: &Arc<Node>, AdminRequest { client, body }: AdminRequest) -> Result<AdminResponse, ReportError> {
+    let body = body.ok_or(ReportError::OlderVersion)?;
     if let Ok(client) = client.parse() {
-        let endpoint = node.peers.known(client).ok_or_else(|| ReportError::Unanswered("the client has gone".into()))?;
-        return ask_peer(node, &endpoint, &AdminRequest::new(question)).await;
+        let endpoint =
+            node.peers.known(client).ok_or_else(|| ReportError::Unanswered("the client has disconnected".into()))?;
+        return ask_peer(node, &endpoint, &AdminRequest::new(body)).await;
     }
     let mut response = AdminResponse::default();
-    match question {
-        Question::Node(wanted) => response.node = Some(node_report::report(node, wanted).await),
-        Question::Grain(grain) => response.grain = Some(grain_report::report(node, &grain).await),
-        Question::Order(Order { task: None, .. }) => return Err(ReportError::OlderVersion),
-        Question::Order(order) => response.refusal = order.carry_out(node).err(),
+    match body {
+        AdminRequestBody::Node(wanted) => response.node = Some(node_report::report(node, wanted).await),
+        AdminRequestBody::Grain(grain) => response.grain = Some(grain_report::report(node, &grain).await),
+        AdminRequestBody::Command(OperatorCommand { action: None, .. }) => return Err(ReportError::OlderVersion),
+        AdminRequestBody::Command(command) => response.refusal = command.execute(node).err(),
     }
     Ok(response)
 }
@@ -150,9 +149,9 @@ async fn ask_peer(
     admin_request: &AdminRequest,
 ) -> Result<AdminResponse, ReportError> {
     let unanswered = |error: ContactError| ReportError::Unanswered(error.to_string());
-    // On this lane it does not wait behind the calls of an overloaded member.
+    // The control lane avoids queueing behind the calls to an overloaded member.
     let (lane, deadline) = (Lane::Control, deadline_in(node.config.request_timeout));
-    if peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version < SINCE {
+    if peer.connection(lane, deadline).await.map_err(unanswered)?.peer().version < MIN_PROTOCOL {
         return Err(ReportError::OlderVersion);
     }
     node.peers.ask_peer(peer, lane, SystemActor::Placement, admin_request, deadline).await.map_err(unanswered)

@@ -27,14 +27,14 @@ pub(crate) struct GossipState {
     node: Arc<Node>,
     gossip: Gossip,
     out: Outbox<Effect, Event>,
-    asked: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
+    pending_requests: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
     watchers: Watchers,
-    /// The hash of the topology, if all active members apply the same.
+    /// The topology hash, if all active members have the same one.
     agreed: Option<GossipValue>,
-    /// The topology whose hash was published.
-    told: Option<TopologyHash>,
+    /// The hash that this member last published.
+    published_hash: Option<TopologyHash>,
     /// When the topology began to differ from the one of the last consensus.
-    unsettled: Option<Timestamp>,
+    diverged_at: Option<Timestamp>,
 }
 
 #[async_trait]
@@ -57,11 +57,11 @@ impl Actor for GossipActor {
             node,
             gossip,
             out: Outbox::new(),
-            asked: HashMap::default(),
+            pending_requests: HashMap::default(),
             watchers: Watchers::default(),
             agreed: None,
-            told: None,
-            unsettled: None,
+            published_hash: None,
+            diverged_at: None,
         })
     }
 
@@ -75,13 +75,13 @@ impl Actor for GossipActor {
             GossipMessage::Start => state.step(&myself, Input::Start),
             GossipMessage::Stop => {
                 state.step(&myself, Input::Stop);
-                state.look();
+                state.check_consensus();
                 myself.stop(None);
             }
             GossipMessage::TopologyChanged(applied) => drop(applied.send(state.topology_changed(&myself))),
             GossipMessage::Gossip(input) => state.step(&myself, input),
             GossipMessage::Timer(epoch) => state.step(&myself, Input::Timer(epoch)),
-            GossipMessage::Beat => state.beat(&myself),
+            GossipMessage::Beat => state.send_heartbeat(&myself),
             GossipMessage::Counted(value) => state.step(&myself, Input::Set { key: HEARTBEAT.into(), value }),
             GossipMessage::FromPeer(request) => state.receive(&myself, request),
             GossipMessage::Write { key, value, reply } => {
@@ -104,7 +104,7 @@ impl Actor for GossipActor {
 
 impl GossipState {
     /// Counts the grains in a task.
-    fn beat(&self, myself: &ActorRef<GossipMessage>) {
+    fn send_heartbeat(&self, myself: &ActorRef<GossipMessage>) {
         let (node, myself) = (Arc::clone(&self.node), myself.clone());
         tokio::spawn(async move {
             let Some(parts) = node.parts() else { return };
@@ -117,8 +117,8 @@ impl GossipState {
         self.gossip.get(key).map(|(member, value)| (member, value.clone())).collect()
     }
 
-    /// Takes over the members and publishes the topology's hash, in one step, so that no check compares the new members
-    /// with the old hash. A client takes no part in gossip.
+    /// Updates the members and publishes the topology hash in one step, so that no consensus check compares the new
+    /// members with the old hash. A client does not take part in gossip.
     fn topology_changed(&mut self, myself: &ActorRef<GossipMessage>) -> Result<(), TopologyApplyError> {
         if self.node.role == Role::Client {
             return Ok(());
@@ -127,13 +127,13 @@ impl GossipState {
         let topology = Arc::clone(self.node.view.load().topology());
         let members = topology.members().iter().map(|member| member.id).filter(|id| *id != me).collect();
         // The hash does not cover the block list.
-        if self.told.replace(topology.hash()) != Some(topology.hash()) {
-            self.unsettled.get_or_insert_with(|| self.node.clock.now());
+        if self.published_hash.replace(topology.hash()) != Some(topology.hash()) {
+            self.diverged_at.get_or_insert_with(|| self.node.clock.now());
         }
         self.feed(myself, Input::MembersChanged { members });
-        let told = Input::Set { key: TOPOLOGY.into(), value: topology_value(topology.hash()) };
-        let (refused, _) = self.feed(myself, told);
-        self.look();
+        let input = Input::Set { key: TOPOLOGY.into(), value: topology_value(topology.hash()) };
+        let (refused, _) = self.feed(myself, input);
+        self.check_consensus();
         refused.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
@@ -145,7 +145,7 @@ impl GossipState {
             Some(delta) => {
                 metrics.gossip_received_entries.add(delta.entries.len() as u64);
                 let id = self.node.request_id();
-                self.asked.insert(id, request);
+                self.pending_requests.insert(id, request);
                 self.step(myself, Input::Requested { request: id, delta });
             }
             None => refuse_unknown(&self.node, request),
@@ -155,18 +155,18 @@ impl GossipState {
     fn write(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> Result<(), SetRefusal> {
         let (refusal, changed) = self.feed(myself, input);
         if changed {
-            self.look();
+            self.check_consensus();
         }
         refusal.map_or(Ok(()), Err)
     }
 
     fn step(&mut self, myself: &ActorRef<GossipMessage>, input: Input) {
         if self.feed(myself, input).1 {
-            self.look();
+            self.check_consensus();
         }
     }
 
-    /// Feeds the machine. Returns why a write was refused, and whether any value has changed.
+    /// Passes an input to the state machine. Returns the refusal of a write, if any, and whether a value has changed.
     fn feed(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> (Option<SetRefusal>, bool) {
         let mut out = std::mem::take(&mut self.out);
         self.gossip.handle(self.node.clock.now(), input, &mut out);
@@ -176,7 +176,7 @@ impl GossipState {
         let (mut refused, mut changed) = (None, false);
         for event in out.drain_events() {
             tracing::trace!(?event, "gossip");
-            self.watchers.tell(&event);
+            self.watchers.notify(&event);
             match event {
                 Event::Updated { .. } | Event::Removed { .. } => changed = true,
                 Event::Purged { .. } => {}
@@ -189,9 +189,9 @@ impl GossipState {
         (refused, changed)
     }
 
-    /// Looks whether the members agree.
-    fn look(&mut self) {
-        self.watchers.look(&self.gossip);
+    /// Updates the consensus handles, and reports changes in the topology consensus.
+    fn check_consensus(&mut self) {
+        self.watchers.check_consensus(&self.gossip);
         let agreed = self.gossip.consensus(TOPOLOGY);
         if self.agreed.as_ref() == agreed {
             return;
@@ -201,12 +201,12 @@ impl GossipState {
             Some(value) => {
                 let Some(hash) = topology_hash(value) else { return };
                 let now = self.node.clock.now();
-                let after = now.since(self.unsettled.take().unwrap_or(now));
+                let after = now.since(self.diverged_at.take().unwrap_or(now));
                 self.node.telemetry.metrics.topology_convergence.set(after);
                 self.node.telemetry.event(ClusterEvent::TopologyConsensusReached { hash, after });
             }
             None => {
-                self.unsettled.get_or_insert_with(|| self.node.clock.now());
+                self.diverged_at.get_or_insert_with(|| self.node.clock.now());
                 self.node.telemetry.event(ClusterEvent::TopologyConsensusLost);
             }
         }
@@ -223,7 +223,7 @@ impl GossipState {
                         Err(error) => {
                             node.telemetry.metrics.failed_sends.add_one();
                             node.telemetry.metrics.gossip_failed_sends.add_one();
-                            tracing::trace!(?to, %error, "gossip was not answered");
+                            tracing::trace!(?to, %error, "gossip request failed");
                             Input::Failed { to, delta: id }
                         }
                     };
@@ -231,7 +231,7 @@ impl GossipState {
                 });
             }
             Effect::Answer { request, answer } => {
-                if let Some(request) = self.asked.remove(&request) {
+                if let Some(request) = self.pending_requests.remove(&request) {
                     match answer {
                         Ok(ack) => request.answer(&GossipResponse::from(ack)),
                         Err(refusal) => request.refuse(refusal.into(), refusal.to_string()),

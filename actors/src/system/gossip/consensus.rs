@@ -9,16 +9,16 @@ use tokio::sync::watch;
 use crate::node::GossipMessage;
 use crate::system::gossip::{ClusterGossip, GossipError};
 
-/// Follows whether all active members have the same value under a key.
+/// Tracks whether all active members have the same value under a key.
 ///
-/// That is so once every member of this node's topology, this node among them, has told the same value, as far as
-/// gossip has come here. Another node may see it earlier or later.
+/// There is consensus once this node has received the same value from every member of its topology, including itself.
+/// Other nodes may observe it earlier or later.
 pub struct ConsensusHandle<M> {
     agreed: watch::Receiver<Option<GossipValue>>,
     message: PhantomData<fn() -> M>,
 }
 
-/// Why there is no agreed value.
+/// The reason that no agreed value was returned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsensusError {
@@ -28,7 +28,7 @@ pub enum ConsensusError {
         /// The deadline of the call.
         after: Duration,
     },
-    /// The members agree on a value that is no `T`. The fault of the writers, or of the reader.
+    /// The members agree on a value that is not of the requested type.
     #[error("the members agree on a value of another type")]
     Unreadable,
     /// The node has stopped.
@@ -37,7 +37,7 @@ pub enum ConsensusError {
 }
 
 impl ClusterGossip {
-    /// Follows whether all active members have the same value. The encoded messages are compared.
+    /// Returns a handle that tracks whether all active members have the same value. It compares the encoded messages.
     ///
     /// # Errors
     /// See [`GossipError`].
@@ -49,7 +49,7 @@ impl ClusterGossip {
 }
 
 impl<M: Message + Name + Default> ConsensusHandle<M> {
-    /// Waits for consensus and returns the agreed value; at once if there is one. Cancel safe.
+    /// Waits for consensus and returns the agreed value, immediately if there already is one. Cancel safe.
     ///
     /// # Errors
     /// See [`ConsensusError`].
@@ -64,18 +64,18 @@ impl<M: Message + Name + Default> ConsensusHandle<M> {
         read(&value).ok_or(ConsensusError::Unreadable)
     }
 
-    /// The agreed value. None when there is no consensus, when it is no `M`, and when the node has stopped.
+    /// The agreed value. None if there is no consensus, the value is not of type `M`, or the node has stopped.
     #[must_use]
     pub fn current(&self) -> Option<M> {
         self.agreed.has_changed().ok()?;
         read(&self.agreed.borrow())
     }
 
-    /// Waits for the next change since the handle was made, or since the last call: consensus was reached or lost, or
-    /// is on another value. Only the last of several changes is returned. Cancel safe.
+    /// Waits for the next change since the last call, or since the handle was created: consensus was reached, was lost,
+    /// or moved to another value. Only the last of several changes is returned. Cancel safe.
     ///
     /// # Errors
-    /// The node has stopped.
+    /// Fails if the node has stopped.
     pub async fn changed(&mut self) -> Result<Option<M>, ConsensusError> {
         self.agreed.changed().await.map_err(|_| ConsensusError::NotRunning)?;
         Ok(read(&self.agreed.borrow_and_update()))

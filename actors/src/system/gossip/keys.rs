@@ -1,4 +1,4 @@
-//! The keys that belong to the cluster itself.
+//! The values of the reserved keys.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use gristmill_core::gossip::GossipValue;
 use gristmill_messages::TopologyHash;
 use gristmill_messages::cluster::{ActorStatistics, ClusterTopology, MemberHeartbeat};
 
-/// How many grains of each kind a member runs.
+/// Encodes a member's grain counts by kind.
 pub(super) fn heartbeat(counts: BTreeMap<KindName, usize>) -> GossipValue {
     let counted = |(kind, count): (KindName, usize)| (kind.to_string(), i64::try_from(count).unwrap_or(i64::MAX));
     let actor_count = counts.into_iter().map(counted).collect();

@@ -13,7 +13,7 @@ use crate::node::{GossipMessage, Update};
 use crate::system::gossip::{ClusterGossip, GossipError};
 use crate::telemetry::event::Feed;
 
-/// A change of a key. Of several quick writes of a member only the last may arrive.
+/// A change to a key. If a member writes several times in quick succession, only the last write may arrive.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub enum GossipUpdate<M> {
@@ -29,22 +29,22 @@ pub enum GossipUpdate<M> {
         /// The former writer.
         member: MemberId,
     },
-    /// A member has written a value that is no `M`.
+    /// A member has written a value that is not of type `M`.
     Unreadable {
         /// The writer.
         member: MemberId,
         /// The full name of the message that it wrote.
         type_name: String,
     },
-    /// This subscriber was too slow: so many of the oldest updates were dropped.
+    /// This subscriber lagged, and the given number of its oldest updates were dropped.
     /// [`ClusterGossip::get`] reads the current values.
     Missed(u64),
 }
 
 /// The updates of one key: first the current values, then each change.
 ///
-/// It is bounded: a subscriber that falls behind by more than 256 updates loses the oldest and gets
-/// [`GossipUpdate::Missed`] in their place. Dropping it ends the subscription.
+/// The stream is bounded: a subscriber that lags by more than 256 updates loses the oldest and receives
+/// [`GossipUpdate::Missed`] instead. Dropping the stream unsubscribes.
 pub struct GossipUpdates<M> {
     first: VecDeque<Update>,
     next: Feed<Update>,
@@ -52,7 +52,7 @@ pub struct GossipUpdates<M> {
 }
 
 impl ClusterGossip {
-    /// The current value of each member that has one, then each change.
+    /// Subscribes to a key. The stream yields each member's current value, then each change.
     ///
     /// # Errors
     /// See [`GossipError`].
@@ -71,7 +71,7 @@ impl<M> fmt::Debug for GossipUpdates<M> {
 }
 
 impl<M: Message + Name + Default> GossipUpdates<M> {
-    /// The next update; none when the node has stopped. Cancel safe: an update is lost only to
+    /// Returns the next update, or `None` once the node has stopped. Cancel safe: every lost update is reported by
     /// [`GossipUpdate::Missed`].
     pub async fn next(&mut self) -> Option<GossipUpdate<M>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await

@@ -6,19 +6,19 @@ use tokio::sync::{broadcast, watch};
 
 use crate::node::Update;
 
-/// Updates of one key that a subscriber may be behind.
-pub(crate) const UPDATES: usize = 256;
+/// The number of updates of one key by which a subscriber may lag.
+pub(crate) const UPDATE_BUFFER: usize = 256;
 
-/// The subscribers of each key. Those whose receivers were dropped are forgotten with the next change.
+/// The subscribers of each key. Those whose receivers were dropped are removed on the next change.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
-    /// With the value that all active members have.
+    /// The consensus handles, each with the value on which all active members agree.
     pub(super) agreed: Vec<(GossipKey, watch::Sender<Option<GossipValue>>)>,
     pub(super) subscribers: HashMap<GossipKey, broadcast::Sender<Update>, FnvBuildHasher>,
 }
 
 impl Watchers {
-    /// Follows the value of a key that all active members have.
+    /// Tracks the consensus on a key.
     pub(super) fn watch(&mut self, key: GossipKey, gossip: &Gossip) -> watch::Receiver<Option<GossipValue>> {
         let (sender, receiver) = watch::channel(gossip.consensus(key.as_str()).cloned());
         self.agreed.push((key, sender));
@@ -26,7 +26,7 @@ impl Watchers {
     }
 
     /// Compares the members' values after a change.
-    pub(super) fn look(&mut self, gossip: &Gossip) {
+    pub(super) fn check_consensus(&mut self, gossip: &Gossip) {
         self.agreed.retain(|(_, sender)| !sender.is_closed());
         for (key, sender) in &self.agreed {
             let agreed = gossip.consensus(key.as_str());
@@ -38,11 +38,11 @@ impl Watchers {
 
     pub(super) fn subscribe(&mut self, key: GossipKey) -> broadcast::Receiver<Update> {
         self.subscribers.retain(|_, sender| sender.receiver_count() > 0);
-        self.subscribers.entry(key).or_insert_with(|| broadcast::Sender::new(UPDATES)).subscribe()
+        self.subscribers.entry(key).or_insert_with(|| broadcast::Sender::new(UPDATE_BUFFER)).subscribe()
     }
 
-    /// Passes a change on to the subscribers of its key.
-    pub(super) fn tell(&mut self, event: &Event) {
+    /// Sends a change to the subscribers of its key.
+    pub(super) fn notify(&mut self, event: &Event) {
         let (key, member, value) = match event {
             Event::Updated { member, key, value, .. } => (key, *member, Some(value)),
             Event::Removed { member, key, .. } => (key, *member, None),

@@ -30,9 +30,9 @@ pub(crate) struct MemberListState {
     membership: Membership,
     out: Outbox<Effect, Event>,
     joins: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
-    /// Where this node asks to be let in, and has no answer yet.
-    asked: HashSet<Address>,
-    begun: Instant,
+    /// The addresses to which a join request is in flight.
+    pending_joins: HashSet<Address>,
+    started_at: Instant,
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
     timer: Timer,
@@ -54,8 +54,8 @@ impl Actor for MemberListActor {
             membership: Membership::new(config, node.me.clone(), rand::random()),
             out: Outbox::new(),
             joins: HashMap::default(),
-            asked: HashSet::new(),
-            begun: Instant::now(),
+            pending_joins: HashSet::new(),
+            started_at: Instant::now(),
             joined: None,
             departed: None,
             timer: Timer::default(),
@@ -89,7 +89,7 @@ impl Actor for MemberListActor {
             MemberListMessage::Busy => state.membership.seed_is_busy(state.node.clock.now()),
             MemberListMessage::Membership(input) => {
                 if let Input::JoinAnswered { address, .. } = &input {
-                    state.asked.remove(address);
+                    state.pending_joins.remove(address);
                 }
                 state.step(&myself, input);
             }
@@ -107,7 +107,7 @@ impl Actor for MemberListActor {
                 state.departed = Some(departed);
                 state.step(&myself, Input::Drained);
             }
-            // Only a client follows.
+            // These are for clients only.
             MemberListMessage::Ask | MemberListMessage::Followed(_) => {}
         }
         Ok(())
@@ -124,7 +124,7 @@ impl MemberListState {
         }
         if request.is::<wire::JoinRequest>() {
             let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());
-            // A node joins for itself.
+            // A node may request a join only for itself.
             match joiner.filter(|joiner| joiner.id() == request.from) {
                 Some(joiner) => {
                     let id = self.node.request_id();
@@ -142,8 +142,8 @@ impl MemberListState {
         }
     }
 
-    /// Answers a client as soon as the topology is another one than it knows, or after a while with one that has no
-    /// members.
+    /// Answers a client's long poll as soon as the topology differs from the one that it knows. After a timeout, the
+    /// answer is a topology without members.
     fn answer_topology(&self, request: PeerRequest) {
         let Ok(TopologyRequest { known_hash }) = request.decode() else { return refuse_unknown(&self.node, request) };
         let (node, mut view) = (Arc::clone(&self.node), self.node.view_applied.subscribe());
@@ -169,13 +169,13 @@ impl MemberListState {
         }
         let changed = !out.is_empty();
         for event in out.drain_events() {
-            self.happened(event);
+            self.handle_event(event);
         }
         self.out = out;
         if self.node.telemetry.metrics.is_on() {
-            self.count(changed);
+            self.update_metrics(changed);
         }
-        // Only now, so that the joiner finds itself in the topology.
+        // Only after the events, so that the joiner finds itself in the topology.
         if self.membership.phase() == Phase::Up
             && let Some(joined) = self.joined.take()
         {
@@ -183,10 +183,10 @@ impl MemberListState {
         }
     }
 
-    /// A connection that was lost says nothing; whether the next one is refused does. So it is tried at once.
+    /// Reconnects immediately: a lost connection is no evidence of a failure, but a refused one is.
     fn reconnect(&self, myself: &ActorRef<MemberListMessage>, peer: MemberId) {
-        let lives = |status| !matches!(status, MemberStatus::Dead | MemberStatus::Removed);
-        let endpoint = self.node.peers.known(peer).filter(|_| self.membership.status(peer).is_some_and(lives));
+        let is_alive = |status| !matches!(status, MemberStatus::Dead | MemberStatus::Removed);
+        let endpoint = self.node.peers.known(peer).filter(|_| self.membership.status(peer).is_some_and(is_alive));
         let Some(endpoint) = endpoint else { return };
         let deadline = Instant::now() + self.node.config.timing.membership.probe_interval;
         let myself = myself.clone();
@@ -197,8 +197,8 @@ impl MemberListState {
         });
     }
 
-    /// Copies what the membership has counted into the metrics; the members by state only if they may have changed.
-    fn count(&self, changed: bool) {
+    /// Copies the membership statistics into the metrics. Members are counted by status only if that may have changed.
+    fn update_metrics(&self, changed: bool) {
         let (stats, metrics) = (self.membership.stats(), &self.node.telemetry.metrics);
         metrics.probes.set(stats.probes);
         metrics.failed_probes.set(stats.failed);
@@ -225,23 +225,23 @@ impl MemberListState {
 
     fn perform(&mut self, myself: &ActorRef<MemberListMessage>, effect: Effect) {
         match effect {
-            // A busy member answers late. Asked again, it would have even more to do.
-            Effect::Join { address, .. } if self.asked.contains(&address) => {}
+            // A busy member responds late, and a second request would only add to its load.
+            Effect::Join { address, .. } if self.pending_joins.contains(&address) => {}
             Effect::Join { address, joiner } => {
-                self.asked.insert(address.clone());
+                self.pending_joins.insert(address.clone());
                 let (node, myself) = (Arc::clone(&self.node), myself.clone());
                 let timing = &node.config.timing.membership;
                 let joins = node.view.load().topology().members().is_empty();
-                // While this node joins, each question waits longer than the one before: a seed that is asked by many
-                // nodes comes to it only then.
-                let patience =
-                    if joins { self.begun.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
-                let begun_at = Instant::now();
-                // After this time a host that accepts no connection would have failed.
+                // While this node is joining, each request has a longer timeout than the last, because a seed that many
+                // nodes contact needs that long to respond.
+                let request_timeout =
+                    if joins { self.started_at.elapsed().max(timing.join_timeout / 2) } else { timing.join_retry_max };
+                let sent_at = Instant::now();
+                // By this time, connecting to an unreachable host would have failed.
                 let late = timing.join_timeout * 2 / 3;
                 tokio::spawn(async move {
                     let answer = {
-                        let mut asked = std::pin::pin!(join(&node, &address, &joiner, begun_at + patience));
+                        let mut asked = std::pin::pin!(join(&node, &address, &joiner, sent_at + request_timeout));
                         loop {
                             match timeout(late, &mut asked).await {
                                 Ok(answer) => break answer,
@@ -249,7 +249,7 @@ impl MemberListState {
                             }
                         }
                     };
-                    if joins && answer.is_err() && begun_at.elapsed() > late / 2 && listens(&node, &address).await {
+                    if joins && answer.is_err() && sent_at.elapsed() > late / 2 && is_listening(&node, &address).await {
                         drop(myself.cast(MemberListMessage::Busy));
                     }
                     drop(myself.cast(MemberListMessage::Membership(Input::JoinAnswered { address, answer })));
@@ -266,8 +266,8 @@ impl MemberListState {
                     if let Err(error) = send(&node, to, &address, &message).await {
                         node.telemetry.metrics.failed_sends.add_one();
                         if node.view.load().topology().is_blocked(to) {
-                            // It learns that it is dead when it connects again.
-                            node.peers.hang_up(to, "it is blocked");
+                            // The member learns that it was declared dead when it reconnects.
+                            node.peers.disconnect(to, "it is blocked");
                         }
                         drop(myself.cast(MemberListMessage::Membership(failed(to, &error))));
                     }
@@ -280,9 +280,9 @@ impl MemberListState {
         }
     }
 
-    fn happened(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let node = &self.node;
-        let told = match event {
+        let published = match event {
             Event::TopologyChanged => return self.refresh(),
             Event::JoinFailed(error) => {
                 if let Some(joined) = self.joined.take() {
@@ -299,12 +299,12 @@ impl MemberListState {
             Event::Fenced(fence) => return self.fence(FenceReason::Partition(fence)),
             Event::Evicted { by } => return self.fence(FenceReason::DeclaredDead { by }),
             Event::SenderUnknown { member } => {
-                return tracing::debug!(?member, "ignored a message from a node that is no member");
+                return tracing::debug!(?member, "ignored a message from a node that is not a member");
             }
             Event::Joined | Event::NotStarted => return,
             Event::Isolated => {
                 let silence = node.config.timing.membership.isolated_after;
-                return node.set_isolated(Some(format!("no other member was heard for {silence:?}")));
+                return node.set_isolated(Some(format!("no message from another member for {silence:?}")));
             }
             Event::IsolationEnded => return node.set_isolated(None),
             Event::StatusChanged { member, from, to, observed_at } => {
@@ -326,15 +326,15 @@ impl MemberListState {
                 ClusterEvent::TransitionRefused { member, from, to, reason }
             }
         };
-        // What this node learns while it joins is no news.
+        // The existing members that this node discovers while joining are not logged.
         if self.joined.is_none() {
-            log(&told);
-            node.telemetry.events.note_membership(&told);
+            log(&published);
+            node.telemetry.events.record_membership(&published);
         }
-        node.telemetry.event(told);
+        node.telemetry.event(published);
     }
 
-    /// Publishes the topology if it is another one now.
+    /// Publishes the topology if it has changed.
     fn refresh(&self) {
         let node = &self.node;
         if let Some(updated) = self.membership.topology_after(node.view.load().topology(), node.clock.now()) {
@@ -344,7 +344,7 @@ impl MemberListState {
         }
     }
 
-    /// This node must not serve any more, from this moment on. The rest is the root's.
+    /// Stops this node from serving, with immediate effect. The root actor then shuts it down or rejoins.
     fn fence(&self, reason: FenceReason) {
         self.node.fence(reason.clone());
         self.node.telemetry.event(ClusterEvent::Fenced { member: self.node.me.id, reason });
@@ -363,7 +363,7 @@ fn log(event: &ClusterEvent) {
             tracing::info!(member = %member.id, address = %member.address, "a member has joined");
         }
         ClusterEvent::MemberStatusChanged { member, to: MemberStatus::Leaving, .. } => {
-            tracing::info!(member = %member.id, address = %member.address, "a member leaves");
+            tracing::info!(member = %member.id, address = %member.address, "a member is leaving");
         }
         ClusterEvent::MemberQuarantined { member, reason, .. } => {
             tracing::info!(member = %member.id, address = %member.address, %reason, "a member was declared dead");
@@ -372,8 +372,8 @@ fn log(event: &ClusterEvent) {
     }
 }
 
-/// Forgets a member that has left, once it has had the time to close its connections by itself: its last answers may
-/// be behind the news that it has gone, which came on another lane.
+/// Forgets a member that has left, after giving it time to close its own connections. Its last replies may arrive after
+/// the news of its departure, which travels on another lane.
 fn forget_later(node: &Arc<Node>, member: MemberId) {
     let (after, node) = (node.config.timing.membership.leave_linger, Arc::downgrade(node));
     tokio::spawn(async move {
@@ -384,8 +384,8 @@ fn forget_later(node: &Arc<Node>, member: MemberId) {
     });
 }
 
-/// Whether a process listens there: if it has not answered, it is busy.
-async fn listens(node: &Node, address: &Address) -> bool {
+/// Whether a process accepts connections at the address. If so, a missing response means that it is busy.
+async fn is_listening(node: &Node, address: &Address) -> bool {
     let connecting = node.peers.network().connect(address.as_str());
     matches!(timeout(node.config.timing.membership.join_retry_max, connecting).await, Ok(Ok(_)))
 }
@@ -401,7 +401,7 @@ async fn join(
     let (_, response) = asked.await.map_err(|error| match error {
         ContactError::Refused(reason) | ContactError::Blocked(reason) => ContactFailure::Refused(reason),
         ContactError::Itself => ContactFailure::Itself,
-        ContactError::NobodyListens(reason) => ContactFailure::Absent(reason),
+        ContactError::NotListening(reason) => ContactFailure::Absent(reason),
         error => ContactFailure::Unreachable(error.to_string()),
     })?;
     response
@@ -409,10 +409,10 @@ async fn join(
         .map_err(|error: gristmill_core::membership::WireError| ContactFailure::Unreachable(error.to_string()))
 }
 
-/// What a failed send or dial is to the membership.
+/// Converts a failed send or dial into a membership input.
 fn failed(member: MemberId, error: &ContactError) -> Input {
     let failure = match error {
-        ContactError::NobodyListens(_) => SendFailure::Refused,
+        ContactError::NotListening(_) => SendFailure::Refused,
         ContactError::Superseded(by) => SendFailure::Superseded { by: *by },
         ContactError::Blocked(_) => SendFailure::Blocked,
         ContactError::Unreachable(_) | ContactError::Refused(_) | ContactError::Itself => SendFailure::Unreachable,

@@ -12,29 +12,31 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
-use crate::node::{Answered, MemberInfo, MemberListMessage, Node, NotFollowed, NotJoined, refuse_unknown};
+use crate::node::{
+    MemberInfo, MemberListMessage, Node, NotJoined, TopologyAnswer, TopologyRequestError, refuse_unknown,
+};
 use crate::runtime::timer::deadline_in;
 use crate::system::member_list::publish::publish;
 use crate::telemetry::event::{ClusterEvent, TopologyPart};
 
-/// A client's member list: asks one member for the topology, the same one for as long as it answers, because another
-/// one may still have an older topology. When there is none, addresses of the provider and known members are asked in
-/// turn, in a random order, so that clients spread over the members.
+/// The member list of a client, which polls one member for the topology. It stays with that member for as long as it
+/// responds, because another may have an older topology. After a failure it alternates between the provider's addresses
+/// and the known members, and picks at random, so that clients spread over the members.
 pub(crate) struct FollowerActor;
 
 pub(crate) struct FollowerState {
     node: Arc<Node>,
     addresses: Vec<Address>,
-    /// Who has answered last.
+    /// The member that responded last.
     followed: Option<MemberId>,
-    /// Questions without a usable answer since then.
+    /// The number of failed requests since then.
     failures: usize,
     asked_at: Instant,
     answered_at: Instant,
-    /// The hash of what came last, if that was no topology.
+    /// The hash of the last response, if it was an invalid topology.
     invalid: Option<TopologyHash>,
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
-    give_up: Instant,
+    join_deadline: Instant,
 }
 
 #[async_trait]
@@ -56,7 +58,7 @@ impl Actor for FollowerActor {
             answered_at: Instant::now(),
             invalid: None,
             joined: None,
-            give_up: deadline_in(node.config.timing.membership.join_timeout),
+            join_deadline: deadline_in(node.config.timing.membership.join_timeout),
             node,
         })
     }
@@ -89,7 +91,7 @@ impl Actor for FollowerActor {
             MemberListMessage::Ask => state.ask(&myself),
             // A client suspects no member.
             MemberListMessage::Explain(_, reply) => drop(reply.send(None)),
-            // It has no record to change, and members look after each other.
+            // A client has no membership record, and does not probe members.
             MemberListMessage::Leave
             | MemberListMessage::Revisit(_)
             | MemberListMessage::Busy
@@ -105,42 +107,42 @@ impl FollowerState {
         self.asked_at = Instant::now();
         let (node, myself) = (Arc::clone(&self.node), myself.clone());
         let topology = Arc::clone(node.view.load().topology());
-        // After a failure it is the turn of an address of the provider first, in case all known members are gone.
+        // After a failure, try one of the provider's addresses first, in case all known members are gone.
         let by_address = self.failures % 2 == 1 && !self.addresses.is_empty();
         let followed = self.followed.and_then(|member| topology.member(member));
-        let member = followed.or_else(|| any_of(topology.members())).filter(|_| !by_address).cloned();
-        let address = any_of(&self.addresses).cloned();
-        let question = TopologyRequest { known_hash: topology.content_hash().get() };
+        let member = followed.or_else(|| random_choice(topology.members())).filter(|_| !by_address).cloned();
+        let address = random_choice(&self.addresses).cloned();
+        let request = TopologyRequest { known_hash: topology.content_hash().get() };
         tokio::spawn(async move {
             let deadline = Instant::now() + node.config.timing.membership.join_retry_max;
             let list = SystemActor::MemberList;
             let asked = match (&member, &address) {
                 (Some(member), _) => {
-                    let asked = node.peers.ask(member, Lane::Control, list, &question, deadline).await;
+                    let asked = node.peers.ask(member, Lane::Control, list, &request, deadline).await;
                     asked.map(|answer| (member.id, answer))
                 }
-                (None, Some(address)) => node.peers.contact(address, &question, list, deadline).await,
+                (None, Some(address)) => node.peers.contact(address, &request, list, deadline).await,
                 (None, None) => Err(ContactError::Unreachable("no address is known".into())),
             };
-            let whom = member.as_ref().map(|member| &member.address).or(address.as_ref()).map_or("", Address::as_str);
+            let target = member.as_ref().map(|member| &member.address).or(address.as_ref()).map_or("", Address::as_str);
             let failed = |error: ContactError| match error {
                 ContactError::Refused(reason) | ContactError::Blocked(reason) => {
-                    NotFollowed::Refused(format!("{whom} refused: {reason}"))
+                    TopologyRequestError::Refused(format!("{target} refused: {reason}"))
                 }
-                error => NotFollowed::Unanswered(error.to_string()),
+                error => TopologyRequestError::Unanswered(error.to_string()),
             };
             let answer = asked.map_err(failed).and_then(|(by, answer): (_, ClusterTopology)| {
                 let stated = TopologyHash::new(answer.topology_hash);
-                // Without members it says that nothing has changed.
+                // A response without members means that nothing has changed.
                 let changed = Some(answer).filter(|answer| !answer.members.is_empty());
-                let invalid = |error: InvalidTopology| NotFollowed::Invalid { stated, reason: error.into() };
+                let invalid = |error: InvalidTopology| TopologyRequestError::Invalid { stated, reason: error.into() };
                 Ok((by, changed.map(Topology::try_from).transpose().map_err(invalid)?))
             });
             drop(myself.cast(MemberListMessage::Followed(answer)));
         });
     }
 
-    fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: Answered) {
+    fn answered(&mut self, myself: &ActorRef<MemberListMessage>, answer: TopologyAnswer) {
         if let Ok((by, _)) = answer {
             (self.followed, self.failures, self.answered_at) = (Some(by), 0, Instant::now());
             if self.node.isolated().is_some() {
@@ -163,24 +165,24 @@ impl FollowerState {
                 }
             }
             Err(error) => {
-                let (reason, refused) = (error.to_string(), matches!(error, NotFollowed::Refused(_)));
+                let (reason, refused) = (error.to_string(), matches!(error, TopologyRequestError::Refused(_)));
                 self.followed = None;
                 self.failures = self.failures.wrapping_add(1);
-                if let NotFollowed::Invalid { stated, reason } = error
-                    // Told once of each, however often and by however many it is sent.
+                if let TopologyRequestError::Invalid { stated, reason } = error
+                    // Reported once per hash, no matter how often or from whom it is received.
                     && self.invalid.replace(stated) != Some(stated)
                 {
                     let (hash, part) = (stated, TopologyPart::View);
                     self.node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
                 }
                 self.node.telemetry.metrics.failed_sends.add_one();
-                tracing::debug!(%reason, "no topology");
+                tracing::debug!(%reason, "failed to fetch the topology");
                 if self.joined.is_none() {
                     let is_silent = self.answered_at.elapsed() >= self.node.config.timing.membership.isolated_after;
                     if is_silent && self.node.isolated().is_none() {
                         self.node.set_isolated(Some(reason));
                     }
-                } else if (refused || Instant::now() >= self.give_up)
+                } else if (refused || Instant::now() >= self.join_deadline)
                     && let Some(joined) = self.joined.take()
                 {
                     drop(joined.send(Err(NotJoined::Client(reason))));
@@ -189,11 +191,11 @@ impl FollowerState {
         }
         // A member answers when the topology has changed, or after this time.
         let interval = self.node.config.timing.membership.gossip_interval;
-        let pause = if is_new { Duration::ZERO } else { interval.saturating_sub(self.asked_at.elapsed()) };
-        myself.send_after(pause, || MemberListMessage::Ask);
+        let delay = if is_new { Duration::ZERO } else { interval.saturating_sub(self.asked_at.elapsed()) };
+        myself.send_after(delay, || MemberListMessage::Ask);
     }
 }
 
-fn any_of<T>(all: &[T]) -> Option<&T> {
+fn random_choice<T>(all: &[T]) -> Option<&T> {
     (!all.is_empty()).then(|| rand::random_range(0..all.len())).and_then(|at| all.get(at))
 }

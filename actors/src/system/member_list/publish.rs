@@ -11,13 +11,13 @@ use crate::node::{Applied, DeliveryMessage, GossipMessage, Node, PidCacheMessage
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError, TopologyPart};
 
 /// How long an actor may take to apply a topology before it counts as [`ClusterEvent::TopologyApplyFailed`].
-const APPLIED_WITHIN: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Applies a topology to this node: first the snapshot that all parts read, then the connections to blocked members,
-/// which are closed, then the actors, then the event. No lock is held, so a subscriber of the event may call anything.
+/// Applies a topology to this node: stores the snapshot that all parts read, closes the connections to blocked members,
+/// notifies the actors, and finally publishes the event. No lock is held, so a subscriber may call anything.
 ///
-/// Each actor compares the new topology with the last one that it applied, and answers when it is done. Nothing waits
-/// for the answers; a missing one is told as [`ClusterEvent::TopologyApplyFailed`].
+/// Each actor compares the new topology with the last one that it applied, and acknowledges when it is done. This
+/// function does not wait; a missing acknowledgement is reported as [`ClusterEvent::TopologyApplyFailed`].
 pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
     let view = Arc::new(Rendezvous::new(Arc::clone(&updated.topology)));
     let before = node.view.swap(Arc::clone(&view));
@@ -32,52 +32,53 @@ pub(super) fn publish(node: &Arc<Node>, updated: TopologyUpdated) {
         parts.placement.send(PlacementMessage::TopologyChanged(Arc::clone(&view)));
         parts.pid_cache.send(PidCacheMessage::TopologyChanged(Arc::clone(&view), pid_cache));
         parts.gossip.send(GossipMessage::TopologyChanged(gossip));
-        // A topic may have a new owner, which knows no subscriber.
+        // A topic may have a new owner, which does not know its subscribers.
         parts.delivery.send(DeliveryMessage::TopologyChanged(delivery));
-        tokio::spawn(await_answers(Arc::clone(node), view.topology().hash(), answers));
+        tokio::spawn(await_acks(Arc::clone(node), view.topology().hash(), answers));
     }
-    // A member that leaves goes by the topology without itself, but no longer tells of topologies: it is stopping. That
-    // another one has left completely matters to the placement only.
+    // A leaving member applies topologies that exclude it, but publishes no events for them, since it is stopping. The
+    // final removal of another member matters only to placement.
     let takes_part = node.role == Role::Client || view.topology().member(node.me.id).is_some();
     if takes_part && before.topology().content_hash() != view.topology().content_hash() {
         node.telemetry.event(ClusterEvent::TopologyUpdated(Arc::new(updated)));
     }
 }
 
-type Answers = [(TopologyPart, oneshot::Receiver<Result<(), TopologyApplyError>>); 3];
+type TopologyAcks = [(TopologyPart, oneshot::Receiver<Result<(), TopologyApplyError>>); 3];
 
-fn channels() -> ([Applied; 3], Answers) {
+fn channels() -> ([Applied; 3], TopologyAcks) {
     let (pid_cache, cached) = oneshot::channel();
-    let (gossip, told) = oneshot::channel();
+    let (gossip, gossiped) = oneshot::channel();
     let (delivery, renewed) = oneshot::channel();
-    let answers = [(TopologyPart::PidCache, cached), (TopologyPart::Gossip, told), (TopologyPart::Delivery, renewed)];
+    let answers =
+        [(TopologyPart::PidCache, cached), (TopologyPart::Gossip, gossiped), (TopologyPart::Delivery, renewed)];
     ([pid_cache, gossip, delivery], answers)
 }
 
-/// Tells which parts do not go by a topology that they were handed.
-async fn await_answers(node: Arc<Node>, hash: TopologyHash, answers: Answers) {
-    let deadline = Instant::now() + APPLIED_WITHIN;
-    let tell = |part, reason| {
-        // The parts of a node that stops end in order.
+/// Reports the parts that fail to apply a topology.
+async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) {
+    let deadline = Instant::now() + APPLY_TIMEOUT;
+    let report = |part, reason| {
+        // During a shutdown, parts are expected to stop.
         if !node.is_stopping() {
             node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
         }
     };
-    let late = TopologyApplyError::Late { after: APPLIED_WITHIN };
-    // The placement handles messages in order: its answer shows that it has applied the topology.
+    let late = TopologyApplyError::Late { after: APPLY_TIMEOUT };
+    // The placement actor handles messages in order, so any reply shows that it has applied the topology.
     let counted = async { node.parts()?.placement.ask(PlacementMessage::Count).await };
     match timeout_at(deadline, counted).await {
         Ok(Some(_)) => {}
-        Ok(None) => tell(TopologyPart::Placement, TopologyApplyError::Ended),
-        Err(_) => tell(TopologyPart::Placement, late.clone()),
+        Ok(None) => report(TopologyPart::Placement, TopologyApplyError::Ended),
+        Err(_) => report(TopologyPart::Placement, late.clone()),
     }
     node.view_applied.send_replace(());
     for (part, answer) in answers {
         match timeout_at(deadline, answer).await {
             Ok(Ok(Ok(()))) => {}
-            Ok(Ok(Err(reason))) => tell(part, reason),
-            Ok(Err(_)) => tell(part, TopologyApplyError::Ended),
-            Err(_) => tell(part, late.clone()),
+            Ok(Ok(Err(reason))) => report(part, reason),
+            Ok(Err(_)) => report(part, TopologyApplyError::Ended),
+            Err(_) => report(part, late.clone()),
         }
     }
 }

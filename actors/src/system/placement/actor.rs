@@ -15,17 +15,17 @@ use crate::system::admin::request as admin_request;
 use crate::system::admin::request::AdminRequest;
 use crate::system::placement::Directory;
 
-/// The longest time that an expiry may outlive its activation.
-const LONGEST: Duration = Duration::from_secs(60);
+/// The longest time for which an expiry entry may outlive its activation.
+const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Passes topologies, requests of peers and timers to the [`Directory`].
+/// Passes topologies, peer requests and timers to the [`Directory`].
 pub(crate) struct PlacementActor;
 
 pub(crate) struct PlacementState {
     node: Arc<Node>,
     directory: Arc<Directory>,
     timer: Timer,
-    /// When calls of this node expire, by activation.
+    /// The deadlines of this node's local calls, by activation.
     expiries: BTreeSet<(Instant, ActivationId)>,
     next_expiry: Timer,
 }
@@ -74,7 +74,7 @@ impl Actor for PlacementActor {
             }
             PlacementMessage::FromPeer(request) if request.is::<TopologyConfirmationRequest>() => {
                 match request.decode::<TopologyConfirmationRequest>() {
-                    Ok(question) => directory.confirm_for(node, request, &question),
+                    Ok(confirmation) => directory.confirm_for(node, request, &confirmation),
                     Err(_) => refuse_unknown(node, request),
                 }
             }
@@ -115,14 +115,14 @@ impl Actor for PlacementActor {
 
 impl PlacementState {
     fn expire_at(&mut self, myself: &ActorRef<PlacementMessage>, activation: ActivationId, deadline: Instant) {
-        let expiry = (deadline.min(Instant::now() + LONGEST), activation);
+        let expiry = (deadline.min(Instant::now() + MAX_EXPIRY_DELAY), activation);
         self.expiries.insert(expiry);
         if self.expiries.first() == Some(&expiry) {
             self.expire(myself);
         }
     }
 
-    /// Ends the calls whose deadline has passed, and sets the timer for the next.
+    /// Fails the calls whose deadline has passed, and sets the timer for the next deadline.
     fn expire(&mut self, myself: &ActorRef<PlacementMessage>) {
         let now = Instant::now();
         while let Some((at, activation)) = self.expiries.first().copied() {
@@ -131,17 +131,17 @@ impl PlacementState {
             }
             self.expiries.pop_first();
             if let Some(next) = self.node.activation_handle(activation).and_then(|handle| handle.expire(now)) {
-                self.expiries.insert((next.min(now + LONGEST), activation));
+                self.expiries.insert((next.min(now + MAX_EXPIRY_DELAY), activation));
             }
         }
     }
 }
 
-/// Ends idle grains. There may be millions, so this runs beside the runtime's workers.
+/// Deactivates idle grains. There may be millions, so this runs on a blocking thread.
 fn sweep(node: &Arc<Node>, directory: &Arc<Directory>) {
     let (node, directory) = (Arc::clone(node), Arc::clone(directory));
     tokio::task::spawn_blocking(move || {
-        // The table is locked in parts while it is read, also for those that end.
+        // Copy the keys first: iterating locks shards of the table, which would block deactivations.
         let activations: Vec<_> = node.activations.iter().map(|handle| *handle.key()).collect();
         for activation in activations {
             if node.activation_handle(activation).is_some_and(|handle| handle.sweep(node.config.timing.sweep)) {

@@ -23,66 +23,66 @@ use crate::call::reserved::TOPIC_KIND;
 use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
-use crate::node::{Activator, DeliveryMessage, Node, PLACES, PeerRequest, PlacementMessage};
+use crate::node::{Activator, DeliveryMessage, MAX_PEER_MESSAGES, Node, PeerRequest, PlacementMessage};
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
 use crate::telemetry::warn_throttled;
 
-/// Announcements that may wait. Further ones are dropped: a member that misses one learns of the end with its next
-/// request.
-const ANNOUNCEMENTS: usize = 65_536;
+/// The capacity of the announcement queue. Further announcements are dropped: a member that misses one learns of the
+/// deactivation on its next request.
+const MAX_ANNOUNCEMENTS: usize = 65_536;
 
 /// How long to wait for a member's confirmation. A member with a million grains needs a while for it.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Grains that are drained before other tasks run: draining a million at once would need too much memory.
-const DRAINED_TOGETHER: usize = 128;
+/// The number of grains that are drained before yielding: draining a million at once would need too much memory.
+const DRAIN_BATCH: usize = 128;
 
-/// The activations of this node, behind a lock, so that a new one costs no message to an actor. Doors are used after
-/// the lock is free, since there may be many.
+/// The activations of this node. They are behind a lock, so that activating a grain needs no message to an actor.
+/// Activation handles are used only after the lock is released, since there may be many.
 pub(crate) struct Directory {
-    inner: Mutex<Option<Inner>>,
-    /// Whether this node starts grains, or has ended: its start waits for that.
+    inner: Mutex<Option<DirectoryState>>,
+    /// True once this node can activate grains, or has stopped. Startup waits for it.
     serves: watch::Sender<bool>,
 }
 
-struct Inner {
+struct DirectoryState {
     activations: Activations,
     out: Outbox<Effect, Event>,
     kinds: HashMap<KindName, Kind, FnvBuildHasher>,
-    /// Requests of this node for an activation.
-    locals: HashMap<RequestId, Local, FnvBuildHasher>,
-    /// Requests of peers for an activation or a confirmation.
+    /// Local requests for an activation.
+    locals: HashMap<RequestId, LocalRequest, FnvBuildHasher>,
+    /// Peer requests for an activation or a confirmation.
     peers: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
-    /// The members that were asked to confirm this topology. The question lives until it is answered or has failed.
+    /// The members that were asked to confirm this topology. Each `Weak` is alive while its request is in flight.
     asked: (TopologyHash, HashMap<MemberId, Weak<()>, FnvBuildHasher>),
     shutdown: Option<oneshot::Sender<usize>>,
     announcements: mpsc::Sender<Announcement>,
 }
 
-/// An activation that has ended, and what the [clock](Activations::clock) was then.
+/// A deactivation, with the value of the [clock](Activations::clock) at that time.
 struct Announcement(Location, Arc<ClusterIdentity>, DeactivationReason, ActivationEpoch);
 
-type Local = (Arc<ClusterIdentity>, oneshot::Sender<Result<Location, Unresolved>>);
+type LocalRequest = (Arc<ClusterIdentity>, oneshot::Sender<Result<Location, Unresolved>>);
 
-/// What to do once the lock is free.
-enum Act {
+/// An action to perform after the lock is released.
+enum DeferredAction {
     Begin(Arc<dyn ActivationHandle>),
     Drain(ActivationId, DeactivationReason),
     Stop(ActivationId),
-    /// A grain that could not even begin to activate.
+    /// The grain could not be created.
     End(Ended),
-    /// A grain that has ended.
+    /// The grain has deactivated.
     Forget(ActivationId, Arc<ClusterIdentity>),
 }
 
 impl Directory {
     /// Nothing is activated before the first topology. The future announces deactivations to the other members.
     pub(crate) fn new(node: &Arc<Node>, kinds: Vec<Kind>) -> (Self, impl Future<Output = ()> + use<>) {
-        let (announcements, waiting) = mpsc::channel(ANNOUNCEMENTS);
+        let (announcements, waiting) = mpsc::channel(MAX_ANNOUNCEMENTS);
         let since_1970 = since_1970().saturating_sub(node.clock.now().since_origin());
-        let inner = Inner {
+        let inner = DirectoryState {
             activations: Activations::new(Config::lan(), node.me.id, since_1970),
             out: Outbox::new(),
             kinds: kinds.into_iter().map(|kind| (kind.name().clone(), kind)).collect(),
@@ -96,10 +96,10 @@ impl Directory {
         (directory, announce(Arc::clone(node), waiting))
     }
 
-    /// Tells a member when this node has the same topology.
-    pub(super) fn confirm_for(&self, node: &Arc<Node>, peer: PeerRequest, question: &TopologyConfirmationRequest) {
+    /// Answers a member's confirmation request once this node has the same topology.
+    pub(super) fn confirm_for(&self, node: &Arc<Node>, peer: PeerRequest, query: &TopologyConfirmationRequest) {
         let (request, member) = (node.request_id(), peer.from);
-        let (topology, clock) = (TopologyHash::new(question.hash), ActivationEpoch::new(question.clock));
+        let (topology, clock) = (TopologyHash::new(query.hash), ActivationEpoch::new(query.clock));
         self.with(node, |inner| {
             inner.peers.insert(request, peer);
             inner.step(node, Input::ConfirmationRequested(request, member, topology, clock))
@@ -109,13 +109,14 @@ impl Directory {
     /// Answers a peer's request for an activation, which is started if there is none.
     pub(super) fn locate_for(&self, node: &Arc<Node>, identity: Arc<ClusterIdentity>, peer: PeerRequest) {
         if !node.may_activate.load(Ordering::Acquire) {
-            return peer.refuse(NotDeliveredReason::NotStarted, "it does not know yet whether its storage is free");
+            return peer
+                .refuse(NotDeliveredReason::NotStarted, "it has not yet acquired ownership of its storage backend");
         }
         let request = node.request_id();
         self.with(node, |inner| {
-            // Room is left for confirmations, which these requests may wait for.
-            if inner.peers.len() >= PLACES / 2 {
-                peer.refuse(NotDeliveredReason::Overloaded, "too many requests for activations wait");
+            // Leaves room for confirmations, which these requests may be waiting for.
+            if inner.peers.len() >= MAX_PEER_MESSAGES / 2 {
+                peer.refuse(NotDeliveredReason::Overloaded, "too many activation requests are pending");
                 return Vec::new();
             }
             inner.peers.insert(request, peer);
@@ -127,23 +128,23 @@ impl Directory {
         self.with(node, |inner| inner.step(node, input));
     }
 
-    fn with(&self, node: &Arc<Node>, step: impl FnOnce(&mut Inner) -> Vec<Act>) {
-        let acts = self.lock().as_mut().map(|inner| {
-            let acts = step(inner);
+    fn with(&self, node: &Arc<Node>, step: impl FnOnce(&mut DirectoryState) -> Vec<DeferredAction>) {
+        let actions = self.lock().as_mut().map(|inner| {
+            let actions = step(inner);
             self.serves.send_if_modified(|serves| std::mem::replace(serves, inner.activations.serves()) != *serves);
-            acts
+            actions
         });
         let mut drains = Vec::new();
-        for act in acts.unwrap_or_default() {
-            match act {
-                Act::Begin(handle) => handle.begin(),
-                Act::Drain(activation, reason) => drains.push((activation, reason)),
-                Act::Stop(activation) => {
+        for action in actions.unwrap_or_default() {
+            match action {
+                DeferredAction::Begin(handle) => handle.begin(),
+                DeferredAction::Drain(activation, reason) => drains.push((activation, reason)),
+                DeferredAction::Stop(activation) => {
                     node.activation_handle(activation).into_iter().for_each(|handle| handle.stop());
                     drains.push((activation, DeactivationReason::Unresponsive));
                 }
-                Act::End(ended) => self.ended(node, ended),
-                Act::Forget(activation, identity) => {
+                DeferredAction::End(ended) => self.ended(node, ended),
+                DeferredAction::Forget(activation, identity) => {
                     node.pids.remove(identity.stable_hash(), activation);
                     if let Some(parts) = node.parts().filter(|_| identity.kind == TOPIC_KIND) {
                         parts.delivery.send(DeliveryMessage::RenewTopic(identity.identity.clone()));
@@ -156,7 +157,7 @@ impl Directory {
         }
         let (runtime, node, mut drains) = (&node.runtime, Arc::clone(node), drains.into_iter());
         let mut drain_some = move || {
-            for (activation, reason) in drains.by_ref().take(DRAINED_TOGETHER) {
+            for (activation, reason) in drains.by_ref().take(DRAIN_BATCH) {
                 node.activation_handle(activation).into_iter().for_each(|handle| handle.drain(reason));
             }
             drains.len() > 0
@@ -170,7 +171,7 @@ impl Directory {
         }
     }
 
-    /// Drains all grains. `reply` gets the number of those that had to be cut off.
+    /// Drains all grains. `reply` receives the number that had to be stopped forcibly.
     pub(super) fn shut_down(&self, node: &Arc<Node>, grace: Duration, reply: oneshot::Sender<usize>) {
         if let Some(inner) = &mut *self.lock() {
             inner.shutdown = Some(reply);
@@ -189,7 +190,7 @@ impl Directory {
         started.map(|(kind, count)| (kind.clone(), count)).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Inner>> {
+    fn lock(&self) -> MutexGuard<'_, Option<DirectoryState>> {
         lock(&self.inner)
     }
 }
@@ -209,13 +210,13 @@ impl Activator for Directory {
         }
         self.with(node, |inner| {
             inner.locals.insert(request, (Arc::clone(&identity), reply));
-            // A ractor actor that fails to start tells only what waits for it here.
+            // A hosted actor reports a failed start only to the requests that wait here.
             if !early || inner.kinds.get(identity.kind.as_str()).is_none_or(Kind::is_hosted) {
                 return inner.step(node, Input::Requested(request, identity));
             }
-            let mut acts = inner.step(node, Input::RequestedEarly(request, identity));
-            acts.retain(|act| !matches!(act, Act::Begin(_)));
-            acts
+            let mut actions = inner.step(node, Input::RequestedEarly(request, identity));
+            actions.retain(|action| !matches!(action, DeferredAction::Begin(_)));
+            actions
         });
         (request, located)
     }
@@ -262,30 +263,33 @@ impl Activator for Directory {
     }
 }
 
-impl Inner {
-    fn step(&mut self, node: &Arc<Node>, input: Input) -> Vec<Act> {
+impl DirectoryState {
+    fn step(&mut self, node: &Arc<Node>, input: Input) -> Vec<DeferredAction> {
         let mut out = std::mem::take(&mut self.out);
         self.activations.handle(node.clock.now(), input, &mut out);
         node.telemetry.metrics.held_identities.set(self.activations.held() as u64);
-        let acts = out.drain_effects().filter_map(|effect| self.perform(node, effect)).collect();
+        let actions = out.drain_effects().filter_map(|effect| self.perform(node, effect)).collect();
         for event in out.drain_events() {
             self.publish(node, event);
         }
         self.out = out;
-        acts
+        actions
     }
 
-    fn perform(&mut self, node: &Arc<Node>, effect: Effect) -> Option<Act> {
+    fn perform(&mut self, node: &Arc<Node>, effect: Effect) -> Option<DeferredAction> {
         match effect {
             Effect::Spawn(Location { activation, epoch, .. }, identity) => {
                 let cluster = ClusterContext::new(Arc::clone(node));
                 match self.open(GrainContext::new(identity, activation, epoch, cluster)) {
                     Ok(handle) => {
                         node.activations.insert(activation, Arc::clone(&handle));
-                        return Some(Act::Begin(handle));
+                        return Some(DeferredAction::Begin(handle));
                     }
                     Err(failure) => {
-                        return Some(Act::End(Ended::NotActivated(activation, Unresolved::ActivationFailed(failure))));
+                        return Some(DeferredAction::End(Ended::NotActivated(
+                            activation,
+                            Unresolved::ActivationFailed(failure),
+                        )));
                     }
                 }
             }
@@ -303,17 +307,17 @@ impl Inner {
                     peer.answer(&TopologyConfirmation::from(&confirmation));
                 }
             }
-            Effect::Drain(activation, reason) => return Some(Act::Drain(activation, reason)),
-            Effect::Stop(activation) => return Some(Act::Stop(activation)),
+            Effect::Drain(activation, reason) => return Some(DeferredAction::Drain(activation, reason)),
+            Effect::Stop(activation) => return Some(DeferredAction::Stop(activation)),
             Effect::Announce(location, identity, reason) => {
                 let ended = Announcement(location, Arc::clone(&identity), reason, self.activations.clock());
                 if self.announcements.try_send(ended).is_err() {
                     node.telemetry.metrics.failed_sends.add_one();
                 }
-                return Some(Act::Forget(location.activation, identity));
+                return Some(DeferredAction::Forget(location.activation, identity));
             }
             // Sent under the lock, because only the last timer counts.
-            Effect::SetTimer(timer) => tell(node, PlacementMessage::SetTimer(timer)),
+            Effect::SetTimer(timer) => send_to_actor(node, PlacementMessage::SetTimer(timer)),
         }
         None
     }
@@ -328,19 +332,19 @@ impl Inner {
         if self.asked.0 != topology {
             self.asked = (topology, HashMap::default());
         }
-        // A busy member answers late. Asked again, it would have even more to do.
-        let waits = Arc::new(());
-        let before = self.asked.1.insert(member.id, Arc::downgrade(&waits));
+        // A busy member responds late, and a second request would only add to its load.
+        let in_flight = Arc::new(());
+        let before = self.asked.1.insert(member.id, Arc::downgrade(&in_flight));
         if let Some(before) = before.filter(|before| before.strong_count() > 0) {
             self.asked.1.insert(member.id, before);
             return;
         }
-        let question = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
+        let query = TopologyConfirmationRequest { hash: topology.get(), clock: self.activations.clock().get() };
         node.runtime.clone().spawn(async move {
-            let _waits = waits;
-            let deadline = deadline_in(CONFIRMED_WITHIN);
+            let _in_flight = in_flight;
+            let deadline = deadline_in(CONFIRMATION_TIMEOUT);
             let (lane, actor) = (Lane::Control, SystemActor::Placement);
-            let asked = node.peers.ask(&member, lane, actor, &question, deadline).await;
+            let asked = node.peers.ask(&member, lane, actor, &query, deadline).await;
             let confirmation = asked.ok().and_then(|answer: TopologyConfirmation| answer.try_into().ok());
             if let (Some(confirmation), Some(parts)) = (confirmation, node.parts()) {
                 parts.placement.send(PlacementMessage::Confirmed(member.id, confirmation));
@@ -364,7 +368,7 @@ impl Inner {
                 node.telemetry.event(ClusterEvent::ActivationStarted { identity, member, activation, epoch });
             }
             Event::NotStarted(activation, identity, reason) => {
-                // A caller may have known it before it was active.
+                // A caller may have cached the activation before it was active.
                 node.pids.remove(identity.stable_hash(), activation);
                 if matches!(reason, Unresolved::ActivationFailed(_) | Unresolved::Unavailable(_)) {
                     node.telemetry.failure(&identity, "", Outcome::NotDelivered, &reason);
@@ -387,7 +391,7 @@ impl Inner {
     }
 }
 
-/// Tells every other member which activations have ended, so that no cache keeps them.
+/// Announces deactivations to all other members, so that they remove them from their PID caches.
 async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
     while let Some(Announcement(location, identity, reason, clock)) = waiting.recv().await {
         let topology = Arc::clone(node.view.load().topology());
@@ -398,15 +402,15 @@ async fn announce(node: Arc<Node>, mut waiting: mpsc::Receiver<Announcement>) {
         for member in topology.members().iter().filter(|member| member.id != node.me.id) {
             let endpoint = node.peers.endpoint(member.id, &member.address);
             let deadline = deadline_in(node.config.timing.gossip.request_timeout);
-            let told = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
-            if told.is_err() {
+            let sent = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
+            if sent.is_err() {
                 node.telemetry.metrics.failed_sends.add_one();
             }
         }
     }
 }
 
-fn tell(node: &Node, message: PlacementMessage) {
+fn send_to_actor(node: &Node, message: PlacementMessage) {
     if let Some(parts) = node.parts() {
         parts.placement.send(message);
     }

@@ -1,5 +1,5 @@
-//! Looks up where grains are. Every request reads the [`PidCache`](crate::node::PidCache) in place; the
-//! [`PidCacheActor`] adds what is missing, and removes activations that have stopped or whose member has left.
+//! Locates grains. Every request reads the [`PidCache`](crate::node::PidCache) directly; the [`PidCacheActor`] resolves
+//! cache misses, and removes activations that have stopped or whose member has left.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use crate::node::{DeliveryMessage, Node, Pid, PidCacheMessage, PlacementMessage,
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;
 
-/// Looks up what the table misses, and removes what has ended.
+/// Resolves cache misses and removes stale entries.
 pub(crate) struct PidCacheActor;
 
 pub(crate) struct PidCacheState {
@@ -81,7 +81,7 @@ impl Actor for PidCacheActor {
                 let terminated =
                     request.decode::<ActivationTerminated>().ok().filter(|_| request.is::<ActivationTerminated>());
                 match terminated.and_then(|message| wire::from_terminated(message).ok()) {
-                    // A member speaks for its own activations only.
+                    // A member may announce only its own activations.
                     Some((location, identity, reason, clock)) if location.member == request.from => {
                         state.terminated(location, identity, reason, clock);
                     }
@@ -102,7 +102,7 @@ impl PidCacheState {
             let entries = self.node.pids.forget_member(member.id);
             self.node.telemetry.event(ClusterEvent::PidCacheCleared { member: member.id, entries });
         }
-        // Last: a subscriber of the event finds neither owners nor activations of the blocked members.
+        // Published last, so that a subscriber finds neither owners nor activations on the blocked members.
         let is_new = |member: &&MemberId| before.blocked().binary_search(member).is_err();
         let entries = now.blocked().iter().filter(is_new).count();
         if entries > 0 {
@@ -128,7 +128,7 @@ impl PidCacheState {
             }
         }
         if epoch == ActivationEpoch::default() {
-            // It corrects a message that was sent to an activation that had ended before.
+            // Not a new deactivation: this node sent a message to an activation that had already stopped.
             return;
         }
         let identity = Arc::new(identity);
@@ -150,7 +150,7 @@ impl PidCacheState {
                 let (node, myself) = (Arc::clone(&self.node), myself.clone());
                 tokio::spawn(async move {
                     let result = match node.parts() {
-                        // It became the owner between the request's look at the topology and this one.
+                        // This node became the owner after the request checked the topology.
                         Some(parts) if owner.id == node.me.id => {
                             let (_, located) = parts.directory.locate(&node, Arc::clone(&identity), false);
                             located.await.unwrap_or(Err(Unresolved::ShuttingDown))
@@ -173,7 +173,7 @@ impl PidCacheState {
         }
     }
 
-    /// How the activation is reached. None if it, or its member, is gone by now.
+    /// The PID of an activation. None if it or its member is already gone.
     fn pid(&self, location: Location) -> Option<Pid> {
         let Location { member, activation, .. } = location;
         if member == self.node.me.id {

@@ -8,25 +8,25 @@ use tokio::sync::{oneshot, watch};
 use crate::node::{MemberListMessage, Node, Role};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::{TaskPanic, Tasks};
-use crate::system::provider::names::{Found, Names};
+use crate::system::provider::names::{NameResolver, ResolvedAddresses};
 use crate::system::provider::{ClusterProvider, Discovery, ProviderError};
 
-/// How long a provider may take to start, with its first report, and to stop. A guess.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a provider may take to start and deliver its first report, or to stop. The value is an estimate.
+const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many members, on average, look for other parts of the cluster in each interval.
-const A_FEW: u32 = 6;
+/// The average number of members that search for other parts of the cluster in each interval.
+const REDISCOVERING_MEMBERS: u32 = 6;
 
-/// Runs the provider and passes its reports on to the member list, repeatedly, with the names in them looked up again:
-/// so nodes that start at the same time find each other, and later the sides of a former partition.
+/// Runs the provider, and periodically resolves its addresses and passes them to the member list. This lets nodes that
+/// start concurrently find each other, and reunites the sides of a healed partition.
 pub(crate) struct ProviderActor;
 
 pub(crate) struct ProviderArguments {
     pub(crate) node: Arc<Node>,
     pub(crate) provider: Arc<dyn ClusterProvider>,
-    /// The node has joined before: it knows more addresses than those of the provider.
-    pub(crate) returns: bool,
-    /// Gets the first addresses.
+    /// The node has joined before, so it knows more addresses than the provider's.
+    pub(crate) is_rejoining: bool,
+    /// Receives the first addresses.
     pub(crate) found: oneshot::Sender<Vec<Address>>,
 }
 
@@ -45,9 +45,9 @@ pub(crate) struct ProviderState {
 }
 
 /// Shuts the provider down if the start is cancelled.
-struct Starting(Option<Arc<dyn ClusterProvider>>);
+struct ShutdownGuard(Option<Arc<dyn ClusterProvider>>);
 
-impl Drop for Starting {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         if let Some(provider) = self.0.take() {
             tokio::spawn(async move { drop(provider.shutdown(false).await) });
@@ -64,10 +64,10 @@ impl Actor for ProviderActor {
     async fn pre_start(
         &self,
         myself: ActorRef<ProviderMessage>,
-        ProviderArguments { node, provider, returns, found }: ProviderArguments,
+        ProviderArguments { node, provider, is_rejoining, found }: ProviderArguments,
     ) -> Result<ProviderState, ActorProcessingErr> {
         let (discovery, mut reports) = Discovery::new();
-        let mut starting = Starting(Some(Arc::clone(&provider)));
+        let mut guard = ShutdownGuard(Some(Arc::clone(&provider)));
         let started = async {
             match node.role {
                 Role::Member => provider.start_member(&node.me, discovery).await?,
@@ -76,17 +76,17 @@ impl Actor for ProviderActor {
             let listed = reports.wait_for(Option::is_some).await.map(|listed| listed.clone().unwrap_or_default());
             listed.map_err(|_| ProviderError::Backend("it stopped before it reported".into()))
         };
-        let late = |_| ProviderError::Backend(format!("nothing reported within {PATIENCE:?}"));
-        let names = Names::new(Arc::clone(node.peers.network()), node.me.address.clone());
-        let addresses = match tokio::time::timeout(PATIENCE, started).await.map_err(late) {
-            Ok(Ok(listed)) if node.role == Role::Member && !returns => {
+        let late = |_| ProviderError::Backend(format!("nothing reported within {PROVIDER_TIMEOUT:?}"));
+        let names = NameResolver::new(Arc::clone(node.peers.network()), node.me.address.clone());
+        let addresses = match tokio::time::timeout(PROVIDER_TIMEOUT, started).await.map_err(late) {
+            Ok(Ok(listed)) if node.role == Role::Member && !is_rejoining => {
                 let timing = &node.config.timing.membership;
                 names.settle(&listed, timing.form_after, timing.contact_interval).await
             }
             Ok(Ok(listed)) => Ok(names.look_up(&listed).await.addresses),
             Ok(Err(error)) | Err(error) => Err(error),
         };
-        starting.0 = None;
+        guard.0 = None;
         match addresses {
             Ok(addresses) => drop(found.send(addresses)),
             Err(error) => {
@@ -121,40 +121,40 @@ impl Actor for ProviderActor {
         state: &mut ProviderState,
     ) -> Result<(), ActorProcessingErr> {
         state.reporting.shutdown().await;
-        let shutdown = tokio::time::timeout(PATIENCE, state.provider.shutdown(state.graceful)).await;
+        let shutdown = tokio::time::timeout(PROVIDER_TIMEOUT, state.provider.shutdown(state.graceful)).await;
         if !matches!(shutdown, Ok(Ok(()))) {
-            tracing::warn!(?shutdown, "the provider did not shut down in order");
+            tracing::warn!(?shutdown, "the provider did not shut down cleanly");
         }
         Ok(())
     }
 }
 
-/// Tells the member list for what the newest report stands: often while the node joins, later now and again, and at
-/// once when there is a new report.
-async fn report(node: Arc<Node>, names: Names, mut reports: watch::Receiver<Option<Vec<Address>>>) {
+/// Resolves the latest report and sends the addresses to the member list: frequently while the node is joining,
+/// occasionally afterwards, and immediately when there is a new report.
+async fn report(node: Arc<Node>, names: NameResolver, mut reports: watch::Receiver<Option<Vec<Address>>>) {
     let timing = &node.config.timing;
     loop {
         let members = node.view.load().topology().members().len();
-        let pause = if members == 0 { timing.membership.contact_interval } else { timing.rediscovery };
+        let interval = if members == 0 { timing.membership.contact_interval } else { timing.rediscovery };
         let changed = async {
             if reports.changed().await.is_err() {
-                // The provider has said all that it will.
+                // The provider will send no further reports.
                 std::future::pending::<()>().await;
             }
         };
-        let is_new = tokio::time::timeout(pause, changed).await.is_ok();
-        let one_in = u32::try_from(members).unwrap_or(u32::MAX).max(A_FEW);
-        if node.role == Role::Member && !is_new && !rand::random_ratio(A_FEW, one_in) {
+        let is_new = tokio::time::timeout(interval, changed).await.is_ok();
+        let one_in = u32::try_from(members).unwrap_or(u32::MAX).max(REDISCOVERING_MEMBERS);
+        if node.role == Role::Member && !is_new && !rand::random_ratio(REDISCOVERING_MEMBERS, one_in) {
             continue;
         }
         let listed = reports.borrow_and_update().clone().unwrap_or_default();
-        let Found { addresses, is_shared, .. } = names.look_up(&listed).await;
+        let ResolvedAddresses { addresses, is_shared, .. } = names.look_up(&listed).await;
         let Some(parts) = node.parts() else { continue };
         let topology = Arc::clone(node.view.load().topology());
         let is_known = |address: &Address| topology.members().iter().any(|member| member.address == *address);
-        let strange =
+        let unadvertised =
             addresses.iter().filter(|address| is_shared && members > 0 && !is_known(address)).cloned().collect();
         parts.member_list.send(MemberListMessage::Discovered(addresses));
-        parts.member_list.send(MemberListMessage::Revisit(strange));
+        parts.member_list.send(MemberListMessage::Revisit(unadvertised));
     }
 }

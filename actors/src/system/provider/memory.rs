@@ -5,23 +5,23 @@ use gristmill_core::{Address, Member};
 use crate::runtime::sync::lock;
 use crate::system::provider::{ClusterProvider, Discovery, ProviderError, ProviderFuture};
 
-/// A registry in memory, for tests with many nodes in one process. Each node needs its own [`node`](Self::node).
+/// An in-memory registry, for tests with many nodes in one process. Each node needs its own [`node`](Self::node).
 #[derive(Debug, Clone, Default)]
 pub struct MemoryProvider {
     registry: Arc<Mutex<Registry>>,
-    started: Arc<Mutex<Option<Started>>>,
+    started: Arc<Mutex<Option<Registration>>>,
 }
 
 #[derive(Debug, Default)]
 struct Registry {
-    /// Members, in the order of their announcement.
+    /// The members, in registration order.
     members: Vec<Address>,
     watchers: Vec<(u64, Discovery)>,
     next: u64,
 }
 
 #[derive(Debug)]
-struct Started {
+struct Registration {
     watcher: u64,
     announced: Option<Address>,
 }
@@ -50,7 +50,7 @@ impl MemoryProvider {
         registry.watchers.push((watcher, discovery));
         registry.members.extend(announced.clone());
         registry.report();
-        *started = Some(Started { watcher, announced });
+        *started = Some(Registration { watcher, announced });
         Ok(())
     }
 }
@@ -75,10 +75,10 @@ impl ClusterProvider for MemoryProvider {
     }
 
     fn shutdown(&self, _graceful: bool) -> ProviderFuture<'_> {
-        if let Some(Started { watcher, announced }) = lock(&self.started).take() {
+        if let Some(Registration { watcher, announced }) = lock(&self.started).take() {
             let mut registry = lock(&self.registry);
             registry.watchers.retain(|(id, _)| *id != watcher);
-            // Only one: another node may have announced the same address since.
+            // Removes only one entry: another node may have registered the same address since.
             if let Some(at) = registry.members.iter().position(|address| Some(address) == announced.as_ref()) {
                 registry.members.remove(at);
             }

@@ -1,5 +1,5 @@
-//! The addresses for which the names of a list stand. One name may stand for all members, as that of a headless Service
-//! in Kubernetes or of a service in Docker does, and for others when members start and end.
+//! Resolves the DNS names in a list of addresses. One name may resolve to all members, like that of a headless Service
+//! in Kubernetes or a service in Docker, and its addresses change as members start and stop.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -13,15 +13,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::system::provider::ProviderError;
 
-/// How long one lookup may take: as long as a resolver waits before it asks again.
-const LOOKUP: Duration = Duration::from_secs(5);
+/// Matches the time after which a DNS resolver retries.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a member waits for the first address. Name servers remember for up to 30 s that a name had none.
-const UNKNOWN: Duration = Duration::from_secs(40);
+/// How long a member waits for the first address. DNS servers cache a negative answer for up to 30 s.
+const FIRST_ADDRESS_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Looks names up for one node.
+/// Resolves names for one node.
 #[derive(Debug, Clone)]
-pub(super) struct Names {
+pub(super) struct NameResolver {
     network: Arc<dyn Network>,
     /// The address that this node advertises; empty for a client.
     me: Address,
@@ -29,53 +29,53 @@ pub(super) struct Names {
     host: Option<String>,
 }
 
-/// For what a list stands now.
+/// The result of resolving a list.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
-    /// In the order of the list, those of one name in the same order on all nodes. A name without an address stays.
+pub(super) struct ResolvedAddresses {
+    /// In list order. The addresses of one name have the same order on all nodes. An unresolved name is kept as it is.
     pub(super) addresses: Vec<Address>,
-    /// Whether a name is in the list that may stand for several hosts, now or later.
+    /// Whether the list contains a name that may resolve to several hosts, now or later.
     pub(super) is_shared: bool,
-    /// Why no name has an address; empty as soon as one has.
+    /// The lookup errors if no name resolved; otherwise empty.
     unknown: Vec<String>,
 }
 
-impl Names {
+impl NameResolver {
     pub(super) fn new(network: Arc<dyn Network>, me: Address) -> Self {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
         Self { network, me, host: host.ok().and_then(|name| label(&name)) }
     }
 
-    /// Waits until a member can tell from the list whether a cluster may exist: until a name has an address, and for
-    /// `others` as long as a name stands for this member alone.
+    /// Waits until the list shows whether a cluster may exist: until a name resolves, and for up to `others` while a
+    /// name resolves only to this member.
     pub(super) async fn settle(
         &self,
         listed: &[Address],
         others: Duration,
-        pause: Duration,
+        interval: Duration,
     ) -> Result<Vec<Address>, ProviderError> {
         let begun = Instant::now();
-        let mut is_told = false;
+        let mut has_warned = false;
         loop {
-            let Found { addresses, is_shared, unknown } = self.look_up(listed).await;
+            let ResolvedAddresses { addresses, is_shared, unknown } = self.look_up(listed).await;
             let is_alone = is_shared && addresses.iter().eq([&self.me]);
-            let patience = match (unknown.is_empty(), is_alone) {
-                (false, _) => UNKNOWN,
+            let max_wait = match (unknown.is_empty(), is_alone) {
+                (false, _) => FIRST_ADDRESS_TIMEOUT,
                 (true, true) => others,
                 (true, false) => Duration::ZERO,
             };
-            if begun.elapsed() >= patience {
+            if begun.elapsed() >= max_wait {
                 let found = Some(addresses).filter(|_| unknown.is_empty());
                 return found.ok_or_else(|| ProviderError::Unknown(unknown.join(", ")));
             }
-            if !unknown.is_empty() && !std::mem::replace(&mut is_told, true) {
-                tracing::warn!(reason = unknown.join(", "), "no seed has an address yet");
+            if !unknown.is_empty() && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(reason = unknown.join(", "), "no seed name resolves to an address yet");
             }
-            sleep(pause).await;
+            sleep(interval).await;
         }
     }
 
-    pub(super) async fn look_up(&self, listed: &[Address]) -> Found {
+    pub(super) async fn look_up(&self, listed: &[Address]) -> ResolvedAddresses {
         let own =
             if self.me.as_str().is_empty() { Vec::new() } else { self.resolve(&self.me).await.unwrap_or_default() };
         let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
@@ -102,24 +102,24 @@ impl Names {
         }
         let mut seen = HashSet::new();
         addresses.retain(|address| seen.insert(address.clone()));
-        Found { addresses, is_shared, unknown }
+        ResolvedAddresses { addresses, is_shared, unknown }
     }
 
     async fn resolve(&self, address: &Address) -> Result<Vec<Address>, String> {
-        match timeout(LOOKUP, self.network.resolve(address.as_str())).await {
+        match timeout(LOOKUP_TIMEOUT, self.network.resolve(address.as_str())).await {
             Ok(resolved) => resolved.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("no answer within {LOOKUP:?}")),
+            Err(_) => Err(format!("no answer within {LOOKUP_TIMEOUT:?}")),
         }
     }
 }
 
-/// The first part of a host's name.
+/// The first label of a host name.
 fn label(name: &str) -> Option<String> {
     let label = name.trim().split(['.', ':']).next()?.to_lowercase();
     (!label.is_empty()).then_some(label)
 }
 
-/// Whether it may stand for other hosts.
+/// Whether the address is a DNS name that may resolve to other hosts.
 fn is_name(address: &Address) -> bool {
     address.as_str().parse::<SocketAddr>().is_err() && label(address.as_str()).as_deref() != Some("localhost")
 }

@@ -20,8 +20,8 @@ use crate::request::{reject_or_flush, serve_backlog};
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::throttle::Throttle;
 
-/// Passes the messages of peers on, in the reader tasks of their connections: to a grain, or to the inbox of a system
-/// actor.
+/// Dispatches messages from peers to a grain or to the inbox of a system actor. It runs in the reader tasks of the
+/// connections.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
     node: Weak<Node>,
@@ -35,7 +35,7 @@ impl Router {
         Self { node, ..Self::default() }
     }
 
-    /// Sets the actor that gets the events of connections. Called once, before there is a connection.
+    /// Sets the actor that receives connection events. Called once, before the first connection.
     pub(super) fn report_to(&self, actor: ActorRef<RemotingMessage>) {
         self.actor.get_or_init(|| actor);
     }
@@ -53,9 +53,9 @@ impl Handler for Router {
         let Some(node) = self.node.upgrade() else {
             return request.responder.respond(not_delivered(NotDeliveredReason::ShuttingDown, ""));
         };
-        // A member that was declared dead still has to hear of it.
-        let may_speak = matches!(request.target, Target::System(SystemActor::MemberList));
-        if !may_speak && node.view.load().topology().is_blocked(peer.member) {
+        // A member that was declared dead must still be able to learn of it.
+        let is_exempt = matches!(request.target, Target::System(SystemActor::MemberList));
+        if !is_exempt && node.view.load().topology().is_blocked(peer.member) {
             return request.responder.respond(not_delivered(NotDeliveredReason::Blocked, ""));
         }
         match request.target {
@@ -67,11 +67,11 @@ impl Handler for Router {
                 let Some(parts) = node.parts() else {
                     return request.responder.respond(not_delivered(NotDeliveredReason::NotStarted, ""));
                 };
-                let passed_on = match actor {
+                let accepted = match actor {
                     SystemActor::MemberList => parts.member_list.pass_on(peer, request, MemberListMessage::FromPeer),
                     SystemActor::Placement => parts.placement.pass_on(peer, request, PlacementMessage::FromPeer),
                     SystemActor::Delivery => parts.delivery.pass_on(peer, request, DeliveryMessage::FromPeer),
-                    // A client takes no part in these.
+                    // Clients may not use these actors.
                     SystemActor::Gossip if peer.address.is_some() => {
                         parts.gossip.pass_on(peer, request, GossipMessage::FromPeer)
                     }
@@ -88,7 +88,7 @@ impl Handler for Router {
                         true
                     }
                 };
-                if !passed_on {
+                if !accepted {
                     node.telemetry.metrics.shed.add_one();
                 }
             }
@@ -108,16 +108,16 @@ impl Handler for Router {
             Ok(grain) if grain.validate().is_ok() => {
                 let grain = Arc::new(grain);
                 if !node.backlog.has(&grain) {
-                    tell_ended(&node, peer.member, activation, Arc::clone(&grain));
+                    notify_deactivated(&node, peer.member, activation, Arc::clone(&grain));
                 }
-                pass_on(&node, &grain, envelope(request));
+                forward(&node, &grain, envelope(request));
             }
             _ => node.telemetry.metrics.malformed.add_one(),
         }
     }
 
     fn admit(&self, peer: &Peer) -> Result<(), Refusal> {
-        let node = self.node.upgrade().ok_or_else(|| Refusal::new(RefusalKind::ShuttingDown, "the node shuts down"))?;
+        let node = self.node.upgrade().ok_or_else(|| Refusal::new(RefusalKind::ShuttingDown, super::CLOSING))?;
         if !node.view.load().topology().is_blocked(peer.member) {
             return Ok(());
         }
@@ -164,16 +164,17 @@ fn envelope(request: IncomingRequest) -> Envelope {
     Envelope { message, data, origin: Origin { deadline, context }, reply }
 }
 
-/// Hands a message to a grain. A caller is told if it is refused, and a one-way message goes to the next activation.
+/// Delivers a message to a grain. A refused call is reported to its caller. A one-way message for a grain that is
+/// stopping is forwarded to the next activation.
 #[inline(always)]
 fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) {
     let grain = handle.identity();
     if node.backlog.has(grain) {
-        return pass_on(node, grain, envelope);
+        return forward(node, grain, envelope);
     }
     match handle.deliver(envelope) {
         Ok(()) => {}
-        Err((NotDeliveredReason::Stopping, envelope)) if envelope.is_one_way() => pass_on(node, grain, *envelope),
+        Err((NotDeliveredReason::Stopping, envelope)) if envelope.is_one_way() => forward(node, grain, *envelope),
         Err((reason, envelope)) => {
             if envelope.is_one_way() {
                 node.telemetry.metrics.lost_messages.add_one();
@@ -184,14 +185,14 @@ fn deliver(node: &Arc<Node>, handle: &dyn ActivationHandle, envelope: Envelope) 
     }
 }
 
-/// Brings a message to the next activation of its grain.
-fn pass_on(node: &Arc<Node>, grain: &Arc<ClusterIdentity>, envelope: Envelope) {
+/// Forwards a message to the next activation of its grain.
+fn forward(node: &Arc<Node>, grain: &Arc<ClusterIdentity>, envelope: Envelope) {
     node.backlog.add(grain, envelope);
     serve_backlog(node, grain);
 }
 
-/// Tells the sender of a message that this activation has ended, so that it looks the grain up again.
-fn tell_ended(node: &Arc<Node>, sender: MemberId, activation: ActivationId, grain: Arc<ClusterIdentity>) {
+/// Notifies the sender of a message that this activation has stopped, so that it looks the grain up again.
+fn notify_deactivated(node: &Arc<Node>, sender: MemberId, activation: ActivationId, grain: Arc<ClusterIdentity>) {
     let Some(endpoint) = node.peers.known(sender) else { return };
     let node = Arc::clone(node);
     node.runtime.clone().spawn(async move {
@@ -199,8 +200,8 @@ fn tell_ended(node: &Arc<Node>, sender: MemberId, activation: ActivationId, grai
         let (reason, clock) = (DeactivationReason::Unspecified, ActivationEpoch::default());
         let message = wire::to_terminated(location, &grain, reason, &node.me.address, clock);
         let deadline = deadline_in(node.config.timing.gossip.request_timeout);
-        let told = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
-        if told.is_err() {
+        let sent = node.peers.tell(&endpoint, Lane::Control, SystemActor::PidCache, &message, deadline).await;
+        if sent.is_err() {
             node.telemetry.metrics.failed_sends.add_one();
         }
     });

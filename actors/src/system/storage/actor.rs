@@ -5,8 +5,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
 use super::configuration;
-use super::indexer::keep_indexes;
-use super::ownership::{Ownership, Refusal, compare_storages};
+use super::indexer::maintain_indexes;
+use super::ownership::{Ownership, StorageRefusal, compare_storages};
 use super::sweeper::sweep;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -29,17 +29,6 @@ pub(crate) enum StorageMessage {
 
 local_message!(StorageMessage);
 
-/// Why a [`StorageActor`] did not start.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum StorageRefusal {
-    #[error("the storage backend cannot work: {0}")]
-    Misconfigured(String),
-    #[error("the storage backend is in use by {0}")]
-    InUse(String),
-    #[error("the member {0} has another storage backend")]
-    OtherStorage(String),
-}
-
 pub(crate) struct StorageState {
     node: Arc<Node>,
     storage: Store,
@@ -59,12 +48,9 @@ impl Actor for StorageActor {
         (node, storage): Self::Arguments,
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut ownership = Ownership::new(Arc::clone(&node), storage.clone());
-        let (acquired, checked) = tokio::join!(ownership.settle(), configuration::check(&node, &storage));
+        let (acquired, checked) = tokio::join!(ownership.acquire(), configuration::check(&node, &storage));
         checked.map_err(StorageRefusal::Misconfigured)?;
-        acquired.map_err(|refusal| match refusal {
-            Refusal::InUse(by) => StorageRefusal::InUse(by),
-            Refusal::Other(member) => StorageRefusal::OtherStorage(member),
-        })?;
+        acquired?;
         node.may_activate.store(true, Ordering::Release);
         let mut tasks = Tasks::default();
         let renewal = renew_ownership(Arc::clone(&node), ownership);
@@ -86,7 +72,12 @@ impl Actor for StorageActor {
                 let (cluster, report) = (ClusterContext::new(Arc::clone(node)), StorageMessage::Panicked);
                 let comparison = compare_storages(cluster.clone(), storage.clone());
                 hosting_tasks.spawn("storage comparison", comparison, &myself, report);
-                hosting_tasks.spawn("index builder", keep_indexes(Arc::clone(node), storage.clone()), &myself, report);
+                hosting_tasks.spawn(
+                    "index builder",
+                    maintain_indexes(Arc::clone(node), storage.clone()),
+                    &myself,
+                    report,
+                );
                 hosting_tasks.spawn("sweeper", sweep(cluster, storage.clone()), &myself, report);
             }
             StorageMessage::StopHosting => hosting_tasks.shutdown().await,
@@ -95,7 +86,7 @@ impl Actor for StorageActor {
                 // In a task, so that a backend that hangs does not keep this actor from stopping.
                 let ownership = Ownership::new(Arc::clone(node), storage.clone());
                 let release = async move {
-                    // If it fails, the next member that starts finds out with a challenge that this one is gone.
+                    // If this fails, the next member to start detects with a challenge that this one is gone.
                     drop(ownership.release().await);
                     let _ = released.send(());
                 };
@@ -116,8 +107,8 @@ impl Actor for StorageActor {
 
 /// Stops the node if another cluster turns out to own the backend.
 async fn renew_ownership(node: Arc<Node>, ownership: Ownership) {
-    let others = ownership.keep().await;
-    node.leave_storage_to(others);
+    let others = ownership.renew().await;
+    node.halt_for_storage_conflict(others);
     if let Some(parts) = node.parts() {
         (parts.fenced)();
     }

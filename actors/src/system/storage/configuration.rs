@@ -1,9 +1,9 @@
-//! Keeps the warnings about the configuration of the storage up to date. A failover or a reload can change it.
+//! Keeps the warnings about the storage backend's configuration up to date. A failover or a reload can change it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_storage::{GrainStorage, StorageError};
+use gristmill_storage::StorageError;
 use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
@@ -11,19 +11,19 @@ use crate::node::store::Store;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The start does not wait longer for a storage that does not answer.
+/// The longest time that startup waits for an unresponsive backend.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Logs the warnings that are new. If the storage does not answer, the last ones stay.
+/// Logs new warnings. If the backend does not respond, the previous warnings are kept.
 ///
 /// # Errors
-/// Why the storage cannot work. This is a warning, too.
+/// Returns the reason that the backend cannot work, which is also recorded as a warning.
 pub(super) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
     let (warnings, works) = match timeout(CHECK_TIMEOUT, storage.check_configuration()).await {
         Ok(Ok(warnings)) => (Arc::new(warnings), Ok(())),
         Ok(Err(StorageError::Invalid(problem))) => (Arc::new(vec![problem.clone()]), Err(problem)),
         failed => {
-            tracing::debug!(?failed, "the configuration of the storage was not checked");
+            tracing::debug!(?failed, "failed to check the configuration of the storage backend");
             return Ok(());
         }
     };
@@ -37,7 +37,7 @@ pub(super) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
 pub(super) async fn keep_checking(node: Arc<Node>, storage: Store) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        // A member that runs continues, since the problem may be repaired.
+        // A running member continues, since the problem may be fixed.
         drop(check(&node, &storage).await);
     }
 }

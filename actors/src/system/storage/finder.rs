@@ -4,9 +4,9 @@ use prost::Message as _;
 
 use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Grain, GrainContext};
-use crate::persistence::query::{METHOD, Question};
+use crate::persistence::query::{METHOD, QueryRequest};
 
-/// A grain of the kind that each member with a storage hosts.
+/// A grain of the kind that every member with a storage backend hosts.
 pub(crate) struct Finder;
 
 impl Grain for Finder {
@@ -14,7 +14,7 @@ impl Grain for Finder {
         if call.name() != METHOD {
             return Err(GrainError::new(ErrorCode::Unimplemented, format!("a finder does not know {}", call.name())));
         }
-        let found = call.decode_unnamed::<Question>()?.answer(context.cluster()).await?;
+        let found = call.decode_unnamed::<QueryRequest>()?.answer(context.cluster()).await?;
         Ok(Reply::encoded("", found.encode_to_vec().into()))
     }
 }

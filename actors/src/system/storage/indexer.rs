@@ -1,15 +1,15 @@
-//! Builds an index from the stored states, while their grains go on and without activating any.
+//! Builds an index from the stored states, without pausing or activating any grain.
 //!
-//! An index can be trusted only while all members that host its kind write its entries. So:
+//! An index is reliable only while all members that host its kind maintain it:
 //!
-//! | in the topology | what happens |
+//! | hosts that have the index | action |
 //! | --- | --- |
-//! | some of them have the index | it is outdated: by these, and by the others before they load a state |
-//! | all have it | one of them builds it, unless it is complete |
-//! | none has it | one of them removes its entries |
+//! | some | They mark it as outdated, and so do the others before they load a state. |
+//! | all | One of them builds it, unless it is complete. |
+//! | none | One host removes its entries. |
 //!
-//! Each commit of a build names the version of the index's [`Status`]. So a build that was outdated or taken over
-//! writes nothing any more. The next one continues at the last checkpoint, unless the index was outdated.
+//! Each commit of a build is conditional on the version of the index's [`IndexRecord`], so a build that was outdated or
+//! taken over cannot write any more. The next build resumes at the last checkpoint, unless the index was outdated.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,25 +17,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_storage::internal::has_state;
-use gristmill_storage::{GrainStorage, Order, RowChange, StorageError};
+use gristmill_storage::{Order, RowChange, StorageError};
 use tokio::time::timeout;
 
 use crate::node::index::{AnyIndex, IndexId};
 use crate::node::store::Store;
 use crate::node::{Node, index};
-use crate::persistence::index_status::{Checkpoint, Status, outdate_unknown, stored_indexes};
+use crate::persistence::index_status::{Checkpoint, IndexRecord, outdate_unknown, stored_indexes};
 
-/// Grains or entries in one commit.
-const TOGETHER: usize = 500;
+/// The number of grains or entries in one commit.
+const BUILD_BATCH: usize = 500;
 
-/// How often a member looks while the topology stays the same.
-const EVERY: Duration = Duration::from_secs(30);
+/// How often a member checks its indexes while the topology is unchanged.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The pause after a failure.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The backoff after a failure.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Looks after the indexes of this member's kinds, as long as the node runs.
-pub(crate) async fn keep_indexes(node: Arc<Node>, storage: Store) {
+/// Maintains the indexes of this member's kinds, for as long as the node runs.
+pub(crate) async fn maintain_indexes(node: Arc<Node>, storage: Store) {
     let indexer = Indexer { node, storage };
     tokio::join!(indexer.outdate(), indexer.update());
 }
@@ -50,22 +50,22 @@ impl Indexer {
         index.missing_on(self.node.view.load().topology()).is_none()
     }
 
-    fn is_in_charge(&self, index: &IndexId) -> bool {
+    fn is_responsible(&self, index: &IndexId) -> bool {
         self.node.owner(&(&*index.kind, &*index.name).into()).is_some_and(|owner| owner.id == self.node.me.id)
     }
 
-    /// Outdates the indexes that another member lacks. One of an older version of this crate does not do so itself.
+    /// Marks the indexes that another member lacks as outdated. Members of older versions do not do this themselves.
     async fn outdate(&self) {
         let (mut changes, mut outdated) = (self.node.view_applied.subscribe(), BTreeSet::new());
         loop {
             let own = self.node.config.indexes.iter().map(|index| &index.id);
             outdated.extend(own.filter(|index| !self.is_everywhere(index)));
             while let Some(index) = outdated.first()
-                && Status::outdate(&self.storage, index).await.is_ok()
+                && IndexRecord::outdate(&self.storage, index).await.is_ok()
             {
                 outdated.pop_first();
             }
-            drop(timeout(if outdated.is_empty() { EVERY } else { AGAIN }, changes.changed()).await);
+            drop(timeout(if outdated.is_empty() { CHECK_INTERVAL } else { RETRY_BACKOFF }, changes.changed()).await);
         }
     }
 
@@ -77,12 +77,12 @@ impl Indexer {
                 Err(error)
                     if !failed && *error != StorageError::StaleWriter && !self.node.config.indexes.is_empty() =>
                 {
-                    tracing::warn!(%error, "an index was not built, and is tried again");
+                    tracing::warn!(%error, "failed to build an index; retrying");
                 }
                 _ => {}
             }
             failed = updated.is_err();
-            drop(timeout(if failed { AGAIN } else { EVERY }, changes.changed()).await);
+            drop(timeout(if failed { RETRY_BACKOFF } else { CHECK_INTERVAL }, changes.changed()).await);
         }
     }
 
@@ -90,7 +90,7 @@ impl Indexer {
         outdate_unknown(&self.node, &self.storage).await?;
         let mut built = Ok(());
         for index in &self.node.config.indexes {
-            if self.is_in_charge(&index.id) && self.is_everywhere(&index.id) {
+            if self.is_responsible(&index.id) && self.is_everywhere(&index.id) {
                 match self.build(index).await {
                     // A quick retry would only read all states again.
                     Err(error @ StorageError::Invalid(_)) => tracing::warn!(%error, "an index cannot be built"),
@@ -99,18 +99,18 @@ impl Indexer {
             }
         }
         for index in stored_indexes(&self.storage).await? {
-            let mut status = Status::load(&self.storage, &index).await?;
-            if self.is_in_charge(&index) && !index.is_known(self.node.view.load().topology()) {
-                self.empty(&index, &mut status).await?;
+            let mut status = IndexRecord::load(&self.storage, &index).await?;
+            if self.is_responsible(&index) && !index.is_known(self.node.view.load().topology()) {
+                self.clear_entries(&index, &mut status).await?;
                 status.remove().await?;
-                tracing::info!(%index, "an index that no member has was removed");
+                tracing::info!(%index, "removed an index that no member uses");
             }
         }
         built
     }
 
     async fn build(&self, index: &AnyIndex) -> Result<(), StorageError> {
-        let mut status = Status::load(&self.storage, &index.id).await?;
+        let mut status = IndexRecord::load(&self.storage, &index.id).await?;
         if status.is_complete() {
             return Ok(());
         }
@@ -118,17 +118,17 @@ impl Indexer {
             Some(checkpoint) => checkpoint,
             None => {
                 self.check_state_type(index).await?;
-                self.empty(&index.id, &mut status).await?;
+                self.clear_entries(&index.id, &mut status).await?;
                 Checkpoint::default()
             }
         };
         tracing::info!(index = %index.id, after = last, "an index is being built");
-        // Their page is added again.
-        for entries in unverified.chunks(TOGETHER) {
+        // The page that they belong to is added again below.
+        for entries in unverified.chunks(BUILD_BATCH) {
             status.build(entries.iter().map(|entry| (entry.clone(), RowChange::Clear)).collect()).await?;
         }
         while self.is_everywhere(&index.id) {
-            let mut names = self.storage.names(&index.id.kind, last.as_deref(), Order::Ascending, TOGETHER).await?;
+            let mut names = self.storage.names(&index.id.kind, last.as_deref(), Order::Ascending, BUILD_BATCH).await?;
             if names.is_empty() {
                 status.complete().await?;
                 tracing::info!(index = %index.id, "an index is complete");
@@ -146,7 +146,7 @@ impl Indexer {
         let AnyIndex { id, state, .. } = index;
         let (mut last, mut has_states) = (None, false);
         loop {
-            let mut names = self.storage.names(&id.kind, last.as_deref(), Order::Ascending, TOGETHER).await?;
+            let mut names = self.storage.names(&id.kind, last.as_deref(), Order::Ascending, BUILD_BATCH).await?;
             if names.is_empty() {
                 break;
             }
@@ -166,14 +166,14 @@ impl Indexer {
     }
 
     /// Removes all entries: members without the index may have changed their states.
-    async fn empty(&self, index: &IndexId, status: &mut Status<'_>) -> Result<(), StorageError> {
-        // Ends another member's build first.
+    async fn clear_entries(&self, index: &IndexId, status: &mut IndexRecord<'_>) -> Result<(), StorageError> {
+        // Fences off another member's build first.
         status.write(Vec::new()).await?;
         let Range { mut start, end } = index.keys();
         loop {
-            let entries = self.storage.first_rows(start..end.clone(), TOGETHER).await?;
+            let entries = self.storage.first_rows(start..end.clone(), BUILD_BATCH).await?;
             let Some((last, _)) = entries.last() else { return Ok(()) };
-            let is_last = entries.len() < TOGETHER;
+            let is_last = entries.len() < BUILD_BATCH;
             start = last.clone();
             status.write(entries.into_iter().map(|(entry, _)| (entry, RowChange::Clear)).collect()).await?;
             if is_last {
@@ -182,16 +182,16 @@ impl Indexer {
         }
     }
 
-    /// Adds the entries of these grains, which follow `last`, and locks none of them.
+    /// Adds the entries of these grains, which follow `last`, without locking the grains.
     ///
-    /// A grain may change between reading and writing. So each entry that was added or removed is compared with the
-    /// state afterwards, and corrected. Once they agree it stays right, since the grain writes each later change.
+    /// A grain may change between the read and the write, so each entry that was added or removed is then compared with
+    /// the state and corrected. Once the two agree the entry stays correct, since the grain writes every later change.
     async fn add(
         &self,
         index: &AnyIndex,
         last: Option<String>,
         names: &[String],
-        status: &mut Status<'_>,
+        status: &mut IndexRecord<'_>,
     ) -> Result<(), StorageError> {
         let read = || async {
             let records = self.storage.load_many(&index.id.kind, names).await?;
@@ -208,7 +208,7 @@ impl Indexer {
         while !written.is_empty() {
             let rows: Vec<_> =
                 written.iter().map(|(entry, name)| (entry.clone(), index::change(name, exist))).collect();
-            for rows in rows.chunks(TOGETHER) {
+            for rows in rows.chunks(BUILD_BATCH) {
                 status.build(rows.into()).await?;
             }
             let right = read().await?;

@@ -1,5 +1,5 @@
-//! Acquires and renews a cluster's ownership of its storage backend, as [`gristmill_core::ownership`] decides, and checks
-//! that all members use the same backend.
+//! Acquires and renews a cluster's ownership of its storage backend, as [`gristmill_core::ownership`] decides, and
+//! checks that all members use the same backend.
 //!
 //! Members gossip the id of their backend. A starting member refuses to serve if it has joined members that host the
 //! same kinds on another backend. A difference that appears later is published as an event.
@@ -28,111 +28,117 @@ use crate::node::store::Store;
 use crate::system::gossip::GossipUpdate;
 use crate::telemetry::event::ClusterEvent;
 
-/// How long the start waits for a storage that does not answer. It then looks later.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long startup waits for the backend to respond, or for other members to gossip the id of theirs. The check is
+/// then repeated in the background.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pauses between two looks in which members that live have answered a question.
-const ANSWERS: u32 = 4;
+/// The number of poll intervals within which live owners answer a challenge.
+const CHALLENGE_POLLS: u32 = 4;
 
-/// How often the start writes again when another member was quicker.
-const STALE: u32 = 20;
+/// How often startup retries after a write conflict with another member.
+const MAX_CONFLICTS: u32 = 20;
 
-/// Why a member must not use its storage.
-pub(super) enum Refusal {
-    /// Live members that it has not joined use it.
+/// The reason that a member must not use its storage backend.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StorageRefusal {
+    #[error("the storage backend cannot work: {0}")]
+    Misconfigured(String),
+    /// The owners are alive, and this member has not joined them.
+    #[error("the storage backend is in use by {0}")]
     InUse(String),
-    /// This member, which hosts the same kinds, has another one.
-    Other(String),
+    /// The member at this address hosts the same kinds on a different backend.
+    #[error("the member {0} has another storage backend")]
+    OtherStorage(String),
 }
 
-/// What other members have told of their storage.
-enum Compared {
-    /// It is the same.
+/// The result of comparing this member's backend with those that other members gossip.
+enum BackendComparison {
     Same,
-    /// That of this member is another one.
-    Other(String),
+    /// The member at this address uses a different backend.
+    Different(String),
     Unknown,
 }
 
-/// Makes the claim of one member, and answers for it.
+/// Acquires the ownership for one member, and answers challenges to it.
 pub(super) struct Ownership {
     node: Arc<Node>,
     storage: Store,
-    place: ClusterIdentity,
+    /// The key of the [`Owners`] record.
+    key: ClusterIdentity,
     phase: Phase,
-    /// How often it looks for questions and answers.
-    pause: Duration,
-    /// Since when it finds none of the members that it has joined.
-    misses_since: Option<Instant>,
-    starts: bool,
+    /// How often the record is polled for challenges and answers.
+    poll_interval: Duration,
+    /// When this member began to wait for the backend ids of the members that it has joined.
+    waiting_since: Option<Instant>,
+    is_starting: bool,
 }
 
 impl Ownership {
     pub(super) fn new(node: Arc<Node>, storage: Store) -> Self {
-        let place = ownership::record();
-        let pause = node.config.timing.membership.probe_interval / 2;
-        Self { node, storage, place, phase: Phase::Unknown, pause, misses_since: None, starts: true }
+        let key = ownership::record();
+        let poll_interval = node.config.timing.membership.probe_interval / 2;
+        Self { node, storage, key, phase: Phase::Unknown, poll_interval, waiting_since: None, is_starting: true }
     }
 
-    /// Returns when the storage is this cluster's, or does not answer.
-    pub(super) async fn settle(&mut self) -> Result<(), Refusal> {
-        let mut stale = 0;
+    /// Returns once this cluster owns the backend, or the backend fails to respond.
+    pub(super) async fn acquire(&mut self) -> Result<(), StorageRefusal> {
+        let mut conflicts = 0;
         while self.phase != Phase::Owning {
-            match timeout(PATIENCE, self.look()).await {
-                // The side of a partition that it has joined goes on.
-                Ok(Ok(Some(Refusal::InUse(_))))
-                    if self.goes_on_apart() && self.node.view.load().topology().members().len() > 1 =>
+            match timeout(STARTUP_TIMEOUT, self.poll()).await {
+                // This member has joined one side of a partition, which is allowed to continue.
+                Ok(Ok(Some(StorageRefusal::InUse(_))))
+                    if self.allows_split_brain() && self.node.view.load().topology().members().len() > 1 =>
                 {
                     break;
                 }
                 Ok(Ok(Some(refusal))) => return Err(refusal),
-                Ok(Ok(None)) if self.phase != Phase::Owning => sleep(self.pause).await,
+                Ok(Ok(None)) if self.phase != Phase::Owning => sleep(self.poll_interval).await,
                 Ok(Ok(None)) => {}
-                // Another member has written at the same time.
-                Ok(Err(StorageError::StaleWriter)) if stale < STALE => {
-                    stale += 1;
-                    sleep(self.pause / STALE).await;
+                // Another member wrote concurrently.
+                Ok(Err(StorageError::StaleWriter)) if conflicts < MAX_CONFLICTS => {
+                    conflicts += 1;
+                    sleep(self.poll_interval / MAX_CONFLICTS).await;
                 }
                 Ok(Err(_)) | Err(_) => break,
             }
         }
-        self.starts = false;
+        self.is_starting = false;
         Ok(())
     }
 
-    /// Whether both sides of a partition go on.
-    fn goes_on_apart(&self) -> bool {
+    /// Whether both sides of a partition keep running.
+    fn allows_split_brain(&self) -> bool {
         self.node.config.downing == Downing::Off
     }
 
-    /// Answers questions for as long as the node runs. Returns if an older cluster lives on the storage.
-    pub(super) async fn keep(mut self) -> String {
+    /// Answers challenges for as long as the node runs. Returns the owners if an older cluster is using the backend.
+    pub(super) async fn renew(mut self) -> String {
         let mut last = Instant::now();
         loop {
-            sleep(self.pause).await;
-            // A process that stood still has answered no one for too long: others may have the storage by now.
-            if std::mem::replace(&mut last, Instant::now()).elapsed() >= ANSWERS * self.pause {
+            sleep(self.poll_interval).await;
+            // After a stall, a challenge may have gone unanswered, and another cluster may own the backend.
+            if std::mem::replace(&mut last, Instant::now()).elapsed() >= CHALLENGE_POLLS * self.poll_interval {
                 self.phase = Phase::Unknown;
             }
             let topology = Arc::clone(self.node.view.load().topology());
-            let is_named = topology.members().iter().take(MAX_OWNERS).any(|member| member.id == self.node.me.id);
-            // A member that may be dead answers for no cluster.
+            let is_owner = topology.members().iter().take(MAX_OWNERS).any(|member| member.id == self.node.me.id);
+            // A member that may have been declared dead must not answer for its cluster.
             let may_be_dead = self.node.fenced().is_some() || !self.node.lease.holds(Instant::now(), &mut None);
-            if may_be_dead || !is_named && self.phase == Phase::Owning {
+            if may_be_dead || !is_owner && self.phase == Phase::Owning {
                 continue;
             }
-            // After an error it looks again.
-            if let Ok(Some(Refusal::InUse(others))) = self.look().await
-                && !self.goes_on_apart()
+            // After an error, the next poll retries.
+            if let Ok(Some(StorageRefusal::InUse(others))) = self.poll().await
+                && !self.allows_split_brain()
             {
                 return others;
             }
         }
     }
 
-    /// Reads the claim, and does what follows from it.
-    async fn look(&mut self) -> Result<Option<Refusal>, StorageError> {
-        let record = self.storage.load(&self.place).await?;
+    /// Reads the [`Owners`] record, and performs the action that follows from it.
+    async fn poll(&mut self) -> Result<Option<StorageRefusal>, StorageError> {
+        let record = self.storage.load(&self.key).await?;
         let (old, data) = record.map(|record| (record.version, record.data)).unzip();
         let mut stored = data.and_then(|data| Owners::decode(data).ok()).unwrap_or_default();
         let topology = Arc::clone(self.node.view.load().topology());
@@ -142,13 +148,15 @@ impl Ownership {
             stored.members.clear();
         }
         let (now, mut is_joined) = (Instant::now(), stored.is_joined(&topology));
-        if self.starts && !is_joined {
+        if self.is_starting && !is_joined {
             match self.compare(&topology).await {
-                Some(Compared::Same) => is_joined = true,
-                Some(Compared::Other(member)) => return Ok(Some(Refusal::Other(member))),
-                // They may start, too, and are about to name themselves.
-                Some(Compared::Unknown) if now - *self.misses_since.get_or_insert(now) < PATIENCE => return Ok(None),
-                Some(Compared::Unknown) | None => {}
+                Some(BackendComparison::Same) => is_joined = true,
+                Some(BackendComparison::Different(member)) => return Ok(Some(StorageRefusal::OtherStorage(member))),
+                // They may be starting too, and about to write the record.
+                Some(BackendComparison::Unknown) if now - *self.waiting_since.get_or_insert(now) < STARTUP_TIMEOUT => {
+                    return Ok(None);
+                }
+                Some(BackendComparison::Unknown) | None => {}
             }
         }
         self.phase = match decide(&stored, &own, is_joined, self.phase, self.node.clock.at(now)) {
@@ -157,65 +165,69 @@ impl Ownership {
             Action::Write => {
                 self.write(old, &own).await?;
                 if !stored.cluster.is_empty() && stored.cluster != own.cluster {
-                    tracing::warn!(before = stored.cluster, "the storage has the state of a cluster with another name");
+                    tracing::warn!(
+                        before = stored.cluster,
+                        "the storage backend holds the data of a cluster with a different name"
+                    );
                 }
                 Phase::Owning
             }
             Action::Challenge => {
-                tracing::info!(by = %stored, "asking whether the members live that have used the storage");
+                tracing::info!(by = %stored, "checking whether the previous owners of the storage backend are alive");
                 self.write(old, &Owners { challenged_by: self.node.me.id.to_string(), ..stored }).await?;
-                Phase::Challenging { until: self.node.clock.at(now + ANSWERS * self.pause) }
+                Phase::Challenging { until: self.node.clock.at(now + CHALLENGE_POLLS * self.poll_interval) }
             }
             Action::Stop => {
                 self.phase = Phase::Unknown;
-                return Ok(Some(Refusal::InUse(stored.to_string())));
+                return Ok(Some(StorageRefusal::InUse(stored.to_string())));
             }
         };
         Ok(None)
     }
 
-    /// Compares the storage with that of older members that host the same kinds, if there are any.
-    async fn compare(&self, topology: &Topology) -> Option<Compared> {
+    /// Compares the backend with that of older members that host the same kinds, if there are any.
+    async fn compare(&self, topology: &Topology) -> Option<BackendComparison> {
         let (me, members) = (self.node.me.id, topology.members());
         let own = &members.iter().find(|member| member.id == me)?.kinds;
-        let is_like_this = |other: &&Member| {
+        let shares_kinds = |other: &&Member| {
             let mut shared = own.intersection(&other.kinds).map(KindName::as_str);
             other.id < me
                 && other.kinds.contains(SWEEPER_KIND)
                 && shared.any(|kind| ![SWEEPER_KIND, TOPIC_KIND].contains(&kind))
         };
-        let like_this: Vec<_> = members.iter().filter(is_like_this).collect();
-        if like_this.is_empty() || self.goes_on_apart() {
+        let peers: Vec<_> = members.iter().filter(shares_kinds).collect();
+        if peers.is_empty() || self.allows_split_brain() {
             return None;
         }
-        let told = ClusterContext::new(Arc::clone(&self.node)).gossip().get::<u64>(STORAGE).await.unwrap_or_default();
-        let Some(id) = storage_id(&self.storage).await else { return Some(Compared::Unknown) };
-        let mut known = like_this.into_iter().filter_map(|member| Some((member, *told.get(&member.id)? == id)));
+        let backend_ids =
+            ClusterContext::new(Arc::clone(&self.node)).gossip().get::<u64>(STORAGE).await.unwrap_or_default();
+        let Some(id) = storage_id(&self.storage).await else { return Some(BackendComparison::Unknown) };
+        let mut known = peers.into_iter().filter_map(|member| Some((member, *backend_ids.get(&member.id)? == id)));
         Some(match known.next() {
-            Some((_, true)) => Compared::Same,
-            Some((member, false)) => Compared::Other(member.address.to_string()),
-            None => Compared::Unknown,
+            Some((_, true)) => BackendComparison::Same,
+            Some((member, false)) => BackendComparison::Different(member.address.to_string()),
+            None => BackendComparison::Unknown,
         })
     }
 
-    async fn write(&self, old: Option<u64>, claim: &Owners) -> Result<(), StorageError> {
-        let record = Record { version: version(), schema: 0, data: claim.encode_to_vec().into() };
-        self.storage.replace(&self.place, old, Some(record)).await
+    async fn write(&self, old: Option<u64>, owners: &Owners) -> Result<(), StorageError> {
+        let record = Record { version: version(), schema: 0, data: owners.encode_to_vec().into() };
+        self.storage.replace(&self.key, old, Some(record)).await
     }
 
-    /// Takes this member's name out of the claim, so that the next start need not ask it.
+    /// Removes this member from the owners, so that the next member to start need not challenge it.
     pub(super) async fn release(self) -> Result<(), StorageError> {
         let id = self.node.me.id.to_string();
         loop {
-            let Some(Record { version, data, .. }) = self.storage.load(&self.place).await? else { return Ok(()) };
-            let mut claim = Owners::decode(data).map_err(StorageError::Malformed)?;
-            let named = claim.members.len();
-            claim.members.retain(|member| member.id != id);
-            if claim.members.len() == named {
+            let Some(Record { version, data, .. }) = self.storage.load(&self.key).await? else { return Ok(()) };
+            let mut owners = Owners::decode(data).map_err(StorageError::Malformed)?;
+            let named = owners.members.len();
+            owners.members.retain(|member| member.id != id);
+            if owners.members.len() == named {
                 return Ok(());
             }
-            match self.write(Some(version), &claim).await {
-                // Another member leaves at the same time.
+            match self.write(Some(version), &owners).await {
+                // Another member is leaving concurrently.
                 Err(StorageError::StaleWriter) => {}
                 written => return written,
             }
@@ -223,18 +235,18 @@ impl Ownership {
     }
 }
 
-/// Tells of members that have another storage, as long as the node runs.
+/// Reports members that use a different backend, for as long as the node runs.
 pub(super) async fn compare_storages(cluster: ClusterContext, storage: Store) {
     let own = loop {
         match storage_id(&storage).await {
             Some(own) => break own,
-            // It may not have started yet.
+            // The backend may not be up yet.
             None => tokio::time::sleep(Duration::from_secs(10)).await,
         }
     };
     let gossip = cluster.gossip();
     let Ok(mut storages) = gossip.subscribe::<u64>(STORAGE).await else { return };
-    // Fails if the node has ended.
+    // Fails if the node has stopped.
     drop(gossip.write(STORAGE, Some(GossipValue::of(&own))).await);
     while let Some(update) = storages.next().await {
         if let GossipUpdate::Set { member, value } = update
@@ -245,14 +257,14 @@ pub(super) async fn compare_storages(cluster: ClusterContext, storage: Store) {
     }
 }
 
-/// The version of a record that every storage has, and that never changes.
+/// The id of a backend: the version of a record that is created once and never changed.
 async fn storage_id(storage: &Store) -> Option<u64> {
-    let place = ClusterIdentity::new("gristmill", "storage");
-    if storage.load(&place).await.ok()?.is_none() {
-        // Fails if another member is quicker.
-        drop(storage.replace(&place, None, Some(Record { version: version(), schema: 0, data: Bytes::new() })).await);
+    let key = ClusterIdentity::new("gristmill", "storage");
+    if storage.load(&key).await.ok()?.is_none() {
+        // Fails if another member creates it first.
+        drop(storage.replace(&key, None, Some(Record { version: version(), schema: 0, data: Bytes::new() })).await);
     }
-    Some(storage.load(&place).await.ok()??.version)
+    Some(storage.load(&key).await.ok()??.version)
 }
 
 /// None where there is no `/proc`.
@@ -273,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_has_ended_is_known() {
+    fn exited_process_is_detected() {
         let Some(this) = this_process() else { return println!("skipped: there is no /proc") };
         assert!(!has_exited(&this));
         let mut child = std::process::Command::new("true").spawn().unwrap();

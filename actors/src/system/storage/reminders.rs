@@ -1,7 +1,7 @@
 //! Calls grains whose reminders are due.
 //!
-//! Each member with a storage takes reminders that are due from there, and calls their grains, wherever these are. It
-//! has half a minute to note a reminder as done. After that, the first member that looks takes it again.
+//! Each member with a storage backend leases due reminders from it and calls their grains, wherever they run. It has 30
+//! s to mark a reminder as done. After that, the next member that polls leases it again.
 
 mod unknown;
 
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::{milliseconds, since_1970};
-use gristmill_storage::{GrainStorage, Reminder, StorageError};
+use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use rand::RngExt as _;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::unknown::{Unknown, is_unknown};
+use self::unknown::{UnknownReminders, is_unknown};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
@@ -29,33 +29,33 @@ use crate::runtime::sync::lock;
 use crate::telemetry::event::ClusterEvent;
 use crate::telemetry::warn_throttled;
 
-/// How often a member looks for reminders that are due.
-const EVERY: Duration = Duration::from_secs(1);
+/// How often a member polls for due reminders.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The same while there are more than it takes at once.
-const BUSY_EVERY: Duration = Duration::from_millis(10);
+/// The poll interval while more reminders are due than fit in one batch.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Reminders that are taken at once.
-const TOGETHER: usize = 500;
+/// The number of reminders that are leased at once.
+const LEASE_BATCH: usize = 500;
 
-/// Calls under way, at most. With more, they would wait for too long for a connection to the database.
-const CALLS: usize = 2_000;
+/// The maximum number of calls in flight. More would wait too long for a database connection.
+const MAX_CALLS: usize = 2_000;
 
-/// How long a call may take. If it has failed, the next one comes after that.
-const AGAIN_AFTER: Duration = Duration::from_secs(30);
+/// The timeout of a call, and the time after which a failed one is retried.
+const LEASE_DURATION: Duration = Duration::from_secs(30);
 
-/// How long the storage may be silent before that is logged, and how long a shutdown waits for calls under way.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// How long the backend may be unresponsive before a warning, and how long a shutdown waits for calls in flight.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Calls grains whose reminders are due.
 pub(crate) struct ReminderActor;
 
 pub(crate) enum ReminderMessage {
-    /// Look for reminders that are due.
-    Look,
-    /// These are due. No other member gets them for now.
-    Taken(Result<Vec<(ClusterIdentity, Reminder)>, StorageError>),
-    /// Before the actor is stopped: let the calls come to their end.
+    /// Poll for due reminders.
+    Poll,
+    /// These reminders are due, and leased to this member.
+    Leased(Result<Vec<(ClusterIdentity, Reminder)>, StorageError>),
+    /// Sent before a graceful stop: wait for the calls in flight.
     Finish,
 }
 
@@ -65,10 +65,10 @@ pub(crate) struct ReminderState {
     cluster: ClusterContext,
     storage: Store,
     calls: JoinSet<()>,
-    unknown: Arc<Mutex<Unknown>>,
-    /// Whether the storage has failed when it was last asked.
-    fails: bool,
-    finishes: bool,
+    unknown: Arc<Mutex<UnknownReminders>>,
+    /// Whether the last poll failed.
+    is_failing: bool,
+    is_graceful: bool,
 }
 
 #[async_trait]
@@ -82,9 +82,9 @@ impl Actor for ReminderActor {
         myself: ActorRef<ReminderMessage>,
         (node, storage): Self::Arguments,
     ) -> Result<ReminderState, ActorProcessingErr> {
-        myself.cast(ReminderMessage::Look)?;
+        myself.cast(ReminderMessage::Poll)?;
         let (cluster, calls) = (ClusterContext::new(node), JoinSet::new());
-        Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), fails: false, finishes: false })
+        Ok(ReminderState { cluster, storage, calls, unknown: Arc::default(), is_failing: false, is_graceful: false })
     }
 
     async fn handle(
@@ -93,43 +93,43 @@ impl Actor for ReminderActor {
         message: ReminderMessage,
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
-        // At random, or the member that does not reach a grain would always be the first to take its reminder again.
-        let mut pause = rand::rng().random_range(EVERY / 2..=EVERY);
+        // Without jitter, a member that cannot reach a grain would always be the first to lease its reminder again.
+        let mut delay = rand::rng().random_range(POLL_INTERVAL / 2..=POLL_INTERVAL);
         match message {
-            ReminderMessage::Look => {
+            ReminderMessage::Poll => {
                 while state.calls.try_join_next().is_some() {}
-                // The calls go on while this member drains its grains.
+                // Calls in flight continue while this member drains its grains.
                 if state.cluster.node().is_stopping() {
                     return Ok(());
                 }
-                if state.calls.len() + TOGETHER <= CALLS {
-                    state.calls.spawn(take(myself, state.storage.clone()));
+                if state.calls.len() + LEASE_BATCH <= MAX_CALLS {
+                    state.calls.spawn(lease_due(myself, state.storage.clone()));
                     return Ok(());
                 }
-                pause = BUSY_EVERY;
+                delay = BUSY_POLL_INTERVAL;
             }
-            ReminderMessage::Taken(Ok(due)) => {
-                state.fails = false;
-                if due.len() >= TOGETHER {
-                    pause = BUSY_EVERY;
+            ReminderMessage::Leased(Ok(due)) => {
+                state.is_failing = false;
+                if due.len() >= LEASE_BATCH {
+                    delay = BUSY_POLL_INTERVAL;
                 }
                 for (grain, reminder) in due {
                     let (cluster, storage) = (state.cluster.clone(), state.storage.clone());
                     state.calls.spawn(deliver(cluster, storage, Arc::clone(&state.unknown), grain, reminder));
                 }
             }
-            ReminderMessage::Taken(Err(StorageError::NoReminders)) => return Ok(()),
-            ReminderMessage::Taken(Err(error)) => {
-                if !replace(&mut state.fails, true) {
-                    tracing::warn!(%error, "no reminders until the storage answers");
+            ReminderMessage::Leased(Err(StorageError::NoReminders)) => return Ok(()),
+            ReminderMessage::Leased(Err(error)) => {
+                if !replace(&mut state.is_failing, true) {
+                    tracing::warn!(%error, "reminders are paused until the storage backend responds");
                 }
             }
             ReminderMessage::Finish => {
-                state.finishes = true;
+                state.is_graceful = true;
                 return Ok(());
             }
         }
-        myself.send_after(pause, || ReminderMessage::Look);
+        myself.send_after(delay, || ReminderMessage::Poll);
         Ok(())
     }
 
@@ -138,31 +138,31 @@ impl Actor for ReminderActor {
         _: ActorRef<ReminderMessage>,
         state: &mut ReminderState,
     ) -> Result<(), ActorProcessingErr> {
-        if state.finishes {
-            drop(timeout(PATIENCE, async { while state.calls.join_next().await.is_some() {} }).await);
+        if state.is_graceful {
+            drop(timeout(RESPONSE_TIMEOUT, async { while state.calls.join_next().await.is_some() {} }).await);
         }
         Ok(())
     }
 }
 
-async fn take(actor: ActorRef<ReminderMessage>, storage: Store) {
+async fn lease_due(actor: ActorRef<ReminderMessage>, storage: Store) {
     let now = since_1970();
-    let mut due = pin!(storage.due_reminders(milliseconds(now), milliseconds(now + AGAIN_AFTER), TOGETHER));
-    let taken = match timeout(PATIENCE, &mut due).await {
-        Ok(taken) => taken,
+    let mut due = pin!(storage.due_reminders(milliseconds(now), milliseconds(now + LEASE_DURATION), LEASE_BATCH));
+    let leased = match timeout(RESPONSE_TIMEOUT, &mut due).await {
+        Ok(leased) => leased,
         Err(_) => {
-            tracing::warn!("the storage has not answered for {PATIENCE:?}, and reminders wait");
+            tracing::warn!("the storage backend has not responded for {RESPONSE_TIMEOUT:?}; reminders are delayed");
             due.await
         }
     };
-    // Fails if this member has ended.
-    drop(actor.cast(ReminderMessage::Taken(taken)));
+    // Fails if this member has stopped.
+    drop(actor.cast(ReminderMessage::Leased(leased)));
 }
 
 async fn deliver(
     cluster: ClusterContext,
     storage: Store,
-    unknown: Arc<Mutex<Unknown>>,
+    unknown: Arc<Mutex<UnknownReminders>>,
     grain: ClusterIdentity,
     reminder: Reminder,
 ) {
@@ -171,22 +171,22 @@ async fn deliver(
         return;
     }
     let (node, next) = (Arc::clone(cluster.node()), reminder.next());
-    let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(AGAIN_AFTER).idempotent();
+    let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
     if let Err(error) = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await {
         node.telemetry.metrics.failed_reminders.add_one();
         if is_unknown(&reminder.method, &error) {
             lock(&unknown).add(&reminder, topology);
             return node.telemetry.event(ClusterEvent::UnknownReminder { grain, method: reminder.method });
         }
-        warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder has failed, and comes again");
+        warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder failed and will be retried");
         return;
     }
     node.telemetry.metrics.reminders.add_one();
     let done = storage.replace_reminder(&grain, &reminder.method, Some(reminder.version), next);
-    match timeout(AGAIN_AFTER, done).await {
-        // If it is stale, the grain has asked for another one meanwhile.
+    match timeout(LEASE_DURATION, done).await {
+        // A stale write means that the grain has replaced the reminder in the meantime.
         Ok(Ok(()) | Err(StorageError::StaleWriter)) => {}
-        Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder comes twice"),
-        Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder comes twice"),
+        Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
+        Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder will fire twice"),
     }
 }

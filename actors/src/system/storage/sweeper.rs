@@ -9,7 +9,7 @@ use gristmill_core::Outbox;
 use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::wall_clock;
-use gristmill_storage::{Commit, GrainStorage, StorageError};
+use gristmill_storage::{Commit, StorageError};
 use rand::RngExt as _;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -20,26 +20,26 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::persistence::notify::{report, wake};
 
-/// The longest pause between two ticks. It is random, so that members do not poll at the same time.
+/// The longest interval between two ticks. The actual one is random, so that members do not poll at the same time.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of wakes in flight. It is large, since grains that cannot activate must not delay the others.
+/// The maximum number of wakes in flight. It is large, since grains that cannot activate must not delay the others.
 const MAX_WAKES: usize = 10_000;
 
-type Handle<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEvent>);
+type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEvent>);
 
-/// Sweeps as long as the node runs. Returns if the storage has no transactions.
+/// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
-    let (lane, metrics) = (|| Lane::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
+    let (runner, metrics) = (|| SlotRunner::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
     let upkeep = |job| move |slot| Upkeep::new(job, slot, rand::random());
     let oldest_counted = watch::Sender::new(None);
-    let wakes = lane().run(Sweeper::new, Sweeper::handle, |sweepers| {
+    let wakes = runner().run(Sweeper::new, Sweeper::handle, |sweepers| {
         let oldest = sweepers.values().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
         metrics
             .stored_calls_wait
             .set(Duration::from_millis(oldest.map_or(0, |since| wall_clock().saturating_sub(since))));
     });
-    let calls = lane().run(upkeep(Job::Calls), Upkeep::handle, |slots| {
+    let calls = runner().run(upkeep(Job::Calls), Upkeep::handle, |slots| {
         let sum = |count: fn(Census) -> u64| slots.values().map(Upkeep::census).map(count).sum();
         metrics.durable_calls_waiting.set(sum(|census| census.waiting));
         metrics.durable_calls_failing.set(sum(|census| census.failing));
@@ -47,11 +47,11 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
         metrics.durable_calls_refused.set(sum(|census| census.refused));
         oldest_counted.send_replace(slots.values().filter_map(|slot| slot.census().oldest).min());
     });
-    tokio::join!(wakes, calls, lane().run(upkeep(Job::Answers), Upkeep::handle, |_| {}));
+    tokio::join!(wakes, calls, runner().run(upkeep(Job::Answers), Upkeep::handle, |_| {}));
 }
 
-/// Runs machines one after the other, so that it needs one connection to the database.
-struct Lane<'a> {
+/// Runs state machines sequentially, so that it needs only one database connection.
+struct SlotRunner<'a> {
     cluster: &'a ClusterContext,
     storage: &'a Store,
     wakes: JoinSet<(ClusterIdentity, bool)>,
@@ -60,13 +60,13 @@ struct Lane<'a> {
     is_failing: bool,
 }
 
-impl<'a> Lane<'a> {
+impl<'a> SlotRunner<'a> {
     fn new(cluster: &'a ClusterContext, storage: &'a Store) -> Self {
         Self { cluster, storage, wakes: JoinSet::new(), woken: HashSet::new(), is_failing: false }
     }
 
-    /// Keeps a machine for each slot of this member, and calls `publish` after each tick of all.
-    async fn run<M>(mut self, new: impl Fn(u8) -> M, handle: Handle<M>, publish: impl Fn(&BTreeMap<u8, M>)) {
+    /// Keeps a state machine for each slot that this member owns, and calls `publish` after each round of ticks.
+    async fn run<M>(mut self, new: impl Fn(u8) -> M, handle: MachineHandler<M>, publish: impl Fn(&BTreeMap<u8, M>)) {
         let mut machines = BTreeMap::new();
         loop {
             for slot in 0..keys::SLOTS {
@@ -86,8 +86,8 @@ impl<'a> Lane<'a> {
         }
     }
 
-    /// None if the storage has no transactions.
-    async fn tick<M>(&mut self, machine: &mut M, handle: Handle<M>) -> Option<()> {
+    /// Returns `None` if the storage backend does not support transactions.
+    async fn tick<M>(&mut self, machine: &mut M, handle: MachineHandler<M>) -> Option<()> {
         let (mut responses, mut out) = (VecDeque::from([Response::Tick]), Outbox::new());
         while let Some(response) = responses.pop_front() {
             handle(machine, wall_clock(), response, &mut out);
@@ -109,10 +109,10 @@ impl<'a> Lane<'a> {
                 };
                 match &response {
                     Err(StorageError::NoTurns) => return None,
-                    // A grain or another member was quicker.
+                    // A stale write means that a grain or another member wrote first.
                     Ok(_) | Err(StorageError::StaleWriter) => self.is_failing = false,
                     Err(error) if !replace(&mut self.is_failing, true) => {
-                        tracing::warn!(%error, "durable calls are not swept until the storage answers");
+                        tracing::warn!(%error, "durable calls are not swept until the storage backend responds");
                     }
                     Err(_) => {}
                 }
@@ -126,7 +126,7 @@ impl<'a> Lane<'a> {
         match woken.map_err(JoinError::try_into_panic) {
             Ok(woken) => drop(self.woken.remove(&woken)),
             Err(Ok(panic)) => resume_unwind(panic),
-            // The runtime shuts down.
+            // The runtime is shutting down.
             Err(Err(_)) => {}
         }
     }

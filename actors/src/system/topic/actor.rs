@@ -24,10 +24,10 @@ use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Answer, GrainContext, HostedCall, Kind};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
-use crate::system::topic::queue::{Outcome, SubscriberQueue, deliver};
-use crate::system::topic::{ASKED_WITHIN, CONFIG};
+use crate::system::topic::queue::{DeliveryOutcome, SubscriberQueue, deliver};
+use crate::system::topic::{CONFIG, RESPONSE_TIMEOUT};
 
-/// Bytes of the publications under way, unless a single one has more.
+/// The limit on the total size of the publications in flight. A single publication may exceed it.
 pub(crate) const MAX_BYTES: usize = 64 * 1024 * 1024;
 
 /// The kind that every member hosts; a topic's identity is its name.
@@ -41,17 +41,17 @@ pub(super) struct TopicActor;
 
 pub(super) enum TopicMessage {
     Call(HostedCall),
-    /// There is a [`Report`].
+    /// A [`DeliveryReport`] is ready.
     Delivered,
     Timer(TimerEpoch),
     /// Stop if there are no subscribers.
-    Look,
+    StopIfIdle,
 }
 
 local_message!(TopicMessage);
 
-/// What has become of deliveries. It passes the mailbox, which is closed while the topic moves.
-type Report = (Subscriber, Vec<Outcome>);
+/// The outcomes of deliveries to one subscriber. It bypasses the mailbox, which is closed while the topic moves.
+type DeliveryReport = (Subscriber, Vec<DeliveryOutcome>);
 
 impl From<HostedCall> for TopicMessage {
     fn from(call: HostedCall) -> Self {
@@ -63,27 +63,27 @@ pub(super) struct TopicState {
     context: Arc<GrainContext>,
     topic: Topic,
     out: Outbox<Effect, Event>,
-    open: HashMap<RequestId, Open, FnvBuildHasher>,
-    /// Of the publications in `open`.
+    open: HashMap<RequestId, PendingRequest, FnvBuildHasher>,
+    /// The total size of the publications in `open`.
     bytes: usize,
     publications: usize,
     queues: BTreeMap<Subscriber, SubscriberQueue>,
-    reporter: mpsc::UnboundedSender<Report>,
-    /// Bounded by the publications under way.
-    reports: mpsc::UnboundedReceiver<Report>,
-    /// Version of the topology that was last followed.
+    reporter: mpsc::UnboundedSender<DeliveryReport>,
+    /// Bounded by the number of publications in flight.
+    reports: mpsc::UnboundedReceiver<DeliveryReport>,
+    /// The version of the last topology that was applied.
     seen: TopologyVersion,
     is_owner: bool,
     timer: Timer,
-    _look: Timer,
+    _idle_check: Timer,
 }
 
 /// An unanswered request.
-struct Open {
+struct PendingRequest {
     answer: Answer,
     /// Encoded publications, which count as one for the state machine; none for other requests.
     batch: Arc<[Bytes]>,
-    /// Of [`Publications`]: how many of them each subscriber took that did not take all.
+    /// For [`Publications`]: the number that each subscriber accepted, if it did not accept all.
     taken: Option<BTreeMap<Subscriber, u32>>,
 }
 
@@ -102,8 +102,8 @@ impl Actor for TopicActor {
         myself: ActorRef<TopicMessage>,
         context: Arc<GrainContext>,
     ) -> Result<TopicState, ActorProcessingErr> {
-        let mut look = Timer::default();
-        look.repeat(&myself, CONFIG.lease, || TopicMessage::Look);
+        let mut idle_check = Timer::default();
+        idle_check.repeat(&myself, CONFIG.lease, || TopicMessage::StopIfIdle);
         let subscribed = subscribed_members(&context).await;
         let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
@@ -119,7 +119,7 @@ impl Actor for TopicActor {
             seen: TopologyVersion::default(),
             is_owner: true,
             timer: Timer::default(),
-            _look: look,
+            _idle_check: idle_check,
         };
         for subscriber in subscribed {
             let request = state.context.cluster().node().request_id();
@@ -128,7 +128,7 @@ impl Actor for TopicActor {
         Ok(state)
     }
 
-    /// Publications under way still get their receipts, unless a subscriber is slow: the next owner waits meanwhile.
+    /// Publications in flight still get their receipts, unless a subscriber is slow, because the next owner is waiting.
     async fn post_stop(
         &self,
         myself: ActorRef<TopicMessage>,
@@ -141,7 +141,7 @@ impl Actor for TopicActor {
                 state.delivered(&myself, report);
             }
         };
-        drop(timeout(ASKED_WITHIN, answered).await);
+        drop(timeout(RESPONSE_TIMEOUT, answered).await);
         Ok(())
     }
 
@@ -154,11 +154,11 @@ impl Actor for TopicActor {
         match message {
             TopicMessage::Call(call) => {
                 if !state.follow_topology(&myself) {
-                    // Dropped, it is sent again to the new owner.
+                    // A dropped call is resent to the new owner.
                     return Ok(());
                 }
-                call.open(|call, answer| match Asked::read(&call) {
-                    Ok(asked) => state.asked(&myself, asked, answer),
+                call.open(|call, answer| match TopicRequest::read(&call) {
+                    Ok(asked) => state.handle_request(&myself, asked, answer),
                     Err(error) => answer.send(Err(error)),
                 });
             }
@@ -169,34 +169,34 @@ impl Actor for TopicActor {
             }
             TopicMessage::Timer(epoch) => state.step(&myself, Input::TimerFired(epoch)),
             // Not left to `idle_after`, which would also stop a quiet topic that has subscribers.
-            TopicMessage::Look if state.topic.is_idle() => state.context.stop(),
-            TopicMessage::Look => {}
+            TopicMessage::StopIfIdle if state.topic.is_idle() => state.context.stop(),
+            TopicMessage::StopIfIdle => {}
         }
         Ok(())
     }
 }
 
-/// The members with streams of this topic, which may have had another activation. A member that does not answer renews
-/// its subscription later.
+/// Finds the members that have streams of this topic, possibly from an earlier activation. A member that does not
+/// respond renews its subscription later.
 async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
     let (cluster, topic) = (context.cluster(), &context.identity().identity);
     let view = cluster.topology();
     let ask = async |member: &Member| {
         let subscriber = Subscriber::Member(member.id);
-        let asked = timeout(ASKED_WITHIN, deliver(cluster, &subscriber, topic, Vec::new())).await;
+        let asked = timeout(RESPONSE_TIMEOUT, deliver(cluster, &subscriber, topic, Vec::new())).await;
         asked.is_ok_and(|(_, status)| status == DeliveryStatus::Delivered).then_some(subscriber)
     };
     join_all(view.members().iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-enum Asked {
+enum TopicRequest {
     Subscribe(Subscriber),
     Unsubscribe(Subscriber),
     Publish(Bytes),
     PublishMany(Vec<Bytes>),
 }
 
-impl Asked {
+impl TopicRequest {
     fn read(call: &Call<'_>) -> Result<Self, GrainError> {
         let subscriber = |subscriber: Option<SubscriberIdentity>| {
             let invalid = |error| GrainError::new(ErrorCode::InvalidArgument, format!("subscriber: {error}"));
@@ -216,7 +216,7 @@ impl Asked {
                 Err(GrainError::new(ErrorCode::InvalidArgument, error.to_string()))
             })
         } else {
-            // Sent on as it is. It must decode, since subscribers get it together with others.
+            // Forwarded unchanged. It must be valid, since subscribers receive it in a batch with others.
             call.decode::<PubSubBatchTransport>()?;
             Ok(Self::Publish(call.data()))
         }
@@ -224,7 +224,7 @@ impl Asked {
 }
 
 impl TopicState {
-    /// Removes blocked members, before each request, so that none is served after the topology that blocks it. Returns
+    /// Removes blocked members. It runs before each request, so that no member is served once it is blocked. Returns
     /// whether this member still owns the topic.
     fn follow_topology(&mut self, myself: &ActorRef<TopicMessage>) -> bool {
         let node = Arc::clone(self.context.cluster().node());
@@ -239,33 +239,33 @@ impl TopicState {
         self.is_owner
     }
 
-    fn asked(&mut self, myself: &ActorRef<TopicMessage>, asked: Asked, answer: Answer) {
-        if let Asked::Subscribe(Subscriber::Member(member)) = asked
+    fn handle_request(&mut self, myself: &ActorRef<TopicMessage>, asked: TopicRequest, answer: Answer) {
+        if let TopicRequest::Subscribe(Subscriber::Member(member)) = asked
             && self.context.cluster().node().view.load().topology().is_blocked(member)
         {
             return answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
         }
         let request = self.context.cluster().node().request_id();
-        let taken = matches!(asked, Asked::PublishMany(_)).then(BTreeMap::new);
+        let taken = matches!(asked, TopicRequest::PublishMany(_)).then(BTreeMap::new);
         let (batch, input) = match asked {
-            Asked::Subscribe(subscriber) => (Vec::new(), Input::Subscribe { request, subscriber }),
-            Asked::Unsubscribe(subscriber) => (Vec::new(), Input::Unsubscribe { request, subscriber }),
-            Asked::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
-            Asked::PublishMany(batch) => (batch, Input::Publish { publication: request }),
+            TopicRequest::Subscribe(subscriber) => (Vec::new(), Input::Subscribe { request, subscriber }),
+            TopicRequest::Unsubscribe(subscriber) => (Vec::new(), Input::Unsubscribe { request, subscriber }),
+            TopicRequest::Publish(batch) => (vec![batch], Input::Publish { publication: request }),
+            TopicRequest::PublishMany(batch) => (batch, Input::Publish { publication: request }),
         };
         let (bytes, publications) = (self.bytes + size(&batch), self.publications + batch.len());
         if self.bytes > 0 && bytes > MAX_BYTES || publications > CONFIG.max_publications {
             return answer.refuse(NotDeliveredReason::Overloaded);
         }
         (self.bytes, self.publications) = (bytes, publications);
-        self.open.insert(request, Open { answer, batch: batch.into(), taken });
+        self.open.insert(request, PendingRequest { answer, batch: batch.into(), taken });
         self.step(myself, input);
     }
 
-    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, (subscriber, outcomes): Report) {
+    fn delivered(&mut self, myself: &ActorRef<TopicMessage>, (subscriber, outcomes): DeliveryReport) {
         for (publication, count, status) in outcomes {
             if status != DeliveryStatus::Delivered
-                && let Some(Open { taken: Some(taken), .. }) = self.open.get_mut(&publication)
+                && let Some(PendingRequest { taken: Some(taken), .. }) = self.open.get_mut(&publication)
             {
                 taken.insert(subscriber.clone(), u32::try_from(count).unwrap_or_default());
             }
@@ -299,9 +299,9 @@ impl TopicState {
                 let open = || {
                     let (myself, reporter, of) = (myself.clone(), self.reporter.clone(), subscriber.clone());
                     SubscriberQueue::open(&self.context, &subscriber, move |outcomes| {
-                        let goes_on = reporter.send((of.clone(), outcomes)).is_ok();
+                        let is_running = reporter.send((of.clone(), outcomes)).is_ok();
                         drop(myself.cast(TopicMessage::Delivered));
-                        goes_on
+                        is_running
                     })
                 };
                 self.queues.entry(subscriber.clone()).or_insert_with(open).deliver(publication, batch);

@@ -1,5 +1,5 @@
-//! The bytes of a publication, a [`PubSubBatchTransport`]. Most have one short message, for which the allocations of
-//! the generated type would take more time than all the rest.
+//! Encodes and decodes a publication, which is a [`PubSubBatchTransport`]. Most contain one short message, for which
+//! the allocations of the generated type would dominate the cost.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use prost::{DecodeError, Message, Name, encode_length_delimiter, length_delimite
 
 use crate::node::Published;
 
-/// Returns how many messages there are, too.
+/// Returns the bytes and the number of messages.
 pub(super) fn encode<M: Message + Name>(messages: impl IntoIterator<Item = M>) -> (Vec<u8>, usize) {
     let (mut messages, name, mut count) = (messages.into_iter().peekable(), full_name::<M>(), 0);
     let mut out = Vec::with_capacity(name.len() + messages.peek().map_or(0, M::encoded_len) + 16);
@@ -27,7 +27,7 @@ pub(super) fn encode<M: Message + Name>(messages: impl IntoIterator<Item = M>) -
     (out, count)
 }
 
-/// The bytes of [`Publications`](gristmill_messages::cluster::Publications).
+/// Encodes [`Publications`](gristmill_messages::cluster::Publications).
 pub(super) fn join<'a>(publications: impl Iterator<Item = &'a [u8]> + Clone) -> Bytes {
     let mut out = Vec::with_capacity(publications.clone().map(|one| one.len() + 4).sum());
     for publication in publications {
@@ -45,13 +45,13 @@ fn begin_field(number: u8, length: usize, out: &mut Vec<u8>) {
 }
 
 /// The messages of several publications.
-pub(super) struct Decoded {
+pub(super) struct DecodedPublications {
     messages: Vec<Published>,
-    /// How many each publication has.
+    /// The number of messages in each publication.
     lengths: Vec<usize>,
 }
 
-impl Decoded {
+impl DecodedPublications {
     /// An index out of range gives an empty name, which matches no type.
     pub(super) fn new(publications: Vec<Bytes>) -> Result<Self, DecodeError> {
         let (mut messages, mut lengths) = (Vec::with_capacity(publications.len()), Vec::new());

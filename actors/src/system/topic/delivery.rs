@@ -18,21 +18,21 @@ use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published, refuse_unknown};
 use crate::runtime::timer::Timer;
-use crate::system::topic::batch::Decoded;
-use crate::system::topic::{RENEWAL, stream_subscriber};
+use crate::system::topic::batch::DecodedPublications;
+use crate::system::topic::{RENEWAL_INTERVAL, stream_subscriber};
 
-/// How long subscribers may take to make room for a delivery. The topic waits longer for the answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a delivery waits for a subscriber to have capacity. The topic's own timeout is longer.
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Delivers the messages of topics to the streams and grains of this node, in tasks that wait for room.
+/// Delivers the messages of topics to the streams and grains of this node, in tasks that wait for capacity.
 pub(crate) struct DeliveryActor;
 
 pub(crate) struct DeliveryState {
     node: Arc<Node>,
     /// By topic; never empty.
-    subscribers: BTreeMap<String, Vec<Arc<Stream>>>,
-    /// Topics that have not acknowledged yet that this node has unsubscribed, and the new subscribers that wait for it:
-    /// the requests might overtake each other.
+    subscribers: BTreeMap<String, Vec<Arc<SubscriberStream>>>,
+    /// The topics with an unsubscribe request in flight, and the new subscribers that wait for its acknowledgement.
+    /// Otherwise the two requests could be reordered.
     leaving: BTreeMap<String, Vec<oneshot::Sender<()>>>,
     _renewal: Timer,
 }
@@ -49,7 +49,7 @@ impl Actor for DeliveryActor {
         node: Arc<Node>,
     ) -> Result<DeliveryState, ActorProcessingErr> {
         let mut renewal = Timer::default();
-        renewal.repeat(&myself, RENEWAL, || DeliveryMessage::Renew);
+        renewal.repeat(&myself, RENEWAL_INTERVAL, || DeliveryMessage::Renew);
         Ok(DeliveryState { node, subscribers: BTreeMap::new(), leaving: BTreeMap::new(), _renewal: renewal })
     }
 
@@ -65,7 +65,7 @@ impl Actor for DeliveryActor {
                     Some(waiting) => waiting.push(added),
                     None => drop(added.send(())),
                 }
-                let stream = Stream { messages: sender, is_stuck: AtomicBool::new(false) };
+                let stream = SubscriberStream { messages: sender, is_stuck: AtomicBool::new(false) };
                 state.subscribers.entry(topic).or_default().push(Arc::new(stream));
             }
             DeliveryMessage::Unsubscribe(topic) => state.unsubscribe(&myself, topic),
@@ -100,7 +100,7 @@ impl Actor for DeliveryActor {
                 let closed = Arc::new(closed);
                 for topic in std::mem::take(&mut state.subscribers).into_keys() {
                     let closed = Arc::clone(&closed);
-                    state.tell(&topic, false, move || drop(closed));
+                    state.update_subscription(&topic, false, move || drop(closed));
                 }
                 // The last task drops the sender, which ends the wait.
             }
@@ -117,7 +117,7 @@ impl DeliveryState {
     fn renew_topic(&self, topic: &str) {
         // Otherwise the new subscriber does it.
         if !self.leaving.contains_key(topic) {
-            self.tell(topic, true, || {});
+            self.update_subscription(topic, true, || {});
         }
     }
 
@@ -133,32 +133,32 @@ impl DeliveryState {
         }
         self.leaving.insert(topic.clone(), Vec::new());
         let (myself, left) = (myself.clone(), topic.clone());
-        self.tell(&topic, false, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
+        self.update_subscription(&topic, false, move || drop(myself.cast(DeliveryMessage::Unsubscribed(left))));
     }
 
-    /// Tells a topic, in a task, whether this node subscribes. If that fails, a renewal repeats it, or the lease ends.
-    fn tell(&self, topic: &str, subscribes: bool, done: impl FnOnce() + Send + 'static) {
+    /// Subscribes or unsubscribes this node, in a task. After a failure, a renewal retries or the lease expires.
+    fn update_subscription(&self, topic: &str, subscribes: bool, done: impl FnOnce() + Send + 'static) {
         let (cluster, topic) = (ClusterContext::new(Arc::clone(&self.node)), topic.to_owned());
         tokio::spawn(async move {
             if let Err(error) = cluster.set_subscribed(&topic, stream_subscriber(cluster.id()), subscribes).await {
-                tracing::debug!(%topic, subscribes, %error, "a topic was not reached");
+                tracing::debug!(%topic, subscribes, %error, "failed to reach a topic");
             }
             done();
         });
     }
 
-    /// Hands publications to the subscribers. Done when all have taken them, or have made no room in time.
+    /// Delivers publications to the subscribers. Completes when each has accepted them or timed out.
     fn deliver(&self, request: DeliverBatchRequestTransport) -> impl Future<Output = DeliverBatchResponse> + use<> {
         let cluster = ClusterContext::new(Arc::clone(&self.node));
         let streams = self.subscribers.get(&request.topic).cloned().unwrap_or_default();
         async move {
-            let decoded = Decoded::new(request.batch);
-            let publications = decoded.as_ref().map(Decoded::publications);
+            let decoded = DecodedPublications::new(request.batch);
+            let publications = decoded.as_ref().map(DecodedPublications::publications);
             let taken = match (&publications, request.subscribers) {
                 (Err(_), _) => vec![(0, DeliveryStatus::OtherError)],
                 (Ok(publications), Some(grains)) => {
                     let grains = grains.subscribers.into_iter();
-                    join_all(grains.map(|grain| tell_grain(&cluster, grain, publications))).await
+                    join_all(grains.map(|grain| deliver_to_grain(&cluster, grain, publications))).await
                 }
                 (Ok(publications), None) => {
                     let open = streams.iter().filter(|stream| !stream.messages.is_closed());
@@ -174,7 +174,7 @@ impl DeliveryState {
     }
 }
 
-/// Begins a delivery before the next one, which keeps their order, and goes on with it in a task.
+/// Polls a delivery once before the next one starts, which preserves their order, and finishes it in a task.
 fn in_order(
     delivery: impl Future<Output = DeliverBatchResponse> + Send + 'static,
     done: impl FnOnce(DeliverBatchResponse) + Send + 'static,
@@ -186,18 +186,18 @@ fn in_order(
     }
 }
 
-/// How many publications a subscriber took, and why it did not take the next one.
-type Taken = (u32, DeliveryStatus);
+/// The number of publications that a subscriber accepted, and the reason that it did not accept the next one.
+type AcceptedCount = (u32, DeliveryStatus);
 
-struct Stream {
+struct SubscriberStream {
     messages: mpsc::Sender<Published>,
-    /// It made no room for the last delivery. Until it does, nothing waits for it.
+    /// The stream had no capacity for the last delivery. Deliveries do not wait for it until it has capacity again.
     is_stuck: AtomicBool,
 }
 
-impl Stream {
-    /// Takes each publication whole or not at all.
-    async fn take(&self, publications: &[&[Published]]) -> Taken {
+impl SubscriberStream {
+    /// Enqueues each publication completely or not at all.
+    async fn take(&self, publications: &[&[Published]]) -> AcceptedCount {
         let mut taken = 0;
         let all = async {
             for &messages in publications {
@@ -211,16 +211,20 @@ impl Stream {
                 taken += 1;
             }
         };
-        let patience = if self.is_stuck.load(Ordering::Relaxed) { Duration::ZERO } else { PATIENCE };
-        let late = timeout(patience, unconstrained(all)).await.is_err();
+        let max_wait = if self.is_stuck.load(Ordering::Relaxed) { Duration::ZERO } else { CAPACITY_TIMEOUT };
+        let late = timeout(max_wait, unconstrained(all)).await.is_err();
         self.is_stuck.store(late && taken == 0, Ordering::Relaxed);
         let missed = (taken as usize) < publications.len();
         (taken, if missed { DeliveryStatus::Overloaded } else { DeliveryStatus::Delivered })
     }
 }
 
-/// Puts the messages into the mailbox of a grain, which may be the publisher: nothing waits for its turn.
-async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publications: &[&[Published]]) -> Taken {
+/// Enqueues the messages in a grain's mailbox. It does not wait for the grain's turn: the grain may be the publisher.
+async fn deliver_to_grain(
+    cluster: &ClusterContext,
+    grain: SubscriberIdentity,
+    publications: &[&[Published]],
+) -> AcceptedCount {
     let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
     let (grain, mut taken) = (cluster.grain(&*grain), 0);
     let all = async {
@@ -232,7 +236,7 @@ async fn tell_grain(cluster: &ClusterContext, grain: SubscriberIdentity, publica
         }
         Ok(())
     };
-    let status = match timeout(PATIENCE, all).await {
+    let status = match timeout(CAPACITY_TIMEOUT, all).await {
         Ok(Ok(())) => DeliveryStatus::Delivered,
         Err(_) | Ok(Err(RequestError::Overloaded)) => DeliveryStatus::Overloaded,
         Ok(Err(_)) => DeliveryStatus::OtherError,

@@ -1,5 +1,5 @@
-//! Sends the publications that tasks of a node make at the same time in one call to their topic. Each gets a receipt
-//! of its own. They keep their order as concurrent calls do: unless one is long, or is sent again.
+//! Batches a node's concurrent publications into one call to their topic. Each gets its own receipt. Like concurrent
+//! calls, they stay in order unless one is large or is retried.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::node::context::ClusterContext;
 use crate::node::{Node, Publication};
 use crate::request::GrainRef;
 
-/// Publications in one call, at most. With several calls under way both nodes work at the same time.
-const TOGETHER: usize = 256;
+/// The maximum number of publications in one call. With several calls in flight, both nodes work concurrently.
+const MAX_PUBLICATIONS: usize = 256;
 
-/// Bytes of one call, unless it has a single publication. A long call could be passed by later ones.
-const BYTES: usize = 32 * 1024;
+/// The size limit of a call with several publications. Later calls could overtake a large one.
+const MAX_CALL_BYTES: usize = 32 * 1024;
 
-/// The first protocol that knows [`Publications`].
-const SINCE: u32 = 5;
+/// The first protocol version that supports [`Publications`].
+const MIN_PROTOCOL: u32 = 5;
 
 /// Publishes an encoded [`PubSubBatchTransport`].
 pub(super) async fn publish(
@@ -52,13 +52,13 @@ pub(super) async fn publish(
     };
     queue.send(Publication { batch, publisher }).map_err(|_| RequestError::NotRunning)?;
     drop(queue);
-    // Otherwise a task with many publications polls each again and again when it has used up its budget.
+    // Otherwise a task with many publications would poll each repeatedly once it has used up its Tokio budget.
     unconstrained(receipt)
         .await
         .unwrap_or_else(|_| Err(RequestError::UnknownOutcome { detail: "the runtime has ended".into() }))
 }
 
-/// Ends when nothing waits and nothing is under way. The queue is bounded by the publishers that wait.
+/// Returns when nothing is queued or in flight. The queue is bounded by the number of waiting publishers.
 async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedReceiver<Publication>) {
     let topic = ClusterContext::new(Arc::clone(&node)).grain((TOPIC_KIND, &*name));
     let (mut waiting, mut in_flight) = (Vec::new(), FuturesUnordered::new());
@@ -67,8 +67,8 @@ async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedRecei
             biased;
             // It polls new calls in the order in which they were added.
             Some(()) = unconstrained(in_flight.next()) => {}
-            _ = queue.recv_many(&mut waiting, TOGETHER) => {
-                let bytes = if waiting.len() > 1 && takes_many(&node, &topic) { BYTES } else { 0 };
+            _ = queue.recv_many(&mut waiting, MAX_PUBLICATIONS) => {
+                let bytes = if waiting.len() > 1 && supports_batches(&node, &topic) { MAX_CALL_BYTES } else { 0 };
                 let bytes = bytes.min(node.peers.local().config().frame_limit / 2);
                 let mut waiting = waiting.drain(..).filter(|it| !it.publisher.is_closed()).peekable();
                 while waiting.peek().is_some() {
@@ -79,15 +79,15 @@ async fn send_all(node: Arc<Node>, name: String, mut queue: mpsc::UnboundedRecei
     }
 }
 
-fn takes_many(node: &Node, topic: &GrainRef) -> bool {
+fn supports_batches(node: &Node, topic: &GrainRef) -> bool {
     let version = |owner| Some(node.peers.known(owner)?.connected(Lane::Data)?.peer().version);
-    node.owner(topic.identity()).is_some_and(|owner| owner.id == node.me.id || version(owner.id) >= Some(SINCE))
+    node.owner(topic.identity()).is_some_and(|owner| owner.id == node.me.id || version(owner.id) >= Some(MIN_PROTOCOL))
 }
 
-/// The first publication, and those behind it that fit into so many bytes with it.
-fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, most: usize) -> Vec<Publication> {
+/// Takes the first publication, and as many following ones as fit within the size limit.
+fn next_call(waiting: &mut Peekable<impl Iterator<Item = Publication>>, max_bytes: usize) -> Vec<Publication> {
     let (mut call, mut bytes) = (Vec::new(), 0);
-    while let Some(next) = waiting.next_if(|next| call.is_empty() || bytes + next.batch.len() < most) {
+    while let Some(next) = waiting.next_if(|next| call.is_empty() || bytes + next.batch.len() < max_bytes) {
         bytes += next.batch.len();
         call.push(next);
     }
@@ -108,7 +108,7 @@ async fn send(topic: &GrainRef, mut all: Vec<Publication>) {
             () = given_up => return,
         };
         match answer {
-            // The topic has moved to a member of protocol 4.
+            // The topic has moved to a member that uses protocol 4.
             Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented => {}
             answer => return answer_each(all, answer),
         }

@@ -14,39 +14,39 @@ use crate::node::DeliveryMessage;
 use crate::node::context::ClusterContext;
 use crate::system::topic::CONFIG;
 
-/// Publications that are sent together, at most.
+/// The maximum number of publications in one delivery.
 const BATCH: usize = 1_024;
 
-/// Bytes that are sent together, unless a single publication has more.
+/// The size limit of a delivery. A single publication may exceed it.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// The deliveries of a topic to one subscriber. While one is under way, publications gather for the next, which keeps
-/// them in order.
+/// The deliveries from a topic to one subscriber. While one is in flight, publications accumulate for the next, which
+/// keeps them in order.
 ///
-/// Bounded by the publications that may be under way in a topic: those that have timed out are dropped.
-pub(super) struct SubscriberQueue(mpsc::UnboundedSender<Publication>);
+/// The queue is bounded by the topic's limit on publications in flight, because those that time out are dropped.
+pub(super) struct SubscriberQueue(mpsc::UnboundedSender<QueuedPublication>);
 
-/// Those of one call.
-type Publication = (Instant, RequestId, Arc<[Bytes]>);
+/// The publications of one call.
+type QueuedPublication = (Instant, RequestId, Arc<[Bytes]>);
 
-/// What has become of the publications of one call: how many were taken, and the status of the last.
-pub(super) type Outcome = (RequestId, usize, DeliveryStatus);
+/// The outcome for the publications of one call: how many were accepted, and the status of the last.
+pub(super) type DeliveryOutcome = (RequestId, usize, DeliveryStatus);
 
 impl SubscriberQueue {
-    /// Ends when `delivered` returns false.
+    /// Spawns the delivery task, which stops when `delivered` returns false.
     pub(super) fn open(
         context: &GrainContext,
         subscriber: &Subscriber,
-        delivered: impl Fn(Vec<Outcome>) -> bool + Send + 'static,
+        delivered: impl Fn(Vec<DeliveryOutcome>) -> bool + Send + 'static,
     ) -> Self {
-        let (sender, mut publications) = mpsc::unbounded_channel::<Publication>();
+        let (sender, mut publications) = mpsc::unbounded_channel::<QueuedPublication>();
         let (cluster, topic) = (context.cluster().clone(), context.identity().identity.clone());
         let subscriber = subscriber.clone();
         tokio::spawn(async move {
             let mut queue = Vec::new();
-            let mut silent_until = None;
+            let mut skip_until = None;
             while !queue.is_empty() || publications.recv_many(&mut queue, BATCH).await > 0 {
-                // Their publishers were told of a timeout.
+                // Their publishers have already received a timeout.
                 queue.retain(|(published, ..)| published.elapsed() < CONFIG.delivery_timeout);
                 if queue.is_empty() {
                     continue;
@@ -59,15 +59,15 @@ impl SubscriberQueue {
                 });
                 let fits = fits.count().max(1);
                 let batch = queue.iter().take(fits).flat_map(|(.., data)| data.iter().cloned()).collect();
-                let (mut taken, failure) = if silent_until.is_some_and(|until| Instant::now() < until) {
+                let (mut taken, failure) = if skip_until.is_some_and(|until| Instant::now() < until) {
                     (0, DeliveryStatus::Overloaded)
                 } else {
                     let (taken, failure) = deliver(&cluster, &subscriber, &topic, batch).await;
-                    // Publishers do not wait again and again for a node or grain that is stuck.
+                    // Keeps publishers from waiting repeatedly for a node or grain that is stuck.
                     let is_grain = matches!(subscriber, Subscriber::Grain(_));
                     let is_stuck =
                         failure == DeliveryStatus::Timeout || is_grain && failure == DeliveryStatus::Overloaded;
-                    silent_until = (taken == 0 && is_stuck).then(|| Instant::now() + CONFIG.delivery_timeout);
+                    skip_until = (taken == 0 && is_stuck).then(|| Instant::now() + CONFIG.delivery_timeout);
                     (taken, failure)
                 };
                 let outcomes = queue.drain(..fits).map(|(_, id, data)| {
@@ -89,7 +89,7 @@ impl SubscriberQueue {
     }
 }
 
-/// Returns how many publications the subscriber took, and why it did not take the others.
+/// Returns the number of publications that the subscriber accepted, and the reason that it did not accept the rest.
 pub(super) async fn deliver(
     cluster: &ClusterContext,
     subscriber: &Subscriber,

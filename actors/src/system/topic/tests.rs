@@ -14,7 +14,7 @@ async fn start() -> (Cluster, ClusterContext) {
     ClusterActor::start_member(config).await.unwrap()
 }
 
-/// Whether a stream on this node takes a message of the topic.
+/// Whether a stream on this node accepts a message for the topic.
 async fn is_subscribed(context: &ClusterContext, topic: &str) -> bool {
     let batch =
         PubSubBatchTransport { type_names: vec![<()>::full_name()], envelopes: vec![PubSubEnvelope::default()] };
@@ -35,7 +35,7 @@ async fn a_cancelled_subscription_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_new_subscription_waits_for_the_end_of_the_former() {
+async fn new_subscription_waits_for_the_pending_unsubscribe() {
     let network = MemoryNetwork::new();
     let mut patient = Timing::test();
     patient.membership.suspicion_multiplier = 1_000;

@@ -47,15 +47,15 @@ impl Events {
             }
             E::UnknownReminder { grain, method } => {
                 let why = format!("{grain} has no method {method}");
-                return self.log.add_rarely(Note::new(Grains, Warning, "cannot deliver a reminder", why));
+                return self.log.add_throttled(Note::new(Grains, Warning, "cannot deliver a reminder", why));
             }
             E::HandoverPending { identities, .. } => {
                 let why = format!("{identities} grains may still be active on other members");
-                return self.log.add_rarely(Note::new(Grains, Warning, HANDOVER_PENDING_EVENT, why));
+                return self.log.add_throttled(Note::new(Grains, Warning, HANDOVER_PENDING_EVENT, why));
             }
             E::ConnectionRefused { from, reason } => {
                 let why = format!("from {from}: {reason}");
-                return self.log.add_rarely(Note::new(Members, Warning, "refused a connection", why));
+                return self.log.add_throttled(Note::new(Members, Warning, "refused a connection", why));
             }
             _ => return,
         };
@@ -63,7 +63,7 @@ impl Events {
     }
     /// Adds a membership event to the event log. The member list calls this, because only it knows which changes are
     /// new.
-    pub(crate) fn note_membership(&self, event: &ClusterEvent) {
+    pub(crate) fn record_membership(&self, event: &ClusterEvent) {
         use MemberStatus::{Dead, Joining, Leaving, Removed, Suspect, Up};
         let (member, note) = match event {
             ClusterEvent::MemberQuarantined { member, reason, .. } => {

@@ -11,11 +11,11 @@ use fnv::FnvBuildHasher;
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_own;
+use crate::call::reserved::is_reserved;
 use crate::runtime::sharded::Sharded;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::histogram::BOUNDS;
-use crate::telemetry::statistics::{CallCounts, Minute, push_within};
+use crate::telemetry::statistics::{CallCounts, Minute, push_bounded};
 
 /// Twice the maximum number of kinds on a member. Further kinds are not counted.
 const SLOTS: usize = 2_048;
@@ -24,25 +24,25 @@ const SLOTS: usize = 2_048;
 const UNKNOWN: &str = "(unknown)";
 
 const MINUTE: u64 = 60_000;
-const MINUTES: usize = 60;
+const HISTORY_MINUTES: usize = 60;
 
 #[derive(Debug)]
 pub(crate) struct Calls {
     /// A hash table with linear probing.
-    slots: Box<[OnceLock<Box<Tally>>]>,
+    slots: Box<[OnceLock<Box<KindCounters>>]>,
     history: Mutex<History>,
 }
 
 /// The counters of one kind.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct KindCounters {
     kind: Box<str>,
-    parts: Sharded<Part>,
+    shards: Sharded<CounterShard>,
 }
 
 /// One shard of a kind's counters.
 #[derive(Debug, Default)]
-struct Part {
+struct CounterShard {
     outcomes: [AtomicU64; Outcome::ALL.len()],
     microseconds: AtomicU64,
     buckets: [AtomicU64; BOUNDS.len() + 1],
@@ -64,28 +64,28 @@ impl Default for Calls {
 impl Calls {
     /// Returns the counters of a grain's kind. `known` caches the slot index, and is initially `usize::MAX`.
     #[inline]
-    pub(crate) fn tally(
+    pub(crate) fn counters(
         &self,
         known: &AtomicUsize,
         grain: &ClusterIdentity,
         is_hosted: impl Fn() -> bool,
-    ) -> Option<&Tally> {
+    ) -> Option<&KindCounters> {
         match self.slots.get(known.load(Relaxed)) {
-            Some(slot) => slot.get().map(|tally| &**tally),
+            Some(slot) => slot.get().map(|counters| &**counters),
             None => self.find(known, &grain.kind, &is_hosted),
         }
     }
 
-    fn find(&self, known: &AtomicUsize, kind: &str, is_hosted: &dyn Fn() -> bool) -> Option<&Tally> {
+    fn find(&self, known: &AtomicUsize, kind: &str, is_hosted: &dyn Fn() -> bool) -> Option<&KindCounters> {
         let first = FnvBuildHasher::default().hash_one(kind) as usize % SLOTS;
-        for place in (first..SLOTS).chain(0..first) {
-            let slot = self.slots.get(place)?;
+        for index in (first..SLOTS).chain(0..first) {
+            let slot = self.slots.get(index)?;
             if slot.get().is_none() && !is_hosted() {
                 return self.find(&AtomicUsize::default(), UNKNOWN, &|| true);
             }
-            let slot = slot.get_or_init(|| Box::new(Tally { kind: kind.into(), parts: Default::default() }));
+            let slot = slot.get_or_init(|| Box::new(KindCounters { kind: kind.into(), shards: Default::default() }));
             if *slot.kind == *kind {
-                known.store(place, Relaxed);
+                known.store(index, Relaxed);
                 return Some(slot);
             }
         }
@@ -94,7 +94,7 @@ impl Calls {
 
     /// Returns the totals by kind, excluding reserved kinds.
     pub(crate) fn totals(&self) -> BTreeMap<String, CallCounts> {
-        let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_own(&slot.kind));
+        let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_reserved(&slot.kind));
         slots.map(|slot| (slot.kind.to_string(), slot.read())).collect()
     }
 
@@ -104,7 +104,7 @@ impl Calls {
         if history.begun.at != at {
             let calls = self.totals();
             let ended = history.running(&calls);
-            push_within(&mut history.ended, MINUTES, ended);
+            push_bounded(&mut history.ended, HISTORY_MINUTES, ended);
             history.begun = Minute { at, calls };
         }
     }
@@ -126,11 +126,11 @@ impl History {
     }
 }
 
-impl Tally {
+impl KindCounters {
     fn read(&self) -> CallCounts {
         let read = |counters: &[AtomicU64]| counters.iter().map(|counter| counter.load(Relaxed)).collect();
         let mut sum = CallCounts::default();
-        for Part { outcomes, microseconds, buckets } in self.parts.iter() {
+        for CounterShard { outcomes, microseconds, buckets } in self.shards.iter() {
             sum += &CallCounts {
                 outcomes: read(outcomes),
                 buckets: read(buckets),
@@ -143,13 +143,13 @@ impl Tally {
     /// Counts a call. `time` is its latency, or `None` for a one-way message.
     #[inline]
     pub(crate) fn add(&self, outcome: Outcome, time: Option<Duration>) {
-        let part = self.parts.local();
-        if let Some(calls) = part.outcomes.get(outcome as usize) {
+        let shard = self.shards.local();
+        if let Some(calls) = shard.outcomes.get(outcome as usize) {
             calls.fetch_add(1, Relaxed);
         }
         let Some(time) = time.map(|time| time.as_micros() as u64) else { return };
-        part.microseconds.fetch_add(time, Relaxed);
-        if let Some(calls) = part.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
+        shard.microseconds.fetch_add(time, Relaxed);
+        if let Some(calls) = shard.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
             calls.fetch_add(1, Relaxed);
         }
     }
@@ -160,9 +160,10 @@ mod tests {
     use super::*;
 
     fn call(calls: &Calls, kind: &str, milliseconds: u64) {
-        let tally =
-            calls.tally(&AtomicUsize::new(usize::MAX), &(kind, "any").into(), || kind.starts_with("hosted")).unwrap();
-        tally.add(Outcome::Ok, Some(Duration::from_millis(milliseconds)));
+        let counters = calls
+            .counters(&AtomicUsize::new(usize::MAX), &(kind, "any").into(), || kind.starts_with("hosted"))
+            .unwrap();
+        counters.add(Outcome::Ok, Some(Duration::from_millis(milliseconds)));
     }
 
     #[test]
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_kept_by_the_minute() {
+    fn history_keeps_the_last_sixty_minutes() {
         let calls = Calls::default();
         for minute in 1..=100 {
             calls.end_minute(minute * MINUTE + 7);

@@ -2,12 +2,12 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::{push_within, shortened, time_of_day};
+use crate::telemetry::statistics::{push_bounded, time_of_day, truncated};
 
-const KEPT: usize = 1_000;
+const MAX_ENTRIES: usize = 1_000;
 
 /// The minimum interval between entries for a recurring event, in milliseconds.
-const RARELY: u64 = 10 * 60_000;
+const THROTTLE_INTERVAL: u64 = 10 * 60_000;
 
 /// An event log entry, such as "shop-2:7711" "is dead" because "its host refuses connections".
 #[doc(alias = "event log entry")]
@@ -66,8 +66,8 @@ impl Note {
         Self {
             subject: subject.into(),
             level: level.into(),
-            text: shortened(text),
-            why: shortened(why),
+            text: truncated(text),
+            why: truncated(why),
             ..Self::default()
         }
     }
@@ -85,12 +85,12 @@ impl EventLog {
     pub(crate) fn add(&self, note: Note) {
         let mut notes = lock(&self.0);
         let number = notes.back().map_or(1, |last| last.number + 1);
-        push_within(&mut notes, KEPT, Note { number, at: time_of_day(), ..note });
+        push_bounded(&mut notes, MAX_ENTRIES, Note { number, at: time_of_day(), ..note });
     }
 
     /// Adds an entry unless one with the same text is recent, so that a recurring event does not evict all others.
-    pub(crate) fn add_rarely(&self, note: Note) {
-        let since = time_of_day().saturating_sub(RARELY);
+    pub(crate) fn add_throttled(&self, note: Note) {
+        let since = time_of_day().saturating_sub(THROTTLE_INTERVAL);
         let is_known = lock(&self.0).iter().rev().take_while(|it| it.at > since).any(|it| it.text == note.text);
         if !is_known {
             self.add(note);
@@ -108,10 +108,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_thousand_are_kept_without_floods() {
+    fn log_is_bounded_and_throttles_recurring_events() {
         let (log, note) = (EventLog::default(), |text| Note::new(Subject::Members, Level::Info, text, ""));
         (0..1_500).for_each(|_| log.add(note("has joined")));
-        (0..1_500).for_each(|_| log.add_rarely(note("refuses connections")));
+        (0..1_500).for_each(|_| log.add_throttled(note("refuses connections")));
         assert!(log.after(0).iter().map(|note| note.number).eq(502..=1_501));
         assert_eq!(log.after(1_500)[0].text, "refuses connections");
     }

@@ -6,18 +6,18 @@ use std::sync::Mutex;
 use gristmill_messages::ClusterIdentity;
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::is_own;
+use crate::call::reserved::is_reserved;
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::{push_within, shortened, time_of_day};
+use crate::telemetry::statistics::{push_bounded, time_of_day, truncated};
 
 /// The maximum number of failures kept. Rejections have a separate list of the same size.
-const KEPT: usize = 256;
+const MAX_ENTRIES: usize = 256;
 
 /// The number of recent entries that are searched for a duplicate. Reports include more entries than this.
-const REPEATS_AMONG: usize = 16;
+const DUPLICATE_SEARCH_LIMIT: usize = 16;
 
 /// The maximum interval between failures that share an entry, in milliseconds.
-const REPEATS_WITHIN: u64 = 60_000;
+const DUPLICATE_WINDOW: u64 = 60_000;
 
 /// A call that ended with an error, or several such calls with the same grain, method and outcome.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -50,35 +50,35 @@ pub struct Failure {
 pub(crate) struct Failures {
     failures: Mutex<VecDeque<Failure>>,
     /// Kept separately, because rejections are routine and would evict the failures.
-    refusals: Mutex<VecDeque<Failure>>,
+    rejections: Mutex<VecDeque<Failure>>,
 }
 
 impl Failures {
     /// Records a failure without blocking. It is dropped if the list is locked.
     #[cold]
     pub(crate) fn add(&self, grain: &ClusterIdentity, method: &str, outcome: Outcome, error: &dyn Display) {
-        if is_own(&grain.kind) || grain.validate().is_err() {
+        if is_reserved(&grain.kind) || grain.validate().is_err() {
             return;
         }
-        let (at, text) = (time_of_day(), shortened(error));
-        let list = if outcome.is_failure() { &self.failures } else { &self.refusals };
+        let (at, text) = (time_of_day(), truncated(error));
+        let list = if outcome.is_failure() { &self.failures } else { &self.rejections };
         let Ok(mut list) = list.try_lock() else { return };
         let repeats = |it: &&mut Failure| {
-            it.grain == *grain && it.method == method && it.outcome() == outcome && at < it.at + REPEATS_WITHIN
+            it.grain == *grain && it.method == method && it.outcome() == outcome && at < it.at + DUPLICATE_WINDOW
         };
-        if let Some(known) = list.iter_mut().rev().take(REPEATS_AMONG).find(repeats) {
+        if let Some(known) = list.iter_mut().rev().take(DUPLICATE_SEARCH_LIMIT).find(repeats) {
             (known.times, known.at, known.text) = (known.times + 1, at, text);
             return;
         }
-        let (grain, method, outcome) = (grain.clone(), shortened(method), outcome.into());
-        push_within(&mut list, KEPT, Failure { grain, method, outcome, text, times: 1, since: at, at });
+        let (grain, method, outcome) = (grain.clone(), truncated(method), outcome.into());
+        push_bounded(&mut list, MAX_ENTRIES, Failure { grain, method, outcome, text, times: 1, since: at, at });
     }
 
     /// Returns up to `limit` failures and up to `limit` rejections, newest first.
-    pub(crate) fn last(&self, most: usize, wanted: impl Fn(&Failure) -> bool) -> Vec<Failure> {
+    pub(crate) fn last(&self, limit: usize, wanted: impl Fn(&Failure) -> bool) -> Vec<Failure> {
         let mut last = Vec::new();
-        for list in [&self.failures, &self.refusals] {
-            last.extend(lock(list).iter().rev().filter(|it| wanted(it)).take(most).cloned());
+        for list in [&self.failures, &self.rejections] {
+            last.extend(lock(list).iter().rev().filter(|it| wanted(it)).take(limit).cloned());
         }
         last.sort_by_key(|failure| Reverse(failure.at));
         last
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_and_repetitions_push_no_failure_out() {
+    fn rejections_and_duplicates_do_not_evict_failures() {
         let failures = Failures::default();
         failures.add(&("account", "rare").into(), "pay", Outcome::Failed, &"ä".repeat(9_000));
         for number in 0..1_000 {
@@ -99,6 +99,6 @@ mod tests {
         }
         let kept = failures.last(9, |it| it.outcome().is_failure());
         assert!(kept.iter().map(|it| (it.times, it.text.chars().count())).eq([(1_000, 2), (1, 501)]));
-        assert_eq!(failures.last(9_000, |_| true).len(), KEPT + 2);
+        assert_eq!(failures.last(9_000, |_| true).len(), MAX_ENTRIES + 2);
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP server for health checks: one request for each connection (RFC 9112). Header fields are ignored.
+//! The HTTP server for health checks: one request per connection (RFC 9112). Header fields are ignored.
 
 use std::io;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio::time::{sleep, timeout};
 
 use super::Health;
 
-/// The pause after a failed accept, as when the process has too many files open.
+/// The backoff after a failed accept, for example when the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// How long a health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connections at the same time. One more, and all are closed: those of health checks last for milliseconds.
+/// The limit on concurrent connections. Exceeding it closes them all: a real health check takes only milliseconds.
 const MAX_CONNECTIONS: usize = 64;
 
 /// A request with a longer head is answered without waiting for the rest.
@@ -91,7 +91,7 @@ fn response(health: &Health, request_line: &str) -> String {
     )
 }
 
-/// The path of a request target such as `/ready?x=1` or `http://host/ready`.
+/// The path of a request target such as `/readyz?x=1` or `http://host/readyz`.
 fn path(target: &str) -> &str {
     let target = target.split_once('?').map_or(target, |(path, _query)| path);
     match target.split_once("://") {
@@ -108,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// Asks a node that is starting: it is alive, but not ready. The client leaves its side of the connection open.
+    /// Queries a starting node, which is alive but not ready. The client leaves its side of the connection open.
     async fn ask(request: &str) -> String {
         let network = MemoryNetwork::new().host("a");
         tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default()));

@@ -5,14 +5,14 @@ use gristmill_core::topology::Topology;
 use gristmill_core::{KindName, Member};
 use gristmill_messages::ClusterIdentity;
 
-use crate::call::reserved::{TOPIC_KIND, is_own};
+use crate::call::reserved::{TOPIC_KIND, is_reserved};
 use crate::node::{Change, Node, Role};
 use crate::telemetry::event::{ClusterEvent, Operation};
-use crate::telemetry::statistics::shortened;
+use crate::telemetry::statistics::truncated;
 
-/// What an operator tells a member.
+/// An operator command for a member.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Order {
+pub(crate) struct OperatorCommand {
     #[prost(string, tag = "1")]
     pub(crate) user: String,
     #[prost(string, tag = "2")]
@@ -20,43 +20,45 @@ pub(crate) struct Order {
     /// In milliseconds.
     #[prost(uint64, tag = "3")]
     pub(crate) grace: u64,
-    #[prost(oneof = "Task", tags = "4, 5")]
-    pub(crate) task: Option<Task>,
+    #[prost(oneof = "CommandAction", tags = "4, 5")]
+    pub(crate) action: Option<CommandAction>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub(crate) enum Task {
-    /// False: drain.
+pub(crate) enum CommandAction {
+    /// True resumes hosting; false drains the member.
     #[prost(bool, tag = "4")]
     Host(bool),
     #[prost(message, tag = "5")]
-    End(ClusterIdentity),
+    Deactivate(ClusterIdentity),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Refusal {
-    /// The kinds that no other member hosts. Without any, the member leaves.
+pub(crate) struct CommandRefusal {
+    /// The kinds that no other member hosts. If empty, the reason is that the member is leaving.
     #[prost(string, repeated, tag = "1")]
-    pub(crate) last_of: Vec<String>,
+    pub(crate) sole_host_of: Vec<String>,
 }
 
-impl Order {
-    /// Begins with it, or says why not.
-    pub(super) fn carry_out(self, node: &Arc<Node>) -> Result<(), Refusal> {
-        let parts =
-            node.parts().filter(|_| node.role == Role::Member && !node.is_stopping()).ok_or_else(Refusal::default)?;
-        let (user, reason) = (shortened(self.user), shortened(self.reason));
-        let tell = |operation| node.telemetry.event(ClusterEvent::Ordered { operation, user, reason });
-        match self.task.ok_or_else(Refusal::default)? {
-            Task::End(grain) => {
-                tell(Operation::End(grain.clone()));
+impl OperatorCommand {
+    /// Starts the command, or refuses it.
+    pub(super) fn execute(self, node: &Arc<Node>) -> Result<(), CommandRefusal> {
+        let parts = node
+            .parts()
+            .filter(|_| node.role == Role::Member && !node.is_stopping())
+            .ok_or_else(CommandRefusal::default)?;
+        let (user, reason) = (truncated(self.user), truncated(self.reason));
+        let record = |operation| node.telemetry.event(ClusterEvent::Ordered { operation, user, reason });
+        match self.action.ok_or_else(CommandRefusal::default)? {
+            CommandAction::Deactivate(grain) => {
+                record(Operation::End(grain.clone()));
                 parts.directory.deactivate(node, &grain);
             }
-            Task::Host(hosts) => {
+            CommandAction::Host(hosts) => {
                 if !hosts {
                     may_drain(node.view.load().topology(), &node.me)?;
                 }
-                tell(if hosts { Operation::Host } else { Operation::Drain });
+                record(if hosts { Operation::Host } else { Operation::Drain });
                 (parts.change)(Change { hosts, grace: Duration::from_millis(self.grace) });
             }
         }
@@ -64,13 +66,13 @@ impl Order {
     }
 }
 
-/// Refuses if grains or topics of the member would have no place.
-pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), Refusal> {
+/// Refuses if no other member could host this member's grains or topics.
+pub(crate) fn may_drain(topology: &Topology, member: &Member) -> Result<(), CommandRefusal> {
     let is_last = |kind: &&str| !topology.members().iter().any(|it| it.id != member.id && it.kinds.contains(*kind));
     let mut last = member.kinds.iter().map(KindName::as_str).filter(is_last);
-    let mut last_of: Vec<_> = last.clone().filter(|kind| !is_own(kind)).map(String::from).collect();
-    if last_of.is_empty() {
-        last_of.extend(last.find(|kind| *kind == TOPIC_KIND).map(String::from));
+    let mut sole_host_of: Vec<_> = last.clone().filter(|kind| !is_reserved(kind)).map(String::from).collect();
+    if sole_host_of.is_empty() {
+        sole_host_of.extend(last.find(|kind| *kind == TOPIC_KIND).map(String::from));
     }
-    if last_of.is_empty() { Ok(()) } else { Err(Refusal { last_of }) }
+    if sole_host_of.is_empty() { Ok(()) } else { Err(CommandRefusal { sole_host_of }) }
 }

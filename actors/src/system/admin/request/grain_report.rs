@@ -6,56 +6,56 @@ use gristmill_core::transaction::Entry;
 use gristmill_core::transaction::keys::Table;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::milliseconds;
-use gristmill_storage::{GrainStorage, Reminder, StorageError};
+use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use tokio::time::timeout;
 
 use crate::node::store::Store;
 use crate::node::{Node, PlacementMessage};
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::{Failure, VIEWS, shortened, time_of_day};
+use crate::telemetry::statistics::{Failure, MAX_VIEWS, time_of_day, truncated};
 
-/// Entries of each sort in a report.
-const MOST: usize = 20;
+/// The maximum number of entries of each type in a report.
+const MAX_ENTRIES: usize = 20;
 
-/// A grain as its owner sees it. Its state and its messages are not told, since they may be secret.
+/// A grain as its owner sees it. Its state and messages are omitted, since they may be confidential.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct GrainReport {
-    /// The address of the member where it runs, or would start.
+    /// The address of the member on which the grain runs, or would activate.
     #[prost(string, tag = "1")]
     pub owner: String,
-    /// Of so many members that host its kind, the hash of its name chooses that one.
+    /// The number of members that host its kind. The hash of its identity selects the owner among them.
     #[prost(uint64, tag = "2")]
     pub hosts: u64,
-    /// None if the owner remembers no other one; it keeps 16 topologies.
+    /// The previous owner, if there is one in the 16 topologies that the current owner keeps.
     #[prost(message, optional, tag = "3")]
     pub former_owner: Option<FormerOwner>,
-    /// None if it is not active.
+    /// None if the grain is not active.
     #[prost(message, optional, tag = "4")]
     pub activation: Option<Activation>,
-    /// Its errors among the last 256 of its owner, newest first. Timeouts are known to their callers only.
+    /// The grain's errors among the last 256 on its owner, newest first. Timeouts are known only to the callers.
     #[prost(message, repeated, tag = "5")]
     pub failures: Vec<Failure>,
-    /// What waits for it in the storage.
+    /// The grain's reminders and durable calls in the storage backend.
     #[prost(message, required, tag = "6")]
     pub stored: Stored,
 }
 
-/// The member that owned a grain before. The grain ran there if it was called then.
+/// The previous owner of a grain. The grain ran there only if it was called during that time.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct FormerOwner {
-    /// Where it listened.
+    /// The member's address.
     #[prost(string, tag = "1")]
     pub address: String,
     /// When the grain got its current owner.
     #[prost(uint64, tag = "2")]
     pub until: u64,
-    /// Whether it had left or died. If not, the current owner has joined and taken its share.
+    /// Whether the member had left or died. Otherwise the current owner joined and took over the grain.
     #[prost(bool, tag = "3")]
     pub has_gone: bool,
-    /// Whether it was declared dead.
+    /// Whether the member was declared dead.
     #[prost(bool, tag = "4")]
     pub has_died: bool,
 }
@@ -64,65 +64,66 @@ pub struct FormerOwner {
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct Activation {
-    /// When it began.
+    /// When the grain was activated.
     #[prost(uint64, tag = "1")]
     pub since: u64,
-    /// As [`GrainContext::epoch`](crate::GrainContext::epoch).
+    /// See [`GrainContext::epoch`](crate::GrainContext::epoch).
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// Messages that wait: up to twice the mailbox, since the grain takes all of them at once.
+    /// The number of queued messages: up to twice the mailbox capacity, since the grain dequeues them all at once.
     #[prost(uint64, tag = "3")]
     pub waiting: u64,
-    /// As [configured](crate::Kind::mailbox).
+    /// The [mailbox capacity](crate::Kind::mailbox).
     #[prost(uint64, tag = "4")]
     pub mailbox: u64,
-    /// Whether it activates or handles a message.
+    /// Whether the grain is activating or handling a message.
     #[prost(bool, tag = "5")]
     pub is_busy: bool,
 }
 
-/// The reminders and the stored calls of a grain.
+/// The reminders and durable calls of a grain.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct Stored {
-    /// In no order.
+    /// The reminders, in no particular order.
     #[prost(message, repeated, tag = "1")]
     pub reminders: Vec<Reminder>,
-    /// Up to 20 each of the calls that wait for it, that it keeps for later, and that it has refused.
+    /// Up to 20 calls each from the grain's inbox, schedule and dead letters.
     #[prost(message, repeated, tag = "2")]
     pub calls: Vec<StoredCall>,
-    /// Why they could not be read, if so.
+    /// The error, if they could not be read.
     #[prost(string, optional, tag = "3")]
     pub error: Option<String>,
 }
 
-/// A call that a [`Turn`](crate::Turn) has sent.
+/// A durable call, sent by a [`Turn`](crate::Turn).
+#[doc(alias = "durable call")]
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct StoredCall {
-    /// Its target. That of a call for later may be another grain.
+    /// The target. For a scheduled call, this may be a different grain from the one reported on.
     #[prost(message, required, tag = "1")]
     pub grain: ClusterIdentity,
     /// The method that is called.
     #[prost(string, tag = "2")]
     pub method: String,
-    /// When it was sent, or is to be handled next.
+    /// When the call was sent, or when it is next due.
     #[prost(uint64, tag = "3")]
     pub due: u64,
-    /// How often it has failed.
+    /// The number of failed attempts.
     #[prost(uint32, tag = "4")]
     pub failures: u32,
-    /// Why it was [set aside](crate::RefusedCall), if so.
+    /// The reason for the rejection, if the call is a [dead letter](crate::RefusedCall).
     #[prost(string, optional, tag = "5")]
     pub refusal: Option<String>,
 }
 
 pub(super) async fn report(node: &Node, grain: &ClusterIdentity) -> GrainReport {
     let stored = match &node.config.storage {
-        // The rest is needed most when the storage does not answer.
+        // The rest of the report matters most when the storage backend is unresponsive.
         Some(storage) => match timeout(node.config.request_timeout / 2, stored(storage, grain)).await {
             Ok(stored) => stored.map_err(|error| error.to_string()),
-            Err(_) => Err("the storage does not answer".into()),
+            Err(_) => Err("the storage backend is not responding".into()),
         },
         None => Ok(Stored::default()),
     };
@@ -133,7 +134,7 @@ pub(super) async fn report(node: &Node, grain: &ClusterIdentity) -> GrainReport 
         hosts: hosts as u64,
         former_owner: former_owner(node, grain),
         activation,
-        failures: node.telemetry.statistics.failures.last(MOST, |failure| failure.grain == *grain),
+        failures: node.telemetry.statistics.failures.last(MAX_ENTRIES, |failure| failure.grain == *grain),
         stored: stored.unwrap_or_else(|error| Stored { error: Some(error), ..Stored::default() }),
     }
 }
@@ -152,14 +153,14 @@ async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> 
 
 fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
     let views = lock(&node.telemetry.statistics.views).clone();
-    let is_own = |view: &Rendezvous| view.owner(grain).is_some_and(|owner| owner.id == node.me.id);
-    let owned = views.iter().rev().take_while(|(_, view)| is_own(view)).count();
+    let is_owner = |view: &Rendezvous| view.owner(grain).is_some_and(|owner| owner.id == node.me.id);
+    let owned = views.iter().rev().take_while(|(_, view)| is_owner(view)).count();
     let mut older = views.iter().rev().skip(owned.checked_sub(1)?);
     let (until, first) = older.next().map(|(at, view)| (*at, view.topology()))?;
     let owner = match older.next() {
         Some((_, before)) if before.topology().member(node.me.id).is_some() => before.owner(grain)?.clone(),
-        None if views.len() == VIEWS => return None,
-        // This member has joined then.
+        None if views.len() == MAX_VIEWS => return None,
+        // This member joined with that topology.
         _ => {
             let others = first.members().iter().filter(|member| member.id != node.me.id).cloned().collect();
             Rendezvous::new(Arc::new(Topology::new(first.version(), others, Vec::new()))).owner(grain)?.clone()
@@ -170,18 +171,20 @@ fn former_owner(node: &Node, grain: &ClusterIdentity) -> Option<FormerOwner> {
 }
 
 async fn stored(storage: &Store, grain: &ClusterIdentity) -> Result<Stored, StorageError> {
-    let mut stored = Stored { reminders: or_none(storage.reminders(grain).await)?, ..Stored::default() };
+    let mut stored = Stored { reminders: empty_if_unsupported(storage.reminders(grain).await)?, ..Stored::default() };
     for table in [Table::Inbox, Table::Schedule, Table::DeadLetters] {
-        for Entry { call, .. } in Entry::all(or_none(storage.first_rows(table.of_grain(grain), MOST).await)?) {
+        for Entry { call, .. } in
+            Entry::all(empty_if_unsupported(storage.first_rows(table.of_grain(grain), MAX_ENTRIES).await)?)
+        {
             let (grain, due, refusal) =
-                (call.target(), call.next.max(call.sent), (call.refused > 0).then(|| shortened(&call.refusal)));
+                (call.target(), call.next.max(call.sent), (call.refused > 0).then(|| truncated(&call.refusal)));
             stored.calls.push(StoredCall { grain, method: call.method, due, failures: call.failures, refusal });
         }
     }
     Ok(stored)
 }
 
-/// Not each storage has reminders and turns.
-fn or_none<T>(read: Result<Vec<T>, StorageError>) -> Result<Vec<T>, StorageError> {
+/// Not every storage backend supports reminders and transactions.
+fn empty_if_unsupported<T>(read: Result<Vec<T>, StorageError>) -> Result<Vec<T>, StorageError> {
     if matches!(read, Err(StorageError::NoReminders | StorageError::NoTurns)) { Ok(Vec::new()) } else { read }
 }

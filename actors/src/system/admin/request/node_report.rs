@@ -9,17 +9,19 @@ use gristmill_messages::MemberId;
 use gristmill_storage::internal::milliseconds;
 use prost::Message;
 
-use crate::call::reserved::is_own;
+use crate::call::reserved::is_reserved;
 use crate::node::context::ClusterContext;
 use crate::node::{MemberInfo, Node, PlacementMessage, Role};
 use crate::runtime::sync::lock;
 use crate::system::admin::health::warnings;
 use crate::telemetry::statistics::{CallCounts, Failure, Minute, Note, Pauses, time_of_day};
 
-/// Failures in a report, and as many refusals.
-const FAILURES: usize = 20;
+/// The maximum number of failures in a report, and likewise of rejections.
+const MAX_FAILURES: usize = 20;
 
-/// What a [`NodeReport`] is to have of the past. By default, neither notes nor minutes.
+/// Report options: the history that a [`NodeReport`] includes. By default it has neither event log entries nor
+/// per-minute statistics.
+#[doc(alias = "report options")]
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Wanted {
     #[prost(message, optional, tag = "1")]
@@ -28,99 +30,100 @@ pub struct Wanted {
     from_minute: Option<u64>,
 }
 
-/// A member or a client at one moment.
+/// A snapshot of a member or a client.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct NodeReport {
-    /// Random, and the same as long as the counters and notes go on, also under a new id.
+    /// A random id that stays the same for as long as the counters and the event log continue, even across a rejoin.
     #[prost(uint64, tag = "1")]
     pub run: u64,
-    /// When the report was made.
+    /// When the report was created.
     #[prost(uint64, tag = "2")]
     pub at: u64,
-    /// When it began to join under its current id.
+    /// When the node began to join under its current id.
     #[prost(uint64, tag = "3")]
     pub since: u64,
-    /// As [configured](crate::ClusterConfigBuilder::version).
+    /// The [version of the program](crate::ClusterConfigBuilder::version).
     #[prost(string, tag = "4")]
     pub version: String,
-    /// Whether it leaves to be drained, or to host again.
+    /// Whether the node is leaving in order to rejoin, for a drain or to resume hosting.
     #[prost(bool, tag = "5")]
     pub is_returning: bool,
-    /// Whether it hosts nothing, because an operator has said so.
+    /// Whether an operator has drained the node, so that it hosts nothing.
     #[prost(bool, tag = "6")]
     pub is_drained: bool,
-    /// Why it reaches no member, if so.
+    /// The reason that the node cannot reach any member, if it is isolated.
     #[prost(string, optional, tag = "7")]
     pub isolated: Option<String>,
-    /// As [`Health::warnings`](crate::Health::warnings).
+    /// See [`Health::warnings`](crate::Health::warnings).
     #[prost(string, repeated, tag = "8")]
     pub warnings: Vec<String>,
-    /// Its activations, by kind.
+    /// The number of activations, by kind.
     #[prost(btree_map = "string, uint64", tag = "9")]
     pub grains: BTreeMap<String, u64>,
-    /// Grains whose calls wait here, because another member may still run them.
+    /// The number of grains whose calls are held here during a handover, because another member may still run them.
     #[prost(uint64, tag = "10")]
     pub held: u64,
-    /// As [the metric](crate::MetricsSnapshot::stored_calls_wait), in milliseconds.
+    /// The [metric of the same name](crate::MetricsSnapshot::stored_calls_wait), in milliseconds.
     #[prost(uint64, tag = "11")]
     pub stored_calls_wait: u64,
-    /// Milliseconds for which the workers of its runtime were busy, on average.
+    /// The total busy time of the runtime's worker threads in milliseconds, averaged over the workers.
     #[prost(uint64, tag = "12")]
     pub busy: u64,
-    /// When it stood still.
+    /// The stalls of the process.
     #[prost(message, required, tag = "13")]
     pub pauses: Pauses,
-    /// The calls that it has made, by kind. `(unknown)` stands for the kinds that no member hosts.
+    /// The calls that the node has made, by kind. `(unknown)` covers the kinds that no member hosts.
     #[prost(btree_map = "string, message", tag = "14")]
     pub calls: BTreeMap<String, CallCounts>,
-    /// The same for each minute of the last hour that had any, as far as [wanted](Wanted::minutes_from).
+    /// The same for each minute of the last hour that had calls, if [requested](Wanted::minutes_from).
     #[prost(message, repeated, tag = "15")]
     pub minutes: Vec<Minute>,
-    /// The last errors of its grains, and of its calls that no grain has answered. Newest first.
+    /// The latest errors of the node's grains, and of its calls that no grain answered. Newest first.
     #[prost(message, repeated, tag = "16")]
     pub failures: Vec<Failure>,
-    /// Its last 1,000 events, as far as [wanted](Wanted::notes_after). Oldest first.
+    /// Up to the last 1,000 event log entries, if [requested](Wanted::notes_after). Oldest first.
     #[prost(message, repeated, tag = "17")]
     pub notes: Vec<Note>,
-    /// The members that it takes to be joining, leaving, suspect or dead.
+    /// The members that the node considers joining, leaving, suspect or dead.
     #[prost(message, repeated, tag = "18")]
     pub sightings: Vec<Sighting>,
     #[prost(string, repeated, tag = "19")]
     clients: Vec<String>,
-    /// The grains that were cut off when it was last drained.
+    /// The number of grains that were stopped forcibly in the last drain.
     #[prost(uint64, tag = "20")]
     pub cut_off: u64,
 }
 
-/// What a member knows of another one that is not simply up.
+/// One member's observation of another member whose status is not `Up`.
+#[doc(alias = "observation")]
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct Sighting {
     /// A [`MemberId`] as text.
     #[prost(string, tag = "1")]
     pub id: String,
-    /// Where it listens.
+    /// The member's address.
     #[prost(string, tag = "2")]
     pub address: String,
     #[prost(string, tag = "3")]
     status: String,
-    /// When it was first suspected, if it was.
+    /// When the member was first suspected, if it was.
     #[prost(uint64, optional, tag = "4")]
     pub since: Option<u64>,
-    /// Its first accuser, or why it was declared dead.
+    /// The first accusation against the member, or the reason that it was declared dead.
     #[prost(string, tag = "5")]
     pub why: String,
 }
 
 impl Wanted {
-    /// With the notes after this [number](Note::number); 0 for all.
+    /// Includes the event log entries after this [number](Note::number); 0 for all.
     #[must_use]
     pub const fn notes_after(self, number: u64) -> Self {
         Self { after_note: Some(number), ..self }
     }
 
-    /// With the minutes that began at this time or later; 0 for all. The last one may still run.
+    /// Includes the minutes that began at or after this time; 0 for all. The last one may be incomplete.
     #[must_use]
     pub const fn minutes_from(self, time: u64) -> Self {
         Self { from_minute: Some(time), ..self }
@@ -141,7 +144,7 @@ impl Sighting {
 }
 
 impl NodeReport {
-    /// The clients that are connected to it. Each client is connected to one member at least.
+    /// The clients that are connected to the node. Each client is connected to at least one member.
     pub fn clients(&self) -> impl Iterator<Item = MemberId> {
         self.clients.iter().filter_map(|id| id.parse().ok())
     }
@@ -149,19 +152,19 @@ impl NodeReport {
 
 pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
     let grains = async { node.parts()?.placement.ask(PlacementMessage::Count).await }.await.unwrap_or_default();
-    let grains = grains.into_iter().filter(|(kind, _)| !is_own(kind.as_str()));
+    let grains = grains.into_iter().filter(|(kind, _)| !is_reserved(kind.as_str()));
     let sightings =
         if node.role == Role::Member { sightings(&ClusterContext::new(Arc::clone(node))).await } else { Vec::new() };
-    let (records, metrics, runtime) =
+    let (statistics, metrics, runtime) =
         (&node.telemetry.statistics, node.telemetry.metrics.snapshot().unwrap_or_default(), node.runtime.metrics());
     let busy: Duration = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker)).sum();
-    let (at, pauses) = (time_of_day(), *lock(&records.pauses));
+    let (at, pauses) = (time_of_day(), *lock(&statistics.pauses));
     NodeReport {
-        run: *records.run.get_or_init(rand::random),
+        run: *statistics.run.get_or_init(rand::random),
         at,
         since: at.saturating_sub(milliseconds(node.clock.now().since_origin())),
         version: node.config.version.clone(),
-        is_returning: node.returns.load(Ordering::SeqCst),
+        is_returning: node.is_restarting.load(Ordering::SeqCst),
         is_drained: !node.hosts(),
         isolated: node.isolated().as_deref().cloned(),
         warnings: warnings(node),
@@ -170,12 +173,12 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         stored_calls_wait: milliseconds(metrics.stored_calls_wait),
         busy: milliseconds(busy) / runtime.num_workers() as u64,
         pauses,
-        calls: records.calls.totals(),
-        minutes: wanted.from_minute.map(|from| records.calls.minutes_from(from)).unwrap_or_default(),
-        failures: records.failures.last(FAILURES, |_| true),
+        calls: statistics.calls.totals(),
+        minutes: wanted.from_minute.map(|from| statistics.calls.minutes_from(from)).unwrap_or_default(),
+        failures: statistics.failures.last(MAX_FAILURES, |_| true),
         notes: wanted.after_note.map(|after| node.telemetry.events.log.after(after)).unwrap_or_default(),
         sightings,
-        cut_off: records.cut_off.load(Ordering::Relaxed),
+        cut_off: statistics.cut_off.load(Ordering::Relaxed),
         clients: node.peers.clients().iter().map(MemberId::to_string).collect(),
     }
 }
@@ -190,9 +193,9 @@ async fn sightings(context: &ClusterContext) -> Vec<Sighting> {
         let (first, why) = match (known.accusations.first(), known.outcome) {
             (first, Some((SuspicionOutcome::Dead(reason), _))) => (first, reason.to_string()),
             (Some(first), None) if first.evidence == Evidence::ConnectionRefused => {
-                (Some(first), format!("its host refuses the connections of {}", first.by))
+                (Some(first), format!("its host refuses connections from {}", first.by))
             }
-            (Some(first), None) => (Some(first), format!("it does not answer the probes of {}", first.by)),
+            (Some(first), None) => (Some(first), format!("it does not answer probes from {}", first.by)),
             _ => (None, String::new()),
         };
         let since = first.map(|first| time_of_day().saturating_sub(milliseconds(context.now().since(first.at))));

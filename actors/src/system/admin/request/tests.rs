@@ -1,4 +1,4 @@
-//! `fields.txt` shows which field has which number. `BLESS=1` writes it anew: it may only gain fields.
+//! `fields.txt` pins the field numbers. `BLESS=1` regenerates it. Fields may be added, but never renumbered or removed.
 
 use std::fmt::Debug;
 
@@ -7,7 +7,7 @@ use crate::system::admin::report::{
     Activation, CallCounts, Failure, FormerOwner, Minute, Note, Pauses, Sighting, Stored, StoredCall,
 };
 
-/// What a message makes of a field with each of these numbers: the number itself, or text, or an empty message.
+/// Decodes a message in which each of these fields is set to its number, to text, or to an empty message.
 fn fields<M: Message + Default + Debug>(numbers: impl IntoIterator<Item = u8>) -> String {
     let field = |number: u8| {
         let key = |sort| {
@@ -27,9 +27,9 @@ fn fields_keep_their_numbers() {
         fields::<AdminRequest>([1, 2]),
         fields::<AdminRequest>([3]),
         fields::<AdminRequest>([4]),
-        fields::<Order>(1..=4),
-        fields::<Order>([5]),
-        fields::<Refusal>([1]),
+        fields::<OperatorCommand>(1..=4),
+        fields::<OperatorCommand>([5]),
+        fields::<CommandRefusal>([1]),
         fields::<Wanted>([1]),
         fields::<Wanted>([2]),
         fields::<AdminResponse>(2..=4),

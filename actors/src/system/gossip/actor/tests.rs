@@ -19,15 +19,15 @@ const ME: MemberId = MemberId::new(1);
 const PEER: MemberId = MemberId::new(2);
 const STRANGER: MemberId = MemberId::new(9);
 
-/// A node whose only part is its gossip, and a peer that nothing listens for.
-struct Alone {
+/// A node that runs only the gossip actor, and has one unreachable peer.
+struct GossipFixture {
     node: Arc<Node>,
     gossip: Inbox<GossipMessage>,
     actor: ActorRef<GossipMessage>,
     events: EventStream,
 }
 
-impl Alone {
+impl GossipFixture {
     async fn start() -> Self {
         let config = ClusterConfig::builder("gossip").timing(Timing::test()).build().unwrap();
         let me = Member::new(ME, "127.0.0.1:1", []);
@@ -56,7 +56,7 @@ impl Alone {
         assert!(self.gossip.pass_on(&peer, request, GossipMessage::FromPeer));
     }
 
-    fn hears(&self, from: MemberId, member: MemberId, sequence: u64) {
+    fn receive_entry(&self, from: MemberId, member: MemberId, sequence: u64) {
         let value = Some(GossipValue { type_name: "test.Text".into(), data: "x".into() });
         let entries = vec![GossipEntry { member, key: "n".into(), sequence: Sequence::new(sequence), value }];
         let (id, digest) = (DeltaId::new(1), StateDigest::default());
@@ -66,34 +66,34 @@ impl Alone {
 
     async fn writers(&self) -> Vec<MemberId> {
         let read = |reply: oneshot::Sender<_>| GossipMessage::Read { key: "n".into(), reply };
-        let values = self.gossip.ask(read).await.expect("the loop has ended");
+        let values = self.gossip.ask(read).await.expect("the actor has stopped");
         values.into_iter().map(|(member, _)| member).collect()
     }
 }
 
 // proves TG-2
 #[tokio::test]
-async fn bad_messages_do_not_end_the_actor() {
-    let alone = Alone::start().await;
-    alone.receive::<GossipRequest>(PEER, vec![0xff; 100]);
-    alone.receive::<GossipResponse>(PEER, vec![]);
-    alone.hears(STRANGER, STRANGER, 1);
-    alone.hears(PEER, ME, 7);
-    assert_eq!(alone.writers().await, []);
-    alone.hears(PEER, PEER, 1);
-    assert_eq!(alone.writers().await, [PEER]);
+async fn bad_messages_do_not_stop_the_actor() {
+    let fixture = GossipFixture::start().await;
+    fixture.receive::<GossipRequest>(PEER, vec![0xff; 100]);
+    fixture.receive::<GossipResponse>(PEER, vec![]);
+    fixture.receive_entry(STRANGER, STRANGER, 1);
+    fixture.receive_entry(PEER, ME, 7);
+    assert_eq!(fixture.writers().await, []);
+    fixture.receive_entry(PEER, PEER, 1);
+    assert_eq!(fixture.writers().await, [PEER]);
 
-    let read = alone.node.telemetry.metrics.snapshot().unwrap();
+    let read = fixture.node.telemetry.metrics.snapshot().unwrap();
     assert_eq!((read.malformed, read.gossip_refused, read.gossip_received_entries), (2, 1, 3));
-    alone.actor.stop(None);
+    fixture.actor.stop(None);
 }
 
 // proves TG-1, TG-2 as far as failing sends go
 #[tokio::test]
 async fn failed_sends_are_counted() {
-    let alone = Alone::start().await;
+    let fixture = GossipFixture::start().await;
     let deadline = Instant::now() + Duration::from_secs(30);
-    let counted = || alone.node.telemetry.metrics.snapshot().unwrap();
+    let counted = || fixture.node.telemetry.metrics.snapshot().unwrap();
     while counted().gossip_failed_sends < 3 {
         assert!(Instant::now() < deadline, "{:?}", counted());
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -101,34 +101,34 @@ async fn failed_sends_are_counted() {
     let read = counted();
     assert!(read.gossip_rounds >= 3 && read.failed_sends >= 3, "{read:?}");
     assert!(read.gossip_sent_bytes > 0 && read.gossip_sent_entries >= 3, "the same entry again each time: {read:?}");
-    alone.actor.stop(None);
+    fixture.actor.stop(None);
 }
 
 // proves TG-1
 #[tokio::test]
 async fn a_failed_send_returns_its_cause() {
-    let alone = Alone::start().await;
+    let fixture = GossipFixture::start().await;
     let delta = |to: MemberId| {
         let (id, digest) = (DeltaId::new(1), StateDigest::default());
         (to, Delta { from: ME, id, digest, full_state_wanted: false, entries: vec![] })
     };
     let (to, gone) = delta(STRANGER);
-    let error = send(&alone.node, to, gone).await.unwrap_err();
+    let error = send(&fixture.node, to, gone).await.unwrap_err();
     assert!(error.to_string().contains("not in the topology"), "{error}");
     let (to, refused) = delta(PEER);
-    let error = send(&alone.node, to, refused).await.unwrap_err();
+    let error = send(&fixture.node, to, refused).await.unwrap_err();
     assert!(error.to_string().contains("127.0.0.1:1"), "{error}");
-    alone.actor.stop(None);
+    fixture.actor.stop(None);
 }
 
 // proves TG-2 as far as its stop goes
 #[tokio::test]
 async fn a_stopped_actor_answers_nothing() {
-    let alone = Alone::start().await;
-    alone.gossip.send(GossipMessage::Stop);
-    alone.actor.wait(Some(Duration::from_secs(30))).await.unwrap();
+    let fixture = GossipFixture::start().await;
+    fixture.gossip.send(GossipMessage::Stop);
+    fixture.actor.wait(Some(Duration::from_secs(30))).await.unwrap();
     let read = |reply: oneshot::Sender<_>| GossipMessage::Read { key: "n".into(), reply };
-    assert!(alone.gossip.ask(read).await.is_none());
+    assert!(fixture.gossip.ask(read).await.is_none());
 }
 
 #[tokio::test]
@@ -137,12 +137,12 @@ async fn dropped_checks_and_subscriptions_are_removed() {
     let mut watchers = Watchers::default();
     let agreed = watchers.watch("a".into(), &gossip);
     let (first, second) = (watchers.subscribe("a".into()), watchers.subscribe("b".into()));
-    watchers.look(&gossip);
+    watchers.check_consensus(&gossip);
     assert_eq!((watchers.agreed.len(), watchers.subscribers.len()), (1, 2));
     drop((agreed, first));
-    watchers.look(&gossip);
+    watchers.check_consensus(&gossip);
     let removed = Event::Removed { member: PEER, key: "a".into(), sequence: Sequence::new(1) };
-    watchers.tell(&removed);
+    watchers.notify(&removed);
     assert_eq!((watchers.agreed.len(), watchers.subscribers.len()), (0, 1));
     drop(second);
     let _third = watchers.subscribe("c".into());
@@ -151,24 +151,24 @@ async fn dropped_checks_and_subscriptions_are_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unchanged_topology_keeps_the_consensus() {
-    let mut alone = Alone::start().await;
+    let mut fixture = GossipFixture::start().await;
     let one = |weight: u32| {
         let weight = weight.try_into().unwrap();
-        let members = vec![Member { weight, ..alone.node.me.clone() }];
+        let members = vec![Member { weight, ..fixture.node.me.clone() }];
         Arc::new(Rendezvous::new(Arc::new(Topology::new(TopologyVersion::default(), members, vec![]))))
     };
     let changes = [one(1), one(1), one(2)];
     for view in changes {
-        alone.node.view.store(view);
-        assert_eq!(alone.gossip.ask(GossipMessage::TopologyChanged).await, Some(Ok(())));
+        fixture.node.view.store(view);
+        assert_eq!(fixture.gossip.ask(GossipMessage::TopologyChanged).await, Some(Ok(())));
         tokio::time::advance(Duration::from_secs(60)).await;
     }
     let mut took = Vec::new();
     while took.len() < 2 {
-        if let ClusterEvent::TopologyConsensusReached { after, .. } = alone.events.next().await.unwrap() {
+        if let ClusterEvent::TopologyConsensusReached { after, .. } = fixture.events.next().await.unwrap() {
             took.push(after);
         }
     }
-    assert!(took.iter().all(|after| *after < Duration::from_secs(1)), "whoever is alone agrees at once: {took:?}");
-    alone.actor.stop(None);
+    assert!(took.iter().all(|after| *after < Duration::from_secs(1)), "a single member agrees immediately: {took:?}");
+    fixture.actor.stop(None);
 }

@@ -20,10 +20,10 @@ use crate::test_node;
 
 const ME: MemberId = MemberId::new(1);
 
-/// A placement that takes each topology when it is let, and tells which.
-struct Hesitant;
+/// A placement actor that applies each topology only when the test permits it, and reports the hash.
+struct GatedPlacement;
 
-impl Actor for Hesitant {
+impl Actor for GatedPlacement {
     type Msg = PlacementMessage;
     type State = (mpsc::UnboundedReceiver<()>, mpsc::UnboundedSender<TopologyHash>);
     type Arguments = Self::State;
@@ -40,11 +40,11 @@ impl Actor for Hesitant {
         &self,
         _: ActorRef<PlacementMessage>,
         message: PlacementMessage,
-        (let_on, taken): &mut Self::State,
+        (permit, taken): &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         match message {
             PlacementMessage::TopologyChanged(view) => {
-                let_on.recv().await.ok_or("the test is over")?;
+                permit.recv().await.ok_or("the test is over")?;
                 taken.send(view.topology().hash())?;
             }
             PlacementMessage::Count(reply) => drop(reply.send(Default::default())),
@@ -54,23 +54,23 @@ impl Actor for Hesitant {
     }
 }
 
-/// A node whose parts are its own, but for the placement and those that topologies are not handed to.
-struct Lab {
+/// A node with real gossip, PID cache and delivery actors. The other parts are stubs.
+struct PublishFixture {
     node: Arc<Node>,
     events: EventStream,
-    let_on: mpsc::UnboundedSender<()>,
+    permit: mpsc::UnboundedSender<()>,
     taken: mpsc::UnboundedReceiver<TopologyHash>,
     pid_cache: ActorRef<PidCacheMessage>,
 }
 
-impl Lab {
+impl PublishFixture {
     async fn start() -> Self {
         let config = ClusterConfig::builder("publish").timing(Timing::test()).build().unwrap();
         let me = Member::new(ME, "127.0.0.1:1", []);
         let (node, stream) = (test_node::of(me, &config), config.events());
-        let (let_on, letting) = mpsc::unbounded_channel();
+        let (permit, permits) = mpsc::unbounded_channel();
         let (taking, taken) = mpsc::unbounded_channel();
-        let (placement, _) = Actor::spawn(None, Hesitant, (letting, taking)).await.unwrap();
+        let (placement, _) = Actor::spawn(None, GatedPlacement, (permits, taking)).await.unwrap();
         let (gossip, _) = Actor::spawn(None, GossipActor, Arc::clone(&node)).await.unwrap();
         let (pid_cache, _) = Actor::spawn(None, PidCacheActor, Arc::clone(&node)).await.unwrap();
         let (delivery, _) = Actor::spawn(None, DeliveryActor, Arc::clone(&node)).await.unwrap();
@@ -81,7 +81,7 @@ impl Lab {
             delivery: Inbox::new(delivery),
             ..test_node::parts(Arc::new(Directory::new(&node, Vec::new()).0)).await
         });
-        Self { node, events: stream, let_on, taken, pid_cache }
+        Self { node, events: stream, permit, taken, pid_cache }
     }
 
     /// Publishes a topology of this node and some others.
@@ -89,7 +89,7 @@ impl Lab {
         self.publish_with(version, others, vec![])
     }
 
-    /// The same, less those that are blocked.
+    /// The same, excluding the blocked members.
     fn publish_with(&self, version: u64, others: u128, blocked: Vec<MemberId>) -> TopologyHash {
         let other = |id| Member::new(MemberId::new(id), "127.0.0.1:1", []);
         let members = (2..2 + others).map(other).chain([self.node.me.clone()]).collect();
@@ -100,15 +100,15 @@ impl Lab {
         hash
     }
 
-    /// What is told of topologies until all parts have answered, or are late.
-    async fn told(&mut self) -> Vec<ClusterEvent> {
-        tokio::time::sleep(APPLIED_WITHIN * 2).await;
+    /// Collects the apply failures that are reported until all parts have acknowledged or timed out.
+    async fn failures(&mut self) -> Vec<ClusterEvent> {
+        tokio::time::sleep(APPLY_TIMEOUT * 2).await;
         self.node.telemetry.event(ClusterEvent::Isolated);
-        let mut told = Vec::new();
+        let mut failures = Vec::new();
         loop {
             match self.events.next().await.unwrap() {
-                ClusterEvent::Isolated => return told,
-                event @ ClusterEvent::TopologyApplyFailed { .. } => told.push(event),
+                ClusterEvent::Isolated => return failures,
+                event @ ClusterEvent::TopologyApplyFailed { .. } => failures.push(event),
                 _ => {}
             }
         }
@@ -118,7 +118,7 @@ impl Lab {
         &self.node.parts().unwrap().gossip
     }
 
-    /// The topology that gossip tells of this node to go by.
+    /// The topology hash that this node gossips.
     async fn gossiped(&self) -> Option<TopologyHash> {
         let values = self.gossip().ask(|reply| GossipMessage::Read { key: TOPOLOGY.into(), reply }).await.unwrap();
         let (_, value) = values.into_iter().find(|(member, _)| *member == ME)?;
@@ -132,63 +132,63 @@ fn failed(hash: TopologyHash, part: TopologyPart, reason: TopologyApplyError) ->
 
 // proves MG-4.2
 #[tokio::test(start_paused = true)]
-async fn a_part_that_does_not_come_to_a_topology_is_told_and_goes_by_the_next_one() {
-    let mut lab = Lab::start().await;
-    lab.gossip().send(GossipMessage::Start);
-    let first = lab.publish(1, 1);
-    let late = TopologyApplyError::Late { after: APPLIED_WITHIN };
-    assert_eq!(lab.told().await, [failed(first, TopologyPart::Placement, late)]);
-    let second = lab.publish(2, 2);
-    lab.let_on.send(()).unwrap();
-    lab.let_on.send(()).unwrap();
-    assert_eq!(lab.told().await, []);
-    assert_eq!((lab.taken.recv().await, lab.taken.recv().await), (Some(first), Some(second)));
+async fn late_part_is_reported_and_applies_the_next_topology() {
+    let mut fixture = PublishFixture::start().await;
+    fixture.gossip().send(GossipMessage::Start);
+    let first = fixture.publish(1, 1);
+    let late = TopologyApplyError::Late { after: APPLY_TIMEOUT };
+    assert_eq!(fixture.failures().await, [failed(first, TopologyPart::Placement, late)]);
+    let second = fixture.publish(2, 2);
+    fixture.permit.send(()).unwrap();
+    fixture.permit.send(()).unwrap();
+    assert_eq!(fixture.failures().await, []);
+    assert_eq!((fixture.taken.recv().await, fixture.taken.recv().await), (Some(first), Some(second)));
 }
 
 // proves MG-4.2
 #[tokio::test(start_paused = true)]
-async fn a_part_that_refuses_a_topology_is_told_and_goes_by_the_next_one() {
-    let mut lab = Lab::start().await;
-    (0..2).for_each(|_| lab.let_on.send(()).unwrap());
-    let first = lab.publish(1, 1);
+async fn refusing_part_is_reported_and_applies_the_next_topology() {
+    let mut fixture = PublishFixture::start().await;
+    (0..2).for_each(|_| fixture.permit.send(()).unwrap());
+    let first = fixture.publish(1, 1);
     let refused = TopologyApplyError::Refused(SetRefusal::NotStarted);
-    assert_eq!(lab.told().await, [failed(first, TopologyPart::Gossip, refused)]);
-    assert_eq!(lab.gossiped().await, None);
-    lab.gossip().send(GossipMessage::Start);
-    let second = lab.publish(2, 2);
-    assert_eq!(lab.told().await, []);
-    assert_eq!(lab.gossiped().await, Some(second));
+    assert_eq!(fixture.failures().await, [failed(first, TopologyPart::Gossip, refused)]);
+    assert_eq!(fixture.gossiped().await, None);
+    fixture.gossip().send(GossipMessage::Start);
+    let second = fixture.publish(2, 2);
+    assert_eq!(fixture.failures().await, []);
+    assert_eq!(fixture.gossiped().await, Some(second));
 }
 
 // proves MG-4.2
 #[tokio::test(start_paused = true)]
-async fn a_part_that_has_ended_is_told_unless_the_node_is_stopping() {
-    let mut lab = Lab::start().await;
-    lab.gossip().send(GossipMessage::Start);
-    (0..2).for_each(|_| lab.let_on.send(()).unwrap());
-    lab.pid_cache.stop_and_wait(None, None).await.unwrap();
-    let hash = lab.publish(1, 1);
-    assert_eq!(lab.told().await, [failed(hash, TopologyPart::PidCache, TopologyApplyError::Ended)]);
-    lab.node.stops();
-    lab.publish(2, 2);
-    assert_eq!(lab.told().await, []);
+async fn stopped_part_is_reported_unless_the_node_is_stopping() {
+    let mut fixture = PublishFixture::start().await;
+    fixture.gossip().send(GossipMessage::Start);
+    (0..2).for_each(|_| fixture.permit.send(()).unwrap());
+    fixture.pid_cache.stop_and_wait(None, None).await.unwrap();
+    let hash = fixture.publish(1, 1);
+    assert_eq!(fixture.failures().await, [failed(hash, TopologyPart::PidCache, TopologyApplyError::Ended)]);
+    fixture.node.set_stopping();
+    fixture.publish(2, 2);
+    assert_eq!(fixture.failures().await, []);
 }
 
 // proves VA-1.4
 #[tokio::test]
-async fn who_hears_of_a_block_finds_no_way_to_the_blocked_member_and_nothing_of_it_in_the_cache() {
-    let mut lab = Lab::start().await;
-    let node = Arc::clone(&lab.node);
+async fn block_event_follows_removal_of_endpoint_and_cached_pids() {
+    let mut fixture = PublishFixture::start().await;
+    let node = Arc::clone(&fixture.node);
     let (blocked, other) = (MemberId::new(3), MemberId::new(2));
-    lab.publish(1, 2);
+    fixture.publish(1, 2);
     let [kept, _] = [blocked, other].map(|member| node.peers.endpoint(member, &"127.0.0.1:1".into()));
     let identity = Arc::new(ClusterIdentity::new("test", "a"));
     let activation = ActivationId::new(NonZeroU64::MIN);
     node.pids.insert(Arc::clone(&identity), Pid::Remote { activation, endpoint: Arc::clone(&kept) });
-    lab.publish_with(2, 2, vec![blocked]);
+    fixture.publish_with(2, 2, vec![blocked]);
     let mut cleared = false;
     loop {
-        match lab.events.next().await.unwrap() {
+        match fixture.events.next().await.unwrap() {
             ClusterEvent::PidCacheCleared { member, entries: 1 } => cleared = member == blocked,
             ClusterEvent::BlockListApplied { entries, blocked: list } => {
                 assert_eq!((entries, list, cleared), (1, vec![blocked], true));
@@ -201,5 +201,5 @@ async fn who_hears_of_a_block_finds_no_way_to_the_blocked_member_and_nothing_of_
     assert!(node.pids.get(identity.stable_hash(), &identity).is_none());
     let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     let refused = kept.connection(gristmill_transport::Lane::Data, deadline).await.unwrap_err();
-    assert!(refused.to_string().contains("forgotten"), "who has kept it dials no more: {refused}");
+    assert!(refused.to_string().contains("forgotten"), "a retained endpoint must not dial: {refused}");
 }

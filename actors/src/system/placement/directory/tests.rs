@@ -10,7 +10,7 @@ use crate::call::{Call, GrainError, Reply};
 use crate::grain::Grain;
 use crate::test_node;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A grain that may hang in its activation.
 struct Idle {
@@ -30,18 +30,18 @@ impl Grain for Idle {
     }
 }
 
-/// The directory of a node whose placement actor is the test.
-struct Lab {
+/// The directory of a node for which the test plays the placement actor.
+struct DirectoryFixture {
     node: Arc<Node>,
     directory: Arc<Directory>,
-    told: mpsc::UnboundedReceiver<PlacementMessage>,
+    messages: mpsc::UnboundedReceiver<PlacementMessage>,
 }
 
-impl Lab {
+impl DirectoryFixture {
     async fn with(kinds: [(&str, bool); 2]) -> Self {
         let kinds = kinds.map(|(name, hangs)| Kind::new(name, move || Idle { hangs }));
-        let (node, directory, told) = test_node::node(kinds.into()).await;
-        Self { node, directory, told }
+        let (node, directory, messages) = test_node::node(kinds.into()).await;
+        Self { node, directory, messages }
     }
 
     /// A topology of this node, and another one that hosts `others`.
@@ -65,8 +65,8 @@ impl Lab {
 
     async fn timer(&mut self) -> SetTimer {
         loop {
-            let told = tokio::time::timeout(PATIENCE, self.told.recv()).await;
-            if let PlacementMessage::SetTimer(timer) = told.expect("nothing is told").expect("no placement") {
+            let messages = tokio::time::timeout(TIMEOUT, self.messages.recv()).await;
+            if let PlacementMessage::SetTimer(timer) = messages.expect("no message arrives").expect("no placement") {
                 return timer;
             }
         }
@@ -75,21 +75,21 @@ impl Lab {
 
 #[tokio::test]
 async fn fenced_node_refuses_activations() {
-    let lab = Lab::with([("hangs", true), ("test", false)]).await;
-    lab.directory.step(&lab.node, lab.topology(1, &["hangs", "test"], &[]));
-    let (waits, node) = (lab.locate("hangs"), Arc::clone(&lab.node));
+    let fixture = DirectoryFixture::with([("hangs", true), ("test", false)]).await;
+    fixture.directory.step(&fixture.node, fixture.topology(1, &["hangs", "test"], &[]));
+    let (waits, node) = (fixture.locate("hangs"), Arc::clone(&fixture.node));
     let until = async |what: &str, holds: &dyn Fn() -> bool| {
         let comes = async {
             while !holds() {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, comes).await.expect(what);
+        tokio::time::timeout(TIMEOUT, comes).await.expect(what);
     };
     until("no handle opens", &|| !node.activations.is_empty()).await;
     node.fence(crate::FenceReason::DeclaredDead { by: node.me.id });
-    for answer in [waits, lab.locate("test")] {
-        let answer = tokio::time::timeout(PATIENCE, answer).await.expect("no answer").unwrap();
+    for answer in [waits, fixture.locate("test")] {
+        let answer = tokio::time::timeout(TIMEOUT, answer).await.expect("no answer").unwrap();
         assert_eq!(answer, Some(Err(Unresolved::ShuttingDown)));
     }
     until("a handle stays open", &|| node.activations.is_empty()).await;
@@ -97,17 +97,17 @@ async fn fenced_node_refuses_activations() {
 
 #[tokio::test]
 async fn timers_arrive_in_the_order_of_decision() {
-    let mut lab = Lab::with([("moves", false), ("stays", false)]).await;
-    lab.directory.step(&lab.node, lab.topology(1, &["moves", "stays"], &[]));
+    let mut fixture = DirectoryFixture::with([("moves", false), ("stays", false)]).await;
+    fixture.directory.step(&fixture.node, fixture.topology(1, &["moves", "stays"], &[]));
     for kind in ["moves", "stays"] {
-        lab.locate(kind).await.unwrap().unwrap().unwrap();
+        fixture.locate(kind).await.unwrap().unwrap().unwrap();
     }
-    // While the placement drains what has moved, a shutdown needs an earlier timer.
-    let moved = lab.topology(2, &["stays"], &["moves"]);
-    let drains = lab.directory.lock().as_mut().unwrap().step(&lab.node, moved);
-    assert!(matches!(*drains, [Act::Drain(..)]));
-    lab.directory.step(&lab.node, Input::ShutDown(Duration::from_secs(1)));
-    let [first, second] = [lab.timer().await, lab.timer().await];
+    // While placement drains the grain that has moved, a shutdown needs an earlier timer.
+    let moved = fixture.topology(2, &["stays"], &["moves"]);
+    let drains = fixture.directory.lock().as_mut().unwrap().step(&fixture.node, moved);
+    assert!(matches!(*drains, [DeferredAction::Drain(..)]));
+    fixture.directory.step(&fixture.node, Input::ShutDown(Duration::from_secs(1)));
+    let [first, second] = [fixture.timer().await, fixture.timer().await];
     assert!(first.epoch < second.epoch, "{first:?}, {second:?}");
     assert!(second.after < first.after, "{first:?}, {second:?}");
 }

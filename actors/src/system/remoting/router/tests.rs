@@ -21,14 +21,14 @@ use crate::test_node;
 const ACTIVATION: ActivationId = ActivationId::new(NonZeroU64::new(7).unwrap());
 
 static NODE: OnceLock<Arc<Node>> = OnceLock::new();
-static FREE: AtomicBool = AtomicBool::new(false);
+static IS_UNLOCKED: AtomicBool = AtomicBool::new(false);
 
 /// Its conversion from a call checks that the table of grains is not locked.
-struct Curious;
+struct LockProbe;
 
-impl From<HostedCall> for Curious {
+impl From<HostedCall> for LockProbe {
     fn from(_: HostedCall) -> Self {
-        FREE.store(NODE.get().unwrap().activations.try_get_mut(&ACTIVATION).is_present(), Ordering::SeqCst);
+        IS_UNLOCKED.store(NODE.get().unwrap().activations.try_get_mut(&ACTIVATION).is_present(), Ordering::SeqCst);
         Self
     }
 }
@@ -36,11 +36,11 @@ impl From<HostedCall> for Curious {
 struct Hosted;
 
 impl Actor for Hosted {
-    type Msg = Curious;
+    type Msg = LockProbe;
     type State = ();
     type Arguments = Arc<GrainContext>;
 
-    async fn pre_start(&self, _: ActorRef<Curious>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<LockProbe>, _: Arc<GrainContext>) -> Result<(), ActorProcessingErr> {
         Ok(())
     }
 }
@@ -70,7 +70,7 @@ async fn user_code_does_not_run_under_a_lock() {
         responder: Responder::one_way(),
     };
     router.request(&peer, request);
-    assert!(FREE.load(Ordering::SeqCst));
+    assert!(IS_UNLOCKED.load(Ordering::SeqCst));
     handle.stop();
 }
 
@@ -137,7 +137,7 @@ async fn a_request_to_an_unknown_actor_is_malformed() {
 
 // proves MG-3.2
 #[tokio::test]
-async fn a_blocked_member_is_told_why_and_how_long() {
+async fn blocked_member_gets_the_reason_and_duration() {
     let (node, ..) = test_node::node(Vec::new()).await;
     let router = Router::new(Arc::downgrade(&node));
     let peer = Peer { member: MemberId::new(2), address: None, lane: Lane::Data, version: 1 };

@@ -8,38 +8,38 @@ use gristmill_storage::internal::since_1970;
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError};
 
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(60 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Further ones are called as often as any that fails.
-const MOST: usize = 100_000;
+/// Reminders beyond this limit are retried as often as any other that fails.
+const MAX_ENTRIES: usize = 100_000;
 
-/// The reminders whose grains lack their method. They stay stored as they are, since a later version may have it. So
-/// this member calls them again when the members have changed, and otherwise once an hour.
+/// The reminders whose grains lack their method. They stay stored unchanged, since a later version may have the method.
+/// This member retries them when the topology changes, and otherwise once an hour.
 #[derive(Default)]
-pub(super) struct Unknown {
+pub(super) struct UnknownReminders {
     versions: HashSet<u64>,
     topology: TopologyHash,
     until: Duration,
 }
 
-impl Unknown {
+impl UnknownReminders {
     pub(super) fn has(&mut self, reminder: &Reminder, topology: TopologyHash) -> bool {
         let now = since_1970();
         if topology != self.topology || now >= self.until {
-            *self = Self { versions: HashSet::new(), topology, until: now + FORGOTTEN_AFTER };
+            *self = Self { versions: HashSet::new(), topology, until: now + RETRY_INTERVAL };
         }
         self.versions.contains(&reminder.version)
     }
 
-    /// `topology` is that before the call.
+    /// `topology` is the hash from before the call.
     pub(super) fn add(&mut self, reminder: &Reminder, topology: TopologyHash) {
-        if topology == self.topology && self.versions.len() < MOST {
+        if topology == self.topology && self.versions.len() < MAX_ENTRIES {
             self.versions.insert(reminder.version);
         }
     }
 }
 
-/// Whether this is what a typed grain or an untyped one answers that lacks the method.
+/// Whether the error is the reply of a typed or untyped grain that lacks the method.
 pub(super) fn is_unknown(method: &str, error: &RequestError) -> bool {
     let untyped = || GrainError::from(DecodeError::OtherMessage { name: method.into() });
     matches!(error, RequestError::Rejected(error) if error.is_unknown_call() || *error == untyped())
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
     use crate::call::ErrorCode;
 
-    /// Nodes recognise these errors of their peers by the text.
+    /// Nodes recognize these errors from their peers by the text.
     #[test]
     fn unknown_method_errors_never_change() {
         let error = |text| GrainError::new(ErrorCode::Unimplemented, text);
