@@ -53,6 +53,6 @@ async fn watch(cluster: Cluster, Path(name): Path<String>) -> Result<impl IntoRe
 
 fn failed(error: impl Into<GrainError>) -> axum::response::ErrorResponse {
     let GrainError { code, message, .. } = error.into();
-    let is_refused = matches!(code, ErrorCode::FailedPrecondition | ErrorCode::InvalidArgument);
-    (if is_refused { StatusCode::CONFLICT } else { StatusCode::SERVICE_UNAVAILABLE }, message).into()
+    let is_rejected = matches!(code, ErrorCode::FailedPrecondition | ErrorCode::InvalidArgument);
+    (if is_rejected { StatusCode::CONFLICT } else { StatusCode::SERVICE_UNAVAILABLE }, message).into()
 }

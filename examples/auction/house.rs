@@ -13,9 +13,9 @@ pub(crate) struct Bid {
 #[derive(Clone, PartialEq, prost::Message, serde::Serialize)]
 pub(crate) struct Lot {
     #[prost(uint64, optional, tag = "1")]
-    ends: Option<u64>, // seconds since 1970, as long as it runs
+    ends: Option<u64>, // Unix time in seconds; `None` once the auction is settled
     #[prost(message, repeated, tag = "2")]
-    bids: Vec<Bid>, // the highest first; the state has only that one
+    bids: Vec<Bid>, // highest first; the state stores only the highest
 }
 
 pub(crate) const RUNNING: Index<AuctionClient, Lot, u64> = Index::new("running", |lot| lot.ends);
@@ -50,10 +50,10 @@ impl Auction for House {
     }
 
     async fn bid(&mut self, bid: Bid, turn: &Turn) -> Result<(), GrainError> {
-        require(self.lot.ends > Some(now(turn)), "the auction does not run")?;
+        require(self.lot.ends > Some(now(turn)), "the auction is closed")?;
         require(bid.cents > self.lot.bids.first().map_or(0, |best| best.cents), "the bid is too low")?;
         self.bids.insert(turn, &bid.cents, &bid);
-        turn.send(AuctionClient::new(turn.cluster(), turn.name()).announce()); // once the bid is stored
+        turn.send(AuctionClient::new(turn.cluster(), turn.name()).announce()); // runs after the bid is committed
         Ok(self.lot.save(|lot| lot.bids = vec![bid]).await?)
     }
 
@@ -79,6 +79,6 @@ fn now(turn: &Turn) -> u64 {
     turn.due().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-fn require(holds: bool, or: &str) -> Result<(), GrainError> {
-    holds.then_some(()).ok_or_else(|| GrainError::new(ErrorCode::FailedPrecondition, or))
+fn require(condition: bool, message: &str) -> Result<(), GrainError> {
+    condition.then_some(()).ok_or_else(|| GrainError::new(ErrorCode::FailedPrecondition, message))
 }

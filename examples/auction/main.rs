@@ -1,5 +1,7 @@
-//! An auction house. Without arguments it tests itself. With these it serves its page on port 8080:
-//! `cargo run --example auction -- auction.sqlite 127.0.0.1:8080 127.0.0.1:7711 127.0.0.1:7711`
+//! An auction house. Without arguments it runs `tests.rs`. This command serves its web page on port 8080:
+//! ```text
+//! $ cargo run -p gristmill-examples --example auction -- auction.sqlite 127.0.0.1:8080 127.0.0.1:7711 127.0.0.1:7711
+//! ```
 
 mod gateway;
 mod house;

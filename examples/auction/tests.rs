@@ -1,4 +1,13 @@
-//! Three processes are used over HTTP. All are killed, and stay away until the auctions have ended.
+//! Tests three processes over HTTP. All are killed, and restarted only after two auctions have ended.
+//!
+//! ```text
+//! $ cargo run -p gristmill-examples --example auction
+//! 179 lines with gateway and web page
+//! a subscriber received the highest of 25 bids
+//! killed all processes until two auctions had ended
+//! each auction was settled once, and no bid was lost
+//! ok: auction
+//! ```
 
 use std::net::TcpListener;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,10 +21,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::Failure;
 
-/// Far above what all of it takes.
-const PATIENCE: Duration = Duration::from_secs(100);
+/// Much longer than the test takes.
+const TIMEOUT: Duration = Duration::from_secs(100);
 
-/// How long the auctions run that end during the outage.
+/// The duration of the auctions that end during the outage.
 const SECONDS: u64 = 6;
 
 pub(crate) async fn run() -> Result<(), Failure> {
@@ -23,10 +32,10 @@ pub(crate) async fn run() -> Result<(), Failure> {
         [include_str!("main.rs"), include_str!("house.rs"), include_str!("gateway.rs"), include_str!("page.html")];
     let lines = files.concat().lines().count();
     assert!(lines <= 180, "the guide promises at most 180 lines, not {lines}");
-    println!("{lines} lines with gateway and page");
+    println!("{lines} lines with gateway and web page");
     let folder = std::env::temp_dir().join(format!("gristmill-auction-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let checked = timeout(PATIENCE, check(&folder.join("auction.sqlite").to_string_lossy())).await;
+    let checked = timeout(TIMEOUT, check(&folder.join("auction.sqlite").to_string_lossy())).await;
     std::fs::remove_dir_all(folder)?;
     checked??;
     println!("ok: auction");
@@ -34,7 +43,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
 }
 
 async fn check(file: &str) -> Result<(), Failure> {
-    // Below the ports of outgoing connections, so that they are still free for a restart.
+    // Ports below the ephemeral range, so that no outgoing connection takes them before the restart.
     let addresses = (10_000 + std::process::id() % 20_000..).map(|port| format!("127.0.0.1:{port}"));
     let mut free = addresses.filter(|address| TcpListener::bind(address).is_ok());
     let [gateways, seeds] = [(); 2].map(|()| [(); 3].map(|()| free.next().unwrap_or_default()));
@@ -49,8 +58,8 @@ async fn check(file: &str) -> Result<(), Failure> {
         assert_eq!(put(gateway, &format!("vase/bids/{cents}"), bid(cents)).await?, "");
     }
     assert_eq!(put(first, "vase/bids/another", bid(25)).await?, "the bid is too low");
-    while !live.next_line().await?.ok_or("the watcher was cut off")?.contains(r#""cents":25"#) {}
-    println!("a watcher has seen the highest of 25 bids");
+    while !live.next_line().await?.ok_or("the event stream was closed")?.contains(r#""cents":25"#) {}
+    println!("a subscriber received the highest of 25 bids");
 
     for lot in ["clock", "lamp"] {
         assert_eq!(put(first, lot, json!(SECONDS)).await?, "");
@@ -69,11 +78,11 @@ async fn check(file: &str) -> Result<(), Failure> {
     while get(second, "", "names").await? != json!(["vase"]) {
         sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(put(first, "lamp/bids/late", bid(99)).await?, "the auction does not run");
+    assert_eq!(put(first, "lamp/bids/late", bid(99)).await?, "the auction is closed");
     assert_eq!(get(first, "/vase", "bids").await?, (6..=25).rev().map(bid).collect::<Value>());
     assert_eq!(get(first, "/vase?6", "bids").await?, (1..6).rev().map(bid).collect::<Value>());
     assert_eq!(sales(file).await?, ["clock alice 70", "lamp alice 70"]);
-    println!("each was settled once, and all bids are there");
+    println!("each auction was settled once, and no bid was lost");
     Ok(())
 }
 
@@ -100,7 +109,7 @@ fn bid(cents: i64) -> Value {
     json!({ "bidder": "alice", "cents": cents })
 }
 
-/// Returns the refusal, or nothing.
+/// Returns the error message, which is empty on success.
 async fn put(gateway: &str, path: &str, body: Value) -> Result<String, Failure> {
     ask(gateway, &format!("PUT /auctions/{path}"), &body.to_string()).await
 }

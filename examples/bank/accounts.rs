@@ -6,7 +6,7 @@ use gristmill::{ErrorCode, GrainContext, GrainError, State, Turn};
 pub(crate) struct Balance {
     #[prost(int64, tag = "1")]
     cents: i64,
-    /// A closed account takes no money.
+    /// A closed account rejects deposits.
     #[prost(bool, tag = "2")]
     closed: bool,
 }
@@ -22,7 +22,7 @@ pub(crate) struct Payment {
 #[gristmill::grain]
 pub(crate) trait Account {
     async fn deposit(&mut self, cents: i64) -> Result<(), GrainError>;
-    /// Sends money to another account. If that does not take it, it comes back. Returns what is left.
+    /// Sends money to another account. If that account rejects it, it is refunded. Returns the new balance.
     async fn pay(&mut self, payment: Payment, turn: &Turn) -> Result<i64, GrainError>;
     async fn close(&mut self) -> Result<(), GrainError>;
     #[call(idempotent)]

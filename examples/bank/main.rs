@@ -1,15 +1,16 @@
 //! A bank whose members are killed while money moves. No cent is lost, and none is booked twice.
 //!
-//! Three processes keep their accounts in one file. Ten times the one that hosts most accounts is killed, then each is
-//! replaced as in an update, and at last all are killed. Clients repeat payments as they like:
+//! Three processes store their accounts in one SQLite file. The member that hosts the most accounts is killed ten
+//! times, then a rolling restart replaces each member, and finally all are killed. Clients retry payments with an
+//! idempotency key, and send some of them twice on purpose:
 //!
 //! ```text
-//! $ cargo run --example bank
+//! $ cargo run -p gristmill-examples --example bank
 //! 20 accounts with 1000 cents each, and a closed one
 //! killed the members that hosted 8, 9, 10, 8, 12, 7, 8, 8, 11, 9 accounts
 //! replaced each member
 //! killed all members
-//! 2344 payments: 1640 made, 78 of them came back; 704 refused; 710 were sent again
+//! 2344 payments: 1640 made, 78 of them refunded; 704 rejected; 710 sent twice
 //! ok: bank
 //! ```
 
@@ -30,7 +31,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use crate::accounts::{Account as _, AccountClient, Ledger, Payment};
-use crate::members::{PATIENCE, ports, sees};
+use crate::members::{TIMEOUT, ports, wait_for_members};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -39,14 +40,14 @@ const OPENING: i64 = 1_000;
 const CALLERS: u64 = 10;
 const KILLS: usize = 10;
 
-/// Takes no money.
+/// The account that rejects deposits.
 const CLOSED: &str = "closed";
 
 /// Payments that have been answered.
 static DONE: AtomicU64 = AtomicU64::new(0);
-/// Those that were sent again although they had been answered.
+/// Payments that were sent again after they had been answered.
 static AGAIN: AtomicU64 = AtomicU64::new(0);
-/// Whether the callers go on.
+/// The callers stop when this is cleared.
 static OPEN: AtomicBool = AtomicBool::new(true);
 
 #[tokio::main]
@@ -66,9 +67,9 @@ async fn member(file: &str, listen: &str, seeds: &str) -> Result<(), Failure> {
         .storage(SqliteStorage::open(file)?)
         .kind(Ledger::kind(Ledger::default));
     let (cluster, _context) = ClusterActor::start_member(config.build()?).await?;
-    // Nothing is written to it.
+    // Nothing is written to stdin, so this returns when it is closed.
     drop(tokio::io::stdin().read_u8().await);
-    Ok(cluster.shutdown(Shutdown::graceful(PATIENCE)).await?)
+    Ok(cluster.shutdown(Shutdown::graceful(TIMEOUT)).await?)
 }
 
 async fn bank() -> Result<(), Failure> {
@@ -83,7 +84,7 @@ async fn bank() -> Result<(), Failure> {
     let mut members = seeds.iter().map(|listen| start(listen)).collect::<Result<Vec<_>, _>>()?;
     let config = ClusterConfig::builder("bank").seeds(seeds.iter().map(String::as_str)).build()?;
     let (cluster, context) = ClusterActor::start_client(config).await?;
-    sees(&context, 3).await?;
+    wait_for_members(&context, 3).await?;
     for account in 0..ACCOUNTS {
         AccountClient::new(&context, account.to_string()).once("opening").deposit(OPENING).await?;
     }
@@ -103,7 +104,7 @@ async fn bank() -> Result<(), Failure> {
         let killed = context.topology();
         member.kill().await?;
         *member = start(listen)?;
-        is_replaced(&context, &killed, listen).await?;
+        wait_for_replacement(&context, &killed, listen).await?;
         more_payments().await?;
     }
     println!("killed the members that hosted {} accounts", hosted.join(", "));
@@ -112,7 +113,7 @@ async fn bank() -> Result<(), Failure> {
         drop(member.stdin.take());
         assert!(member.wait().await?.success());
         *member = start(listen)?;
-        is_replaced(&context, &replaced, listen).await?;
+        wait_for_replacement(&context, &replaced, listen).await?;
         more_payments().await?;
     }
     println!("replaced each member");
@@ -126,14 +127,14 @@ async fn bank() -> Result<(), Failure> {
     more_payments().await?;
     OPEN.store(false, Ordering::Relaxed);
 
-    // What must be in each account if each payment was made exactly once, as the caller was told.
+    // The expected balances, if each acknowledged payment was applied exactly once.
     let mut expected: BTreeMap<_, _> = (0..ACCOUNTS).map(|account| (account.to_string(), OPENING)).collect();
-    let (mut made, mut returned) = (0, 0);
+    let (mut made, mut refunded) = (0, 0);
     for caller in callers {
         for (from, Payment { to, cents }) in caller.await?? {
             made += 1;
             if to == CLOSED {
-                returned += 1;
+                refunded += 1;
                 continue;
             }
             *expected.entry(from).or_default() -= cents;
@@ -141,8 +142,8 @@ async fn bank() -> Result<(), Failure> {
         }
     }
     let [all, again] = [&DONE, &AGAIN].map(|count| count.load(Ordering::Relaxed));
-    let refused = all - made;
-    println!("{all} payments: {made} made, {returned} of them came back; {refused} refused; {again} were sent again");
+    let rejected = all - made;
+    println!("{all} payments: {made} made, {refunded} of them refunded; {rejected} rejected; {again} sent twice");
     audit(&context, &expected).await?;
     cluster.shutdown(Shutdown::immediate()).await?;
     drop(members);
@@ -151,27 +152,27 @@ async fn bank() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until the money that is on its way has arrived, and compares each account.
+/// Waits until the transfers in flight have completed and each account has its expected balance.
 async fn audit(context: &ClusterContext, expected: &BTreeMap<String, i64>) -> Result<(), Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         let mut balances = BTreeMap::new();
         for account in expected.keys() {
-            let balance = AccountClient::new(context, account).deadline(PATIENCE).balance().await?;
+            let balance = AccountClient::new(context, account).deadline(TIMEOUT).balance().await?;
             balances.insert(account.clone(), balance);
         }
         if balances == *expected {
             return Ok(());
         }
         let (sum, all) = (balances.values().sum::<i64>(), expected.values().sum::<i64>());
-        if sum > all || begun.elapsed() > PATIENCE {
+        if sum > all || started.elapsed() > TIMEOUT {
             return Err(format!("{sum} of {all} cents: {balances:?} instead of {expected:?}").into());
         }
         sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Makes payments one after the other, each until it is answered, and returns those that were made.
+/// Makes payments sequentially, retrying each until it is answered. Returns those that succeeded.
 async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, Payment)>, Failure> {
     let mut made = Vec::new();
     for number in 0.. {
@@ -183,7 +184,7 @@ async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, Paymen
         let (from, payment) = (from.to_string(), Payment { to, cents: 400 });
         let account = AccountClient::new(&context, &from).once(format!("{caller}-{number}"));
         let answer = answer(&account, &payment).await?;
-        // A client that has lost the answer asks again.
+        // Simulates a client that lost the response and retries.
         if rand::random_bool(0.3) {
             AGAIN.fetch_add(1, Ordering::Relaxed);
             assert_eq!(self::answer(&account, &payment).await?, answer);
@@ -194,15 +195,15 @@ async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, Paymen
     Ok(made)
 }
 
-/// Sends a payment until it is answered: with what is left, or with a refusal.
+/// Retries a payment until it is answered. Returns the new balance, or `None` if it was rejected.
 async fn answer(account: &AccountClient, payment: &Payment) -> Result<Option<i64>, Failure> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match account.pay(payment.clone()).await {
             Ok(left) => return Ok(Some(left)),
             Err(RequestError::Rejected(error)) if error.code == ErrorCode::FailedPrecondition => return Ok(None),
-            Err(error) if begun.elapsed() > PATIENCE => return Err(error.into()),
-            // Whatever has happened: with its key it is made once.
+            Err(error) if started.elapsed() > TIMEOUT => return Err(error.into()),
+            // The idempotency key makes a retry safe after any error.
             Err(_) => sleep(Duration::from_millis(50)).await,
         }
     }
@@ -210,23 +211,23 @@ async fn answer(account: &AccountClient, payment: &Payment) -> Result<Option<i64
 
 /// Waits until each caller has moved money a few times.
 async fn more_payments() -> Result<(), Failure> {
-    let (begun, enough) = (Instant::now(), DONE.load(Ordering::Relaxed) + 10 * CALLERS);
+    let (started, enough) = (Instant::now(), DONE.load(Ordering::Relaxed) + 10 * CALLERS);
     while DONE.load(Ordering::Relaxed) < enough {
-        if begun.elapsed() > PATIENCE {
-            return Err(format!("{DONE:?} of {enough} payments after {PATIENCE:?}").into());
+        if started.elapsed() > TIMEOUT {
+            return Err(format!("{DONE:?} of {enough} payments after {TIMEOUT:?}").into());
         }
         sleep(Duration::from_millis(5)).await;
     }
     Ok(())
 }
 
-/// Waits until another process than in `before` is a member at this address.
-async fn is_replaced(context: &ClusterContext, before: &Topology, address: &str) -> Result<(), Failure> {
+/// Waits until this address has a member that is not in `before`.
+async fn wait_for_replacement(context: &ClusterContext, before: &Topology, address: &str) -> Result<(), Failure> {
     let is_new = |member: &Member| member.address.as_str() == address && before.member(member.id).is_none();
-    let begun = Instant::now();
+    let started = Instant::now();
     while !context.topology().members().iter().any(is_new) {
-        if begun.elapsed() > PATIENCE {
-            return Err(format!("{address} is not replaced after {PATIENCE:?}: {:?}", context.topology()).into());
+        if started.elapsed() > TIMEOUT {
+            return Err(format!("{address} is not replaced after {TIMEOUT:?}: {:?}", context.topology()).into());
         }
         sleep(Duration::from_millis(10)).await;
     }

@@ -1,10 +1,10 @@
-//! A client: it calls grains, publishes and subscribes, but is no member, hosts nothing and needs no port.
+//! A client: it calls grains, publishes and subscribes, but is not a member, hosts no grains and needs no port.
 //!
-//! It starts a member in a second process of itself, and fails if it sees anything unexpected:
+//! The example starts a member as a child process, and fails on any unexpected result:
 //!
 //! ```text
-//! $ cargo run --example client
-//!     other process | member is up: 127.0.0.1:43001
+//! $ cargo run -p gristmill-examples --example client
+//!     child | member is up: 127.0.0.1:43001
 //! the client sees 1 member, at 127.0.0.1:43001
 //! tally "apples": 3
 //! tally "apples": 5
@@ -12,9 +12,9 @@
 //! tally "apples" rejects -1000000: FAILED_PRECONDITION: there are only 5
 //! no member hosts the kind "oracle"
 //! tally "apples": 7
-//! the client hears: apples: 7
-//! the client has left; a call through it says: this node is not running
-//!     other process | member saw 1 topology, and no other member
+//! the client receives: apples: 7
+//! the client has shut down; a call now fails: <error>
+//!     child | member saw 1 topology, and no other member
 //! ok: client
 //! ```
 
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterActor, ClusterConfig, ClusterEvent, RequestError, Shutdown};
 
-use crate::child::{Other, end_of_stdin};
+use crate::child::{ChildProcess, end_of_stdin};
 use crate::tally::{Amount, TallyClient, Total};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -40,10 +40,10 @@ async fn main() -> Result<(), Failure> {
     if std::env::args().nth(1).is_some() {
         return member().await;
     }
-    let mut other = Other::start(&["member"])?;
-    let up = other.says("member is up: ").await?;
+    let mut child = ChildProcess::start(&["member"])?;
+    let up = child.wait_for("member is up: ").await?;
     client(up.trim_start_matches("member is up: ")).await?;
-    other.end().await?;
+    child.stop().await?;
     println!("ok: client");
     Ok(())
 }
@@ -52,7 +52,7 @@ async fn client(member: &str) -> Result<(), Failure> {
     let config = ClusterConfig::builder(CLUSTER).seeds([member]).build()?;
     let (client, context) = ClusterActor::start_client(config).await?;
     let topology = context.topology();
-    let [seen] = topology.members() else { return Err(format!("one member: {topology:?}").into()) };
+    let [seen] = topology.members() else { return Err(format!("expected one member: {topology:?}").into()) };
     println!("the client sees 1 member, at {}", seen.address);
     assert_eq!(seen.address.as_str(), member);
 
@@ -74,20 +74,20 @@ async fn client(member: &str) -> Result<(), Failure> {
     }
     match context.request::<_, Total>(("oracle", "delphi"), Total { sum: 1 }).await {
         Err(RequestError::UnknownKind { kind }) => println!("no member hosts the kind \"{kind}\""),
-        other => return Err(format!("there is no oracle: {other:?}").into()),
+        other => return Err(format!("expected an unknown kind: {other:?}").into()),
     }
 
-    // What the tally publishes reaches the client.
+    // The client receives the messages that the tally publishes.
     let mut totals = context.subscribe::<Total>(TOPIC).await?;
     let sum = add("apples", 2).await?;
-    let heard = tokio::time::timeout(Duration::from_secs(20), totals.next()).await.map_err(|_| "no message")?;
-    let heard = heard.ok_or("the subscription has ended")??;
-    println!("the client hears: apples: {}", heard.sum);
-    assert_eq!(heard.sum, sum);
+    let received = tokio::time::timeout(Duration::from_secs(20), totals.next()).await.map_err(|_| "no message")?;
+    let received = received.ok_or("the subscription has ended")??;
+    println!("the client receives: apples: {}", received.sum);
+    assert_eq!(received.sum, sum);
 
     client.shutdown(GRACE).await?;
     assert_eq!(apples.add(Amount { value: 1 }).await, Err(RequestError::NotRunning));
-    println!("the client has left; a call through it says: {}", RequestError::NotRunning);
+    println!("the client has shut down; a call now fails: {}", RequestError::NotRunning);
     Ok(())
 }
 
@@ -105,7 +105,7 @@ async fn member() -> Result<(), Failure> {
         match event {
             ClusterEvent::TopologyUpdated(updated) => {
                 topologies += 1;
-                assert_eq!(updated.topology.members().len(), 1, "a client is no member");
+                assert_eq!(updated.topology.members().len(), 1, "a client is not a member");
             }
             ClusterEvent::Shutdown | ClusterEvent::ShutdownFailed { .. } => break,
             _ => {}

@@ -1,18 +1,18 @@
-//! Three members, run the way containers run them, and a client that never stops calling while they fail.
+//! Three members that run as they would in containers, and a client that keeps calling while they fail.
 //!
 //! Each member is a process with the `main` of the guide. It is configured by environment variables, and its seeds are
-//! names. One member is killed, all are restarted in turn, and one is paused until the others evict it. The client
-//! fails if a call outlives its deadline, if an error claims that a call did not run which did, or if an evicted
-//! process stays behind:
+//! host names. One member is killed, all go through a rolling restart, and one is paused until the others evict it. The
+//! example fails if a call exceeds its deadline, if a call ran although its error says otherwise, or if the evicted
+//! process does not exit:
 //!
 //! ```text
-//! $ cargo run --example containers
+//! $ cargo run -p gristmill-examples --example containers
 //! three members are up
 //! killed 1
 //! restarted 1
 //! restarted 2
 //! restarted 3
-//! evicted 2: its process has ended, exit status: 1
+//! evicted 2: its process has exited, exit status: 1
 //! 13402 calls: 13379 answered, 18 may have run, 5 did not run
 //! ok: containers
 //! ```
@@ -41,13 +41,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::member::AccountClient;
-use crate::members::{PATIENCE, ports, sees};
+use crate::members::{TIMEOUT, ports, wait_for_members};
 
 type Failure = Box<dyn std::error::Error>;
 
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// Ends the calls.
+/// Stops the callers.
 static STOP: AtomicBool = AtomicBool::new(false);
 
 fn main() -> Result<(), Failure> {
@@ -69,7 +69,7 @@ async fn client() -> Result<(), Failure> {
     }
     let config = ClusterConfig::builder("shop").seeds(seeds.iter().map(String::as_str)).build()?;
     let (cluster, context) = ClusterActor::start_client(config).await?;
-    sees(&context, 3).await?;
+    wait_for_members(&context, 3).await?;
     println!("three members are up");
 
     let mut callers = JoinSet::new();
@@ -81,28 +81,28 @@ async fn client() -> Result<(), Failure> {
         if number == 0 {
             member.kill().await?;
             println!("killed 1");
-            sees(&context, 2).await?;
+            wait_for_members(&context, 2).await?;
             *member = start(port)?;
-            sees(&context, 3).await?;
+            wait_for_members(&context, 3).await?;
         }
         signal(member, "TERM").await?;
-        let ended = end(member).await?;
-        assert!(ended.success(), "{ended}");
-        sees(&context, 2).await?;
+        let status = wait_for_exit(member).await?;
+        assert!(status.success(), "{status}");
+        wait_for_members(&context, 2).await?;
         *member = start(port)?;
-        sees(&context, 3).await?;
+        wait_for_members(&context, 3).await?;
         println!("restarted {}", number + 1);
     }
 
-    let [_, member, _] = &mut members[..] else { return Err("there are three".into()) };
+    let [_, member, _] = &mut members[..] else { return Err("expected three members".into()) };
     signal(member, "STOP").await?;
-    sees(&context, 2).await?;
+    wait_for_members(&context, 2).await?;
     signal(member, "CONT").await?;
-    let ended = end(member).await?;
-    println!("evicted 2: its process has ended, {ended}");
-    assert!(!ended.success(), "it would not be started again");
+    let status = wait_for_exit(member).await?;
+    println!("evicted 2: its process has exited, {status}");
+    assert!(!status.success(), "an evicted member must fail, so that it is restarted");
     *member = start(ports[1])?;
-    sees(&context, 3).await?;
+    wait_for_members(&context, 3).await?;
 
     STOP.store(true, Ordering::Relaxed);
     let mut calls = Calls::default();
@@ -137,9 +137,9 @@ async fn call(context: ClusterContext, caller: usize) -> Result<Calls, RequestEr
             if STOP.load(Ordering::Relaxed) {
                 return Ok(calls);
             }
-            let begun = Instant::now();
+            let started = Instant::now();
             let answer = account.deposit(1).await;
-            assert!(begun.elapsed() < DEADLINE + Duration::from_secs(1), "{answer:?} after {:?}", begun.elapsed());
+            assert!(started.elapsed() < DEADLINE + Duration::from_secs(1), "{answer:?} after {:?}", started.elapsed());
             match answer {
                 Ok(balance) => {
                     (calls.answered, ran) = (calls.answered + 1, ran + 1);
@@ -159,11 +159,11 @@ async fn call(context: ClusterContext, caller: usize) -> Result<Calls, RequestEr
 }
 
 async fn signal(process: &Child, signal: &str) -> Result<(), Failure> {
-    let id = process.id().ok_or("the process has ended")?.to_string();
+    let id = process.id().ok_or("the process has exited")?.to_string();
     let sent = Command::new("kill").args(["-s", signal, &id]).status().await?;
     if sent.success() { Ok(()) } else { Err(format!("kill -s {signal}: {sent}").into()) }
 }
 
-async fn end(process: &mut Child) -> Result<ExitStatus, Failure> {
-    Ok(timeout(PATIENCE, process.wait()).await.map_err(|_| "the process stays behind")??)
+async fn wait_for_exit(process: &mut Child) -> Result<ExitStatus, Failure> {
+    Ok(timeout(TIMEOUT, process.wait()).await.map_err(|_| "the process did not exit")??)
 }

@@ -1,20 +1,19 @@
-//! The decisions of a cluster without a runtime, socket, thread, clock or std.
+//! A cluster's life cycle, driven step by step in virtual time, without a runtime, sockets, threads or std.
 //!
 //! ```text
 //! $ cargo run --example core_no_std
 //!      0 ms  ash    is up
 //!      0 ms  ash    sees a topology of 1: ash
-//!      2 ms  birch  is up
+//!      4 ms  birch  is up
 //!      …
-//!    201 ms  cedar  crashes
-//!   2000 ms  ash    knows: cedar was up, is suspect
+//!    104 ms  cedar  crashes
+//!   2005 ms  ash    sees cedar change from up to suspect
 //!      …
 //! ok: core_no_std
 //! ```
 //!
-//! `gristmill_core` is made of state machines: an input goes in, effects and events come out, and time is an argument.
-//! [`world`] performs the effects by hand, in virtual time. A real node does the same in
-//! `actors/src/member_list/actor.rs`.
+//! `gristmill_core` consists of state machines: an input goes in, effects and events come out, and time is an argument.
+//! [`world`] performs the effects on a simulated network. In a real node, `MemberListActor` performs them.
 #![no_std]
 
 extern crate alloc;
@@ -30,11 +29,12 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 
 use crate::world::World;
 
+// proves CX-5.3, TG-5
 fn main() {
     let mut world = World::default();
     let ash = world.start("ash", &[]);
     let (birch, cedar) = (world.start("birch", &["ash"]), world.start("cedar", &["ash"]));
-    assert!(world.agree(&[ash, birch, cedar]));
+    assert!(world.converge(&[ash, birch, cedar]));
     assert!(world.now().since_origin() < Duration::from_secs(1), "joining takes a few round trips");
 
     // Each node computes the owner of a grain by itself.
@@ -46,19 +46,19 @@ fn main() {
     assert!(before.iter().all(Option::is_some));
     assert!([birch, cedar].iter().all(|node| owners(&world, *node) == before));
 
-    // Probes notice a crash. After a suspicion the grains of cedar move, and no others.
+    // Probes detect a crash. When the suspicion expires, only cedar's grains move.
     let crashed_at = world.now();
     world.crash(cedar);
-    assert!(world.agree(&[ash, birch]));
-    let noticed_after = world.now().since(crashed_at);
-    assert!(Duration::from_secs(4) < noticed_after && noticed_after < Duration::from_secs(15), "{noticed_after:?}");
+    assert!(world.converge(&[ash, birch]));
+    let detected_after = world.now().since(crashed_at);
+    assert!(Duration::from_secs(4) < detected_after && detected_after < Duration::from_secs(15), "{detected_after:?}");
     let after = owners(&world, ash);
     assert!(before.iter().zip(&after).all(|(before, after)| before == after || *before == Some(cedar)));
 
-    // A leave needs no suspicion.
+    // A graceful leave needs no failure detection.
     let left_at = world.now();
     world.leave(birch);
-    assert!(world.agree(&[ash]));
+    assert!(world.converge(&[ash]));
     assert!(world.now().since(left_at) < Duration::from_secs(3));
     assert!(owners(&world, ash).iter().all(|owner| *owner == Some(ash)));
     std::println!("ok: core_no_std");

@@ -1,4 +1,4 @@
-//! Nodes, and the loop that performs what their machines decide:
+//! The nodes, and the event loop that performs the effects of their state machines:
 //!
 //! ```text
 //! message, timer ──> Membership ── active members ──> Topology ──> Rendezvous: the owners
@@ -16,7 +16,7 @@ use gristmill_core::placement::Rendezvous;
 use gristmill_core::{Address, Member, Outbox, RequestId, Timestamp};
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-/// How long a message travels.
+/// The one-way latency of the simulated network.
 const LATENCY: Duration = Duration::from_millis(1);
 
 struct Node {
@@ -30,15 +30,15 @@ struct Node {
 pub(crate) struct World {
     now: Timestamp,
     nodes: BTreeMap<MemberId, Node>,
-    /// Future inputs by their time; the number keeps the order of those at the same time.
+    /// Scheduled inputs, ordered by time and then by sequence number.
     queue: BTreeMap<(Timestamp, u64), (MemberId, Input)>,
     last_number: u64,
-    /// The joiner and the address that it asked, by request.
+    /// The joiner and the address that it contacted, by request.
     joins: BTreeMap<RequestId, (MemberId, Address)>,
 }
 
 impl World {
-    /// Starts a node. A real one draws its id and seed at random.
+    /// Starts a node. A real node generates a random id and seed.
     pub(crate) fn start(&mut self, name: &'static str, seeds: &[&str]) -> MemberId {
         let id = MemberId::new(0x9e37_79b9 * (self.nodes.len() as u128 + 1));
         let node = Node {
@@ -54,21 +54,21 @@ impl World {
     }
 
     pub(crate) fn crash(&mut self, id: MemberId) {
-        self.say(id, format_args!("crashes"));
+        self.log(id, format_args!("crashes"));
         if let Some(node) = self.nodes.get_mut(&id) {
             node.crashed = true;
         }
     }
 
-    /// The node leaves in order. It has no grains to drain.
+    /// Makes a node leave gracefully. It has no grains to drain.
     pub(crate) fn leave(&mut self, id: MemberId) {
-        self.say(id, format_args!("begins to leave"));
+        self.log(id, format_args!("starts to leave"));
         self.handle(id, Input::Leave);
         self.handle(id, Input::Drained);
     }
 
-    /// Lets time pass until these nodes see exactly each other; gives up after a virtual minute.
-    pub(crate) fn agree(&mut self, nodes: &[MemberId]) -> bool {
+    /// Advances time until each of these nodes has exactly these members. Returns `false` after a virtual minute.
+    pub(crate) fn converge(&mut self, nodes: &[MemberId]) -> bool {
         let end = self.now + Duration::from_secs(60);
         let sees_all = |world: &Self, node: &MemberId| {
             world.nodes.get(node).is_some_and(|node| {
@@ -113,37 +113,37 @@ impl World {
                     if let Some(seed) = seed {
                         let request = RequestId::new(self.number());
                         self.joins.insert(request, (id, address));
-                        self.later(LATENCY, seed, Input::JoinRequested { request, joiner });
+                        self.schedule(LATENCY, seed, Input::JoinRequested { request, joiner });
                     } else {
                         let answer = Err(ContactFailure::Absent("connection refused".to_string()));
-                        self.later(LATENCY, id, Input::JoinAnswered { address, answer });
+                        self.schedule(LATENCY, id, Input::JoinAnswered { address, answer });
                     }
                 }
                 Effect::AnswerJoin { request, answer } => {
                     if let Some((joiner, address)) = self.joins.remove(&request) {
-                        self.later(LATENCY, joiner, Input::JoinAnswered { address, answer: Ok(answer) });
+                        self.schedule(LATENCY, joiner, Input::JoinAnswered { address, answer: Ok(answer) });
                     }
                 }
                 Effect::Send { to, message, .. } => {
-                    self.later(LATENCY, to, Input::Received { from: id, message });
+                    self.schedule(LATENCY, to, Input::Received { from: id, message });
                 }
-                Effect::SetTimer(timer) => self.later(timer.after, id, Input::Timer(timer.epoch)),
+                Effect::SetTimer(timer) => self.schedule(timer.after, id, Input::Timer(timer.epoch)),
             }
         }
         for event in out.drain_events() {
             match event {
-                Event::Joined => self.say(id, format_args!("is up")),
+                Event::Joined => self.log(id, format_args!("is up")),
                 Event::StatusChanged { member, from: Some(from), to, .. } if member.id != id => {
-                    self.say(id, format_args!("knows: {} was {from}, is {to}", member.address));
+                    self.log(id, format_args!("sees {} change from {from} to {to}", member.address));
                 }
                 Event::TopologyChanged => self.update(id),
-                Event::Left => self.say(id, format_args!("has left")),
+                Event::Left => self.log(id, format_args!("has left")),
                 _ => {}
             }
         }
     }
 
-    /// The owners of grains follow from the active members.
+    /// Recomputes the owners of grains from the active members.
     fn update(&mut self, id: MemberId) {
         let now = self.now;
         let Some(node) = self.running(id) else { return };
@@ -151,10 +151,10 @@ impl World {
         let Some(topology) = updated.map(|updated| updated.topology) else { return };
         node.rendezvous = Rendezvous::new(Arc::clone(&topology));
         let members: Vec<String> = topology.members().iter().map(|member| member.address.to_string()).collect();
-        self.say(id, format_args!("sees a topology of {}: {}", members.len(), members.join(", ")));
+        self.log(id, format_args!("sees a topology of {}: {}", members.len(), members.join(", ")));
     }
 
-    fn later(&mut self, after: Duration, id: MemberId, input: Input) {
+    fn schedule(&mut self, after: Duration, id: MemberId, input: Input) {
         let key = (self.now + after, self.number());
         self.queue.insert(key, (id, input));
     }
@@ -164,7 +164,7 @@ impl World {
         self.last_number
     }
 
-    fn say(&self, id: MemberId, what: fmt::Arguments<'_>) {
+    fn log(&self, id: MemberId, what: fmt::Arguments<'_>) {
         let name = self.nodes.get(&id).map_or("", |node| node.name);
         std::println!("{:6} ms  {name:5}  {what}", self.now.since_origin().as_millis());
     }

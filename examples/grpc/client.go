@@ -1,4 +1,4 @@
-// Adds 1 to a tally 300 times, through the endpoints in the arguments. Each call is sent twice and counts once.
+// Adds 1 to a tally 300 times, through the endpoints in the arguments. Each call is sent twice and applied once.
 package main
 
 import (
@@ -28,7 +28,7 @@ func main() {
 		number := sent/2 + 1
 		total, err := add(members[0], number)
 		for status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded {
-			fmt.Printf("call %d goes to the next member: %v\n", number, status.Code(err)) // safe, since it has a key
+			fmt.Printf("call %d fails over to the next member: %v\n", number, status.Code(err)) // safe with an idempotency key
 			members = append(members[1:], members[0])
 			total, err = add(members[0], number)
 		}

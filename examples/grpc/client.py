@@ -1,4 +1,4 @@
-"""Adds 1 to a tally 300 times, through the endpoints in the arguments. Each call is sent twice and counts once."""
+"""Adds 1 to a tally 300 times, through the endpoints in the arguments. Each call is sent twice and applied once."""
 
 import itertools
 import sys
@@ -24,6 +24,6 @@ for number, _ in itertools.product(range(1, 301), range(2)):
         except grpc.RpcError as error:
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
                 raise
-            print(f"call {number} goes to the next member: {error.code().name}")  # safe, since it has a key
+            print(f"call {number} fails over to the next member: {error.code().name}")  # safe with an idempotency key
             tally = next(members)
     assert total.sum == number, total

@@ -1,4 +1,4 @@
-//! What `client.go` and `client.py` do, and a question to the reflection service.
+//! The same calls as in `client.go` and `client.py`, and a request to the reflection service.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) async fn run(endpoints: &[String]) -> Result<(), Failure> {
     assert_eq!(file_of(channels.first().ok_or("no endpoint")?, "example.Tally").await?, "tally.proto");
     for number in (1..=CALLS).flat_map(|number| [number; 2]) {
         while let Err(error) = add(channels.first().ok_or("no endpoint")?, number).await {
-            println!("call {number} goes to the next member: {error}");
+            println!("call {number} fails over to the next member: {error}");
             channels.rotate_left(1);
         }
     }
@@ -40,10 +40,10 @@ async fn add(channel: &Channel, number: i64) -> Result<(), Failure> {
 }
 
 async fn file_of(channel: &Channel, symbol: &str) -> Result<String, Failure> {
-    let question = Some(MessageRequest::FileContainingSymbol(symbol.into()));
-    let questions =
-        futures_util::stream::iter([ServerReflectionRequest { host: String::new(), message_request: question }]);
-    let mut answers = ServerReflectionClient::new(channel.clone()).server_reflection_info(questions).await?;
+    let request = Some(MessageRequest::FileContainingSymbol(symbol.into()));
+    let requests =
+        futures_util::stream::iter([ServerReflectionRequest { host: String::new(), message_request: request }]);
+    let mut answers = ServerReflectionClient::new(channel.clone()).server_reflection_info(requests).await?;
     match answers.get_mut().message().await?.and_then(|answer| answer.message_response) {
         Some(MessageResponse::FileDescriptorResponse(files)) => {
             Ok(FileDescriptorProto::decode(&**files.file_descriptor_proto.first().ok_or("no file")?)?.name().into())

@@ -1,7 +1,13 @@
-//! Three members serve `tally.proto` over gRPC. A client adds to a tally, each call with a key, and goes on with
-//! another member when its own is killed. In the end each call has counted once.
+//! Three members serve `tally.proto` over gRPC. A client adds to a tally, with an idempotency key on each call, and
+//! fails over to another member when its own is killed. Each call is applied exactly once:
 //!
-//! The client is that of tonic, or the command in the arguments: `.ci/grpc` runs `client.go` and `client.py`.
+//! ```text
+//! $ cargo run -p gristmill-examples --example grpc
+//! killing the member that has the grain and the client's connection
+//! ok: 300 calls, each sent at least twice, were applied once
+//! ```
+//!
+//! The client uses tonic, unless the arguments name another command: `.ci/grpc` runs `client.go` and `client.py`.
 
 mod client;
 
@@ -25,7 +31,7 @@ mod generated {
 
 type Failure = Box<dyn std::error::Error>;
 
-/// What each client adds to the tally "votes", one at a time.
+/// The number of calls. Each adds 1 to the tally "votes".
 const CALLS: i64 = 300;
 
 #[derive(Default)]
@@ -43,7 +49,7 @@ impl Tally for Sum {
     }
 }
 
-/// Listens on a free port, and writes that into a file that is named after the member.
+/// Listens on a free port, and writes the address to a file named after the member.
 async fn serve(context: ClusterContext, folder: &Path) -> Result<(), Failure> {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?.with_nodelay(Some(true));
     std::fs::write(folder.join(context.id().to_string()), incoming.local_addr()?.to_string())?;
@@ -76,15 +82,15 @@ async fn show(mut cluster: ProcessCluster) -> Result<(), Failure> {
         let Some(program) = std::env::args().nth(1) else { return client::run(&endpoints).await };
         let mut client = tokio::process::Command::new(program);
         let status = client.args(std::env::args().skip(2)).args(&endpoints).kill_on_drop(true).status().await?;
-        if status.success() { Ok(()) } else { Err(format!("the client has failed: {status}").into()) }
+        if status.success() { Ok(()) } else { Err(format!("the client failed: {status}").into()) }
     };
     tokio::try_join!(kill, client)?;
     assert_eq!(votes.add(Amount { value: 0 }).await?.sum, CALLS);
-    println!("ok: {CALLS} calls, each sent twice or more, have counted once");
+    println!("ok: {CALLS} calls, each sent at least twice, were applied once");
     Ok(())
 }
 
-/// Where the members serve gRPC, the owner of the grain first.
+/// Returns the members' gRPC addresses, starting with the owner of the grain.
 async fn endpoints(cluster: &ProcessCluster) -> Vec<String> {
     let (owner, mut members) =
         (cluster.context().owner(("tally", "votes")), cluster.context().topology().members().to_vec());

@@ -1,11 +1,25 @@
-//! Three members and a gateway, each with page, metrics and health checks. One member is drained and hosts again.
+//! Three members and a gateway, each with a dashboard, metrics and health checks.
 //!
-//! To look at the page, start each node in a terminal of its own. It prints its addresses, and ends with its input:
+//! Without arguments, the example drains a member and returns it to service:
 //!
-//! ```console
-//! $ cargo run --example operated -- member
-//! $ cargo run --example operated -- member ADDRESS     # of the first one
-//! $ cargo run --example operated -- gateway ADDRESS    # type "alice no paper", and that account fails
+//! ```text
+//! $ cargo run -p gristmill-examples --example operated
+//! the dashboard shows: The cluster is healthy.
+//! the dashboard shows: The cluster is healthy. 127.0.0.1:43001 is drained.
+//! the dashboard shows: The cluster is healthy.
+//! ok: a member was drained and returned to service, and no call failed
+//! ```
+//!
+//! To open the dashboard, start each node in its own terminal. ADDRESS is the address of the first member. A node exits
+//! when its stdin is closed. Type `alice no paper` in the gateway's terminal to make a call to that account fail.
+//!
+//! ```text
+//! $ cargo run -p gristmill-examples --example operated -- member
+//! 127.0.0.1:43001 serves its dashboard at http://127.0.0.1:43002
+//! $ cargo run -p gristmill-examples --example operated -- member ADDRESS
+//! 127.0.0.1:43003 serves its dashboard at http://127.0.0.1:43004
+//! $ cargo run -p gristmill-examples --example operated -- gateway ADDRESS
+//! gateway serves its dashboard at http://127.0.0.1:43005
 //! ```
 
 #[path = "../support/child.rs"]
@@ -17,7 +31,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::child::Other;
+use crate::child::ChildProcess;
 use crate::node::{AccountClient, customers, start};
 
 type Failure = Box<dyn std::error::Error>;
@@ -30,14 +44,14 @@ async fn main() -> Result<(), Failure> {
         Some(role @ ("member" | "gateway")) => role == "member",
         Some(_) => return Err("usage: operated [member|gateway] [SEEDS]".into()),
     };
-    let (context, page) = start(is_member, &seeds).await?;
-    println!("{} has its page at {page}", if is_member { context.address().as_str() } else { "gateway" });
+    let (context, dashboard) = start(is_member, &seeds).await?;
+    println!("{} serves its dashboard at {dashboard}", if is_member { context.address().as_str() } else { "gateway" });
     if !is_member {
         tokio::spawn(customers(context.clone()));
     }
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let (name, text) = line.split_once(' ').unwrap_or((&line, "it was told to fail"));
+        let (name, text) = line.split_once(' ').unwrap_or((&line, "failure requested on stdin"));
         println!("{:?}", AccountClient::new(&context, name).fail(text.into()).await);
     }
     Ok(())
@@ -46,51 +60,51 @@ async fn main() -> Result<(), Failure> {
 async fn show() -> Result<(), Failure> {
     let (mut members, mut seed) = (Vec::new(), String::new());
     for _ in 0..3 {
-        let mut member = Other::start(&["member", &seed])?;
-        seed = member.says("has its page").await?.split(' ').take(1).collect();
+        let mut member = ChildProcess::start(&["member", &seed])?;
+        seed = member.wait_for("serves its dashboard").await?.split(' ').take(1).collect();
         members.push(member);
     }
-    let (context, page) = start(false, &seed).await?;
+    let (context, dashboard) = start(false, &seed).await?;
     tokio::spawn(customers(context.clone()));
-    headline(&page, "The cluster is healthy.").await?;
+    headline(&dashboard, "The cluster is healthy.").await?;
 
     let (operator, member) = (context.operator("example"), context.owner(("account", "alice")).ok_or("no owner")?);
     println!("{:?}", operator.plan_drain(member.id).await?);
     let drained = operator.drain(member.id).await?;
-    headline(&page, &format!("The cluster is healthy. {} is drained.", member.address)).await?;
+    headline(&dashboard, &format!("The cluster is healthy. {} is drained.", member.address)).await?;
     operator.host(drained.id).await?;
-    headline(&page, "The cluster is healthy.").await?;
+    headline(&dashboard, "The cluster is healthy.").await?;
 
-    let (ready, metrics) = (get(&page, "readyz")?, get(&page, "metrics")?);
+    let (ready, metrics) = (get(&dashboard, "readyz")?, get(&dashboard, "metrics")?);
     let calls: Vec<_> =
         metrics.lines().filter(|it| it.starts_with("gristmill_calls_total") && !it.ends_with(" 0")).collect();
     println!("{ready}\n{}", calls.join("\n"));
     if !matches!(&*calls, [only] if only.contains(r#"outcome="ok""#)) {
-        return Err("calls have failed".into());
+        return Err("some calls failed".into());
     }
     for member in members {
-        member.end().await?;
+        member.stop().await?;
     }
-    println!("ok: a member was drained and hosts again, and no call has failed");
+    println!("ok: a member was drained and returned to service, and no call failed");
     Ok(())
 }
 
-/// Waits until the page says this.
-async fn headline(page: &str, expected: &str) -> Result<(), Failure> {
+/// Waits until the dashboard shows this headline.
+async fn headline(dashboard: &str, expected: &str) -> Result<(), Failure> {
     let deadline = Instant::now() + Duration::from_secs(40);
     loop {
-        let cluster: Value = serde_json::from_str(&get(page, "api/cluster")?)?;
+        let cluster: Value = serde_json::from_str(&get(dashboard, "api/cluster")?)?;
         if cluster.get("headline").is_some_and(|headline| headline == expected) {
-            println!("the page says: {expected}");
+            println!("the dashboard shows: {expected}");
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(format!("the page never says {expected:?}: {cluster}").into());
+            return Err(format!("the dashboard never showed {expected:?}: {cluster}").into());
         }
         sleep(Duration::from_millis(200)).await;
     }
 }
 
-fn get(page: &str, path: &str) -> Result<String, ureq::Error> {
-    ureq::get(format!("{page}/{path}")).config().proxy(None).build().call()?.body_mut().read_to_string()
+fn get(dashboard: &str, path: &str) -> Result<String, ureq::Error> {
+    ureq::get(format!("{dashboard}/{path}")).config().proxy(None).build().call()?.body_mut().read_to_string()
 }

@@ -1,4 +1,4 @@
-//! A member or a gateway of a shop. `start` has all that the page, the metrics and the health checks need.
+//! A member or a gateway of a shop. `start` sets up the dashboard, the metrics and the health checks.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Account for Ledger {
     }
 }
 
-/// Returns the address of its page, too.
+/// Starts a node. Returns its context and the URL of its dashboard.
 pub(crate) async fn start(is_member: bool, seeds: &str) -> Result<(ClusterContext, String), Failure> {
     let config = ClusterConfig::builder("shop").seeds([seeds]).version(env!("CARGO_PKG_VERSION"));
     let config = if is_member { config.kind(Ledger::kind(Ledger::default)) } else { config }.build()?;
@@ -36,13 +36,13 @@ pub(crate) async fn start(is_member: bool, seeds: &str) -> Result<(ClusterContex
     if let Ok(password) = std::env::var("ADMIN_PASSWORD") {
         admin = admin.user("oncall", password, Role::Operator); // required for an address other than localhost
     }
-    let page = format!("http://{}", admin.serve("127.0.0.1:0").await?.address());
+    let dashboard = format!("http://{}", admin.serve("127.0.0.1:0").await?.address());
     let (_, context) =
         if is_member { ClusterActor::start_member(config).await? } else { ClusterActor::start_client(config).await? };
-    Ok((context, page))
+    Ok((context, dashboard))
 }
 
-/// Calls 200 accounts in turn, 50 in a second.
+/// Calls 200 accounts in turn, 50 per second.
 pub(crate) async fn customers(context: ClusterContext) {
     for number in (0..200).cycle() {
         let account = AccountClient::new(&context, format!("customer-{number}"));

@@ -2,13 +2,13 @@
 
 use gristmill::{ClusterConfig, ClusterContext, ConfigError, GrainContext, GrainError, RequestError};
 
-/// What a greeter can be asked.
+/// The interface of the grain.
 #[gristmill::grain]
 trait Greeter {
     async fn hello(&self, context: &GrainContext) -> Result<Greeting, GrainError>;
 }
 
-/// A virtual actor: it is called by its name, and no code creates it.
+/// A virtual actor: callers address it by name, and the cluster activates it on demand.
 #[derive(Default)]
 struct Polite;
 
@@ -19,7 +19,7 @@ impl Greeter for Polite {
     }
 }
 
-/// A member that hosts greeters. Without a seed it forms a cluster.
+/// Configures a member that hosts greeters. Without a seed, it forms a new cluster.
 pub(crate) fn config(seed: Option<&str>) -> Result<ClusterConfig, ConfigError> {
     ClusterConfig::builder("two-node-example")
         .listen("127.0.0.1:0")
@@ -28,14 +28,14 @@ pub(crate) fn config(seed: Option<&str>) -> Result<ClusterConfig, ConfigError> {
         .build()
 }
 
-/// Calls the greeter of this name, and returns the address of its member.
+/// Calls the greeter with this name, and returns the address of its member.
 pub(crate) async fn greet(cluster: &ClusterContext, name: &str) -> Result<String, RequestError> {
     let Greeting { name, member } = GreeterClient::new(cluster, name).hello().await?;
     println!("hello {name}, says the greeter at {member}");
     Ok(member)
 }
 
-/// A name whose greeter lives at `member`. Every node computes the same owner from the members alone.
+/// Returns a name whose greeter is placed on `member`. Every node computes the same owner from the member list.
 pub(crate) fn name_at(cluster: &ClusterContext, member: &str) -> Option<&'static str> {
     const NAMES: [&str; 16] = [
         "ada", "bob", "carl", "dora", "emil", "fay", "gus", "hal", "ida", "jon", "kim", "leo", "mia", "ned", "olga",
@@ -53,7 +53,7 @@ struct Greeting {
     member: String,
 }
 
-/// For a topic, whose messages have names.
+/// The message of the topic. A published message must implement `prost::Name`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct News {
     #[prost(string, tag = "1")]

@@ -1,22 +1,22 @@
-//! Two nodes, each a process of its own, over TCP: join, calls in both directions, a topic, a graceful leave.
+//! Two nodes in separate processes, over TCP: a join, calls in both directions, pub/sub and a graceful shutdown.
 //!
-//! It starts a second process of itself, and fails if it sees anything unexpected:
+//! The example starts the second node as a child process, and fails on any unexpected result:
 //!
 //! ```text
 //! $ cargo run --example two_node
 //! node 1 is up: 127.0.0.1:43001
-//!     other process | node 2 is up: 127.0.0.1:43002, and sees 2 members
-//!     other process | hello ada, says the greeter at 127.0.0.1:43001
+//!     child | node 2 is up: 127.0.0.1:43002, and sees 2 members
+//!     child | hello <name>, says the greeter at 127.0.0.1:43001
 //! node 1 sees 127.0.0.1:43002 join; members: 2
-//! hello bob, says the greeter at 127.0.0.1:43002
-//!     other process | node 2 listens to the topic "news"
-//! node 1 publishes: taken by 2 of 2 nodes
-//! node 1 hears: the mill turns
-//!     other process | node 2 hears: the mill turns
-//!     other process | node 2 leaves
-//!     other process | node 2 has left
+//! hello <name>, says the greeter at 127.0.0.1:43002
+//!     child | node 2 subscribes to the topic "news"
+//! node 1 publishes: delivered to 2 of 2 nodes
+//! node 1 receives: the mill turns
+//!     child | node 2 receives: the mill turns
+//!     child | node 2 leaves
+//!     child | node 2 has left
 //! node 1 sees 127.0.0.1:43002 leave; members: 1
-//! hello bob, says the greeter at 127.0.0.1:43001
+//! hello <name>, says the greeter at 127.0.0.1:43001
 //! ok: two_node
 //! ```
 
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterActor, ClusterEvent, EventStream, Shutdown, TopologyUpdated};
 
-use crate::child::{Other, end_of_stdin};
+use crate::child::{ChildProcess, end_of_stdin};
 use crate::greeter::{News, config, greet, name_at};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -56,10 +56,10 @@ async fn first() -> Result<(), Failure> {
     topology(&mut events).await?;
 
     // The other node joins, and calls a greeter on this one.
-    let mut other = Other::start(&[&here])?;
-    other.says(&format!("says the greeter at {here}")).await?;
+    let mut child = ChildProcess::start(&[&here])?;
+    child.wait_for(&format!("says the greeter at {here}")).await?;
     let updated = topology(&mut events).await?;
-    let [joined] = &updated.joined[..] else { return Err(format!("one joins: {updated:?}").into()) };
+    let [joined] = &updated.joined[..] else { return Err(format!("expected one join: {updated:?}").into()) };
     let there = joined.address.to_string();
     let count = context.topology().members().len();
     println!("node 1 sees {there} join; members: {count}");
@@ -69,18 +69,18 @@ async fn first() -> Result<(), Failure> {
     let name = name_at(&context, &there).ok_or("node 2 owns no name")?;
     assert_eq!(greet(&context, name).await?, there);
 
-    // Both nodes get what is published here.
-    other.says("node 2 listens").await?;
+    // Both nodes receive a message that this node publishes.
+    child.wait_for("node 2 subscribes").await?;
     let mut news = context.subscribe::<News>(TOPIC).await?;
     let receipt = context.publish(TOPIC, News { text: "the mill turns".into() }).await?;
-    println!("node 1 publishes: taken by {} of {} nodes", receipt.delivered, receipt.accepted);
+    println!("node 1 publishes: delivered to {} of {} nodes", receipt.delivered, receipt.accepted);
     assert_eq!((receipt.accepted, receipt.delivered), (2, 2));
-    let heard = news.next().await.ok_or("the subscription has ended")??;
-    println!("node 1 hears: {}", heard.text);
-    other.says("node 2 hears: the mill turns").await?;
+    let received = news.next().await.ok_or("the subscription has ended")??;
+    println!("node 1 receives: {}", received.text);
+    child.wait_for("node 2 receives: the mill turns").await?;
 
-    // The other node leaves in order, and its greeter moves here.
-    other.end().await?;
+    // The other node shuts down gracefully, and its greeter moves here.
+    child.stop().await?;
     let updated = topology(&mut events).await?;
     let count = updated.topology.members().len();
     println!("node 1 sees {there} leave; members: {count}");
@@ -92,7 +92,7 @@ async fn first() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Joins through `seed`, calls a greeter there, listens to the news, and leaves when stdin ends.
+/// Joins through `seed`, calls a greeter there, subscribes to the topic, and leaves when stdin is closed.
 async fn second(seed: &str) -> Result<(), Failure> {
     let (cluster, context) = ClusterActor::start_member(config(Some(seed))?).await?;
     println!("node 2 is up: {}, and sees {} members", context.address(), context.topology().members().len());
@@ -100,10 +100,10 @@ async fn second(seed: &str) -> Result<(), Failure> {
     assert_eq!(greet(&context, name).await?, seed);
 
     let mut news = context.subscribe::<News>(TOPIC).await?;
-    println!("node 2 listens to the topic {TOPIC:?}");
+    println!("node 2 subscribes to the topic {TOPIC:?}");
     tokio::spawn(async move {
         while let Some(Ok(News { text })) = news.next().await {
-            println!("node 2 hears: {text}");
+            println!("node 2 receives: {text}");
         }
     });
 
@@ -114,7 +114,7 @@ async fn second(seed: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The next change of the topology.
+/// Waits for the next topology change.
 async fn topology(events: &mut EventStream) -> Result<Arc<TopologyUpdated>, Failure> {
     let change = async {
         while let Some(event) = events.next().await {
@@ -122,7 +122,7 @@ async fn topology(events: &mut EventStream) -> Result<Arc<TopologyUpdated>, Fail
                 return Ok(updated);
             }
         }
-        Err("the node has ended".into())
+        Err("the node has stopped".into())
     };
-    tokio::time::timeout(Duration::from_secs(20), change).await.map_err(|_| "the topology does not change")?
+    tokio::time::timeout(Duration::from_secs(20), change).await.map_err(|_| "the topology did not change")?
 }
