@@ -2,40 +2,41 @@
 default:
     @just --list
 
-# What CI checks, all of it; changes no file.
-check:
-    .ci/run
+# Runs all CI checks, or some: `just check quick`, `just check --list`. Changes no file.
+check *sections:
+    .ci/run {{ sections }}
 
-# Whatever a tool can put right by itself; changes files.
+# Applies clippy's fixes and formats the code.
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# The tests: of everything, or `just test -p gristmill-core`.
+# Runs all tests, or some: `just test -p gristmill-core`.
 test *arguments='--workspace':
     cargo test {{ arguments }}
 
-# Looks for failures with new seeds, for so many minutes.
+# Searches for failures with random seeds, for the given number of minutes.
 explore minutes='60':
     .ci/explore {{ minutes }}
 
-# Rolling upgrades from each released version and rollbacks, for so many seconds each.
+# Runs rolling upgrades and rollbacks from each released version, for the given number of seconds each.
 upgrade seconds='3600':
     .ci/update {{ seconds }}
     .ci/update --from 0.1.0 {{ seconds }}
 
-# The proof that core and messages need no std.
+# Checks that core and messages compile without std.
 no-std:
     .ci/no-std
 
-# Measures. Close other programs first.
+# Runs the benchmarks. Close other programs first.
 bench *arguments='--workspace':
     cargo bench {{ arguments }}
 
-# The documentation, in a browser.
+# Opens the API documentation in a browser.
 doc:
     cargo doc --workspace --no-deps --open
 
 # Runs an example: `just example two_node`.
 example name *arguments:
-    cargo run -p gristmill-examples --example {{ name }} -- {{ arguments }}
+    cargo run {{ if path_exists("examples" / name / "Cargo.toml") == "true" { "" } else { "-p gristmill-examples" } }} \
+        --example {{ name }} -- {{ arguments }}

@@ -1,0 +1,22 @@
+# shellcheck shell=bash
+# Helpers for the scripts in this directory.
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# skip NAME REASON: reports a check that cannot run on this machine. `.ci/run` lists these at the end.
+skip() {
+    echo "skipped: $1: $2"
+    [ -z "${SKIPPED_LOG:-}" ] || echo "$1: $2" >>"$SKIPPED_LOG"
+}
+
+# await DESCRIPTION COMMAND…: polls the command until it succeeds. On a timeout it prints the logs in $folder.
+await() {
+    local deadline=$((SECONDS + ${AWAIT_SECONDS:-20}))
+    until "${@:2}"; do
+        [ "$SECONDS" -lt "$deadline" ] || { tail -n 8 "${folder:?}"/*.log >&2; fail "timed out waiting for $1"; }
+        sleep 0.2
+    done
+}
