@@ -35,7 +35,7 @@ export async function startNode(role, seed = '') {
   const child = spawn(OPERATED, [role, seed], { env, stdio: ['pipe', 'pipe', 'inherit'] });
   children.push(child);
   let greeting;
-  createInterface(child.stdout).on('line', line => { greeting ??= line.match(/^(\S+) has its page at (\S+)/); });
+  createInterface(child.stdout).on('line', line => { greeting ??= line.match(/^(\S+) serves its dashboard at (\S+)/); });
   await until(() => greeting || child.exitCode !== null);
   assert(greeting, `a ${role} did not start`);
   return { child, name: greeting[1], url: greeting[2] };

@@ -77,7 +77,9 @@ async fn scrape_passes_promtool_check_metrics() {
     let mut promtool = match promtool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             // Unlike `println!`, this is not captured by the test harness.
-            return writeln!(stderr(), "skipped: promtool is not installed (apt-get install prometheus)").unwrap();
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            return writeln!(stderr(), "skipped: {test}: promtool is not installed (apt-get install prometheus)")
+                .unwrap();
         }
         promtool => promtool.unwrap(),
     };

@@ -35,7 +35,8 @@ fn start(lab: &Lab, host: usize, environment: &[(&str, &str)], flags: &[&str]) -
 /// Prints why a test is skipped, bypassing the output capture of the test harness.
 pub(crate) fn skip(why: &str) {
     assert!(std::env::var_os("GRISTMILL_REQUIRE_NETNS").is_none(), "must not be skipped: {why}");
-    std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).unwrap();
+    let line = format!("skipped: {}: {why}\n", std::thread::current().name().unwrap_or_default());
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 #[test]
@@ -108,7 +109,7 @@ const FAKETIME: [&str; 2] =
 #[test]
 fn a_jump_of_the_wall_clock_changes_nothing() {
     let Some(library) = FAKETIME.into_iter().find(|path| Path::new(path).exists()) else {
-        return skip("there is no libfaketime");
+        return skip("libfaketime is not installed");
     };
     on_hosts(FAST, |lab, [first, second, third]| {
         third.ask("leave").unwrap();
