@@ -81,7 +81,7 @@ pub(crate) fn free_port() -> u16 {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).and_then(|()| socket.bind(([127, 0, 0, 1], *port).into())).is_ok()
     };
-    PORTS.map(next).find(is_free).expect("no port is free")
+    PORTS.map(next).find(is_free).unwrap_or_else(|| panic!("no port is free"))
 }
 
 /// Shuts a server down gracefully, so that PostgreSQL also stops its backend processes.
