@@ -28,39 +28,30 @@
 //!
 //! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs all three in its simulator.
 
-mod canonical;
+mod batch;
 mod changes;
-mod commit;
-mod deletion;
-mod format;
-mod idempotency;
-mod inbox;
+mod delivery;
 mod interface;
-pub mod keys;
 mod machine;
 mod outcome;
-mod pipeline;
-mod reader;
 mod retry;
-mod schedule;
-mod sweeper;
+mod slot;
+mod stored;
 #[cfg(test)]
 mod tests;
-mod turn;
-mod upkeep;
-mod version;
 
-pub use self::canonical::{encode_canonical, into_canonical, sort_maps};
+pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
+pub use self::batch::pipeline::{MAX_BYTES, MAX_TURNS};
+pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
 pub use self::changes::{DurableCallStatus, Entry};
-pub use self::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
-pub use self::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
-pub use self::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
+pub use self::delivery::reader::MAX_WINDOW;
 pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, Scan};
 pub use self::machine::{Machine, Out};
 pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
-pub use self::pipeline::{MAX_BYTES, MAX_TURNS};
-pub use self::reader::MAX_WINDOW;
 pub use self::retry::MAX_DEATHS;
-pub use self::sweeper::{Request, Response, Sweeper};
-pub use self::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
-pub use self::upkeep::{Census, Job, Upkeep};
+pub use self::slot::sweeper::{Request, Response, Sweeper};
+pub use self::slot::upkeep::{Census, Job, Upkeep};
+pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
+pub use self::stored::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
+pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
+pub use self::stored::keys;

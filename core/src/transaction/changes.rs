@@ -16,9 +16,9 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::commit::{RowChange, Rows};
-use super::format::{StoredCall, encoded};
-use super::keys::{self, Table};
+use super::stored::commit::{RowChange, Rows};
+use super::stored::format::{StoredCall, encoded};
+use super::stored::keys::{self, Table};
 
 /// A call in an inbox, in a schedule or among the dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,7 +217,7 @@ impl Changes {
 
     /// Moves a malformed value to the dead letters, as the message of a call without a method.
     pub(super) fn quarantine(&mut self, key: Bytes, value: Bytes, grain: &ClusterIdentity, now: u64) -> StoredCall {
-        let id = u128::from_be_bytes(super::format::hash_128(&[&key]));
+        let id = u128::from_be_bytes(super::stored::format::hash_128(&[&key]));
         let refusal = format!("the stored row {} is not a call", key.escape_ascii());
         let call = StoredCall { refusal, refused: now, sent: now, ..StoredCall::new(grain, "", value, id) };
         self.put(key, RowChange::Remove);

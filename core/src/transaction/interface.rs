@@ -11,11 +11,11 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use super::commit::{NewData, RowChange, Rows, Write};
-use super::format::{Due, StoredCall};
-use super::idempotency::IdempotencyKey;
+use super::batch::idempotency::IdempotencyKey;
+use super::batch::turn::Transaction;
 use super::outcome::{CallEvent, Outcome, Verdict};
-use super::turn::Transaction;
+use super::stored::commit::{NewData, RowChange, Rows, Write};
+use super::stored::format::{Due, StoredCall};
 
 /// The external state that a machine may read while it handles an input.
 #[derive(Clone, Copy)]

@@ -13,15 +13,15 @@ use core::mem::replace;
 use bytes::Bytes;
 use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId};
 
-use super::commit::{RowChange, Rows};
-use super::format::Sequence;
-use super::idempotency::{AnswerLookups, IdempotencyKey};
-use super::inbox::Inbox;
+use super::batch::idempotency::{AnswerLookups, IdempotencyKey};
+use super::batch::pipeline::{BatchKind, BatchPhase, Cause, Pipeline};
+use super::delivery::inbox::Inbox;
+use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
-use super::pipeline::{BatchKind, BatchPhase, Cause, Pipeline};
-use super::schedule::Schedule;
-use super::version::Version;
+use super::stored::commit::{RowChange, Rows};
+use super::stored::format::Sequence;
+use super::stored::version::Version;
 use crate::outbox::Outbox;
 
 /// The outbox of a [`Machine`].

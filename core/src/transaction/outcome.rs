@@ -7,7 +7,7 @@ use core::fmt;
 
 use gristmill_messages::{ClusterIdentity, Payload};
 
-use super::format::{StoredAnswer, StoredCall};
+use super::stored::format::{StoredAnswer, StoredCall};
 
 /// The outcome of a method.
 #[derive(Debug, Clone)]

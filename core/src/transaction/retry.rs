@@ -3,10 +3,10 @@
 use alloc::string::String;
 
 use super::changes::{Changes, Entry, Stored};
-use super::commit::RowChange;
-use super::format::{Sequence, StoredCall, encoded};
-use super::keys::Table;
 use super::outcome::CallEvent;
+use super::stored::commit::RowChange;
+use super::stored::format::{Sequence, StoredCall, encoded};
+use super::stored::keys::Table;
 
 /// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
 pub const MAX_DEATHS: u32 = 8;

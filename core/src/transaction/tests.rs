@@ -10,8 +10,8 @@ use gristmill_messages::{ActivationEpoch, ClusterIdentity, MemberId, StableHashe
 
 use super::Effect::{Commit, Deactivate, Enqueue, Flush, Pause, Reload, Reply, RunTurn, WakeGrain};
 use super::Verdict::{Aborted, Confirmed, Failed};
-use super::format::encoded;
-use super::keys::Table;
+use super::stored::format::encoded;
+use super::stored::keys::Table;
 use super::*;
 use crate::Outbox;
 

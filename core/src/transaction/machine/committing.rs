@@ -7,12 +7,14 @@ use core::mem::take;
 use gristmill_messages::ClusterIdentity;
 
 use super::{Machine, Out, Status};
+use crate::transaction::batch::deletion;
+use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase};
 use crate::transaction::changes::{Entry, Stored};
-use crate::transaction::commit::{RowChange, Rows, Write};
+use crate::transaction::delivery::schedule;
 use crate::transaction::interface::{CommitError, Effect, Event, Load, Scan};
 use crate::transaction::outcome::{CallEvent, Verdict};
-use crate::transaction::pipeline::{Batch, BatchKind, BatchPhase};
-use crate::transaction::{deletion, keys, schedule};
+use crate::transaction::stored::commit::{RowChange, Rows, Write};
+use crate::transaction::stored::keys;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     /// Reads what the first batch replaces, or else commits it.

@@ -8,17 +8,17 @@ use core::mem::take;
 use bytes::Bytes;
 
 use super::{Machine, Out, Waiter};
+use crate::transaction::batch::deletion::Deletion;
+use crate::transaction::batch::idempotency::IdempotencyKey;
+use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
+use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::{Entry, Stored};
-use crate::transaction::commit::{NewData, RowChange};
-use crate::transaction::deletion::Deletion;
-use crate::transaction::format::{Sequence, StoredCall};
-use crate::transaction::idempotency::IdempotencyKey;
 use crate::transaction::interface::Effect;
-use crate::transaction::keys::Table;
 use crate::transaction::outcome::{Outcome, Verdict};
-use crate::transaction::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::retry;
-use crate::transaction::turn::{Outgoing, Transaction};
+use crate::transaction::stored::commit::{NewData, RowChange};
+use crate::transaction::stored::format::{Sequence, StoredCall};
+use crate::transaction::stored::keys::Table;
 
 /// The time slice for consecutive durable calls, in milliseconds, before they yield to other calls in the mailbox.
 const SLICE: u64 = 10;

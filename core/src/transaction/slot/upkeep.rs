@@ -14,13 +14,13 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
 
-use super::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
-use super::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
-use super::format::{StoredAnswer, encoded};
-use super::keys::{self, Table};
-use super::outcome::CallEvent;
-use super::retry;
 use super::sweeper::{Request, Response, SlotOut};
+use crate::transaction::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::retry;
+use crate::transaction::stored::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
+use crate::transaction::stored::format::{StoredAnswer, encoded};
+use crate::transaction::stored::keys::{self, Table};
 
 const PAGE: usize = 500;
 

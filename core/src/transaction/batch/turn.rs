@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::commit::{NewData, RowChange};
-use super::format::StoredCall;
 use super::pipeline::MAX_BYTES;
+use crate::transaction::stored::commit::{NewData, RowChange};
+use crate::transaction::stored::format::StoredCall;
 
 /// The number of calls that a turn may send, schedule or cancel.
 pub const MAX_CALLS: usize = 1_000;
@@ -20,17 +20,17 @@ pub const MAX_CHANGES: usize = 10_000;
 /// Collects what a turn changes. `S` is an SQL statement.
 #[derive(Debug)]
 pub struct Transaction<S> {
-    pub(super) state: Option<NewData>,
+    pub(crate) state: Option<NewData>,
     /// Rows of collections, and index entries.
-    pub(super) rows: BTreeMap<Bytes, RowChange>,
-    pub(super) statements: Vec<S>,
-    pub(super) calls: Vec<Outgoing>,
+    pub(crate) rows: BTreeMap<Bytes, RowChange>,
+    pub(crate) statements: Vec<S>,
+    pub(crate) calls: Vec<Outgoing>,
     /// The index entries of the stored state, if the turn deletes its grain.
-    pub(super) deletes: Option<Vec<Bytes>>,
+    pub(crate) deletes: Option<Vec<Bytes>>,
     /// The memory of the grain may have changed.
-    pub(super) is_dirty: bool,
+    pub(crate) is_dirty: bool,
     /// The number of statements and changes of collections.
-    pub(super) changes: usize,
+    pub(crate) changes: usize,
     bytes: usize,
 }
 
@@ -142,7 +142,7 @@ impl<S> Transaction<S> {
         !self.statements.is_empty() || self.is_deletion()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.state.is_none() && self.rows.is_empty() && self.calls.is_empty() && !self.is_exclusive()
     }
 

@@ -16,11 +16,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::MemberId;
 
-use super::changes::Entry;
-use super::format::StoredCall;
-use super::interface::Environment;
-use super::pipeline::{Batch, BatchKind, Pipeline};
-use super::retry::{self, MAX_DEATHS};
+use crate::transaction::batch::pipeline::{Batch, BatchKind, Pipeline};
+use crate::transaction::changes::Entry;
+use crate::transaction::interface::Environment;
+use crate::transaction::retry::{self, MAX_DEATHS};
+use crate::transaction::stored::format::StoredCall;
 
 /// The maximum number of calls in a page.
 pub const MAX_WINDOW: usize = 128;
@@ -31,11 +31,11 @@ const SUSPECT_AGE: u64 = 1_000;
 const DEATH: &str = "its process has ended while it was handled";
 
 #[derive(Debug, Default)]
-pub(super) struct Reader {
+pub(crate) struct Reader {
     /// The number of pages that were read.
     pages: u32,
     /// A call has run without crashing the process.
-    pub(super) has_run: bool,
+    pub(crate) has_run: bool,
     ready: VecDeque<Entry>,
     is_running: bool,
     /// The last batch with changes for this page.
@@ -48,12 +48,12 @@ pub(super) struct Reader {
 
 impl Reader {
     /// The size of the next page.
-    pub(super) fn window(&self) -> usize {
+    pub(crate) fn window(&self) -> usize {
         1 << self.pages.min(MAX_WINDOW.ilog2())
     }
 
     /// Whether all calls of the page have run and are stored.
-    pub(super) fn is_done<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
+    pub(crate) fn is_done<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
         let is_done = self.ready.is_empty() && !self.is_running && pipeline.is_stored(self.last_batch);
         if is_done {
             (self.unmarked, self.marked, self.ready) = (None, None, VecDeque::new());
@@ -61,17 +61,17 @@ impl Reader {
         is_done
     }
 
-    pub(super) fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         !self.ready.is_empty()
     }
 
     /// Whether the next call has a marker, so that no other may run before it.
-    pub(super) fn is_marked(&self) -> bool {
+    pub(crate) fn is_marked(&self) -> bool {
         self.marked.is_some() && self.has_next()
     }
 
     /// Begins the next call. None if its marker has to be stored first.
-    pub(super) fn begin<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) -> Option<Entry> {
+    pub(crate) fn begin<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) -> Option<Entry> {
         let entry = self.ready.pop_front()?;
         let entry = match self.unmarked.take() {
             Some(call) => {
@@ -89,19 +89,19 @@ impl Reader {
     }
 
     /// The turn of the running call has ended, and this batch stores the outcome.
-    pub(super) const fn ended(&mut self, batch: u64) {
+    pub(crate) const fn ended(&mut self, batch: u64) {
         (self.is_running, self.has_run, self.last_batch) = (false, true, batch);
     }
 
     /// The batch for a change that belongs to this page.
-    pub(super) fn batch<'a, W, S>(&mut self, pipeline: &'a mut Pipeline<W, S>) -> &'a mut Batch<W, S> {
+    pub(crate) fn batch<'a, W, S>(&mut self, pipeline: &'a mut Pipeline<W, S>) -> &'a mut Batch<W, S> {
         let batch = pipeline.open(BatchKind::Shared);
         self.last_batch = batch.number;
         batch
     }
 
     /// Accepts a page, and returns the calls that have to be read again; `None` if they are waiting for a backoff.
-    pub(super) fn admit<W, S>(
+    pub(crate) fn admit<W, S>(
         &mut self,
         mut page: Vec<Entry>,
         member: MemberId,
@@ -127,12 +127,12 @@ impl Reader {
     }
 
     /// Skips a call that a turn has cancelled or rescheduled.
-    pub(super) fn forget(&mut self, key: &Bytes) {
+    pub(crate) fn forget(&mut self, key: &Bytes) {
         self.ready.retain(|entry| entry.key != key);
     }
 
     /// Leaves the rest of the page in the storage, with the running call if there is one.
-    pub(super) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+    pub(crate) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         if (self.is_running || !self.ready.is_empty()) && self.marked.is_some() {
             self.release(pipeline);
         }
@@ -141,7 +141,7 @@ impl Reader {
     }
 
     /// Removes the marker of a call whose outcome was not stored.
-    pub(super) fn release<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+    pub(crate) fn release<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         if let Some(entry) = self.marked.take() {
             let batch = pipeline.open(BatchKind::Release);
             batch.changes.rewrite(&entry, StoredCall { running_on: Bytes::new(), ..entry.call.clone() });

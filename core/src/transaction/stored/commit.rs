@@ -111,7 +111,7 @@ impl RowChange {
 }
 
 impl<S> Write<S> {
-    pub(super) const fn of_rows(rows: Vec<(Bytes, RowChange)>) -> Self {
+    pub(crate) const fn of_rows(rows: Vec<(Bytes, RowChange)>) -> Self {
         Self { state: None, rows, statements: Vec::new() }
     }
 }

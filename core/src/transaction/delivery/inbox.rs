@@ -7,25 +7,25 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use super::changes::Row;
-use super::commit::{RowChange, Rows};
-use super::interface::Environment;
-use super::keys::Table;
-use super::outcome::CallEvent;
-use super::pipeline::Pipeline;
 use super::reader::Reader;
+use crate::transaction::batch::pipeline::Pipeline;
+use crate::transaction::changes::Row;
+use crate::transaction::interface::Environment;
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::stored::commit::{RowChange, Rows};
+use crate::transaction::stored::keys::Table;
 
 #[derive(Debug, Default)]
-pub(super) struct Inbox {
-    pub(super) reader: Reader,
+pub(crate) struct Inbox {
+    pub(crate) reader: Reader,
     /// There may be calls that have not been read.
-    pub(super) has_more: bool,
+    pub(crate) has_more: bool,
     is_scanning: bool,
 }
 
 impl Inbox {
     /// The next scan, with its limit.
-    pub(super) fn scan<W, S>(
+    pub(crate) fn scan<W, S>(
         &mut self,
         grain: &ClusterIdentity,
         pipeline: &Pipeline<W, S>,
@@ -38,7 +38,7 @@ impl Inbox {
         self.is_scanning.then(|| (Table::Inbox.of_grain(grain), self.reader.window() + 1))
     }
 
-    pub(super) fn scanned<W, S>(
+    pub(crate) fn scanned<W, S>(
         &mut self,
         mut rows: Rows,
         member: MemberId,
@@ -65,12 +65,12 @@ impl Inbox {
         }
     }
 
-    pub(super) const fn scan_failed(&mut self) {
+    pub(crate) const fn scan_failed(&mut self) {
         self.is_scanning = false;
     }
 
     /// Whether the activation has made progress, and has left calls for the next one.
-    pub(super) fn is_unfinished<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
+    pub(crate) fn is_unfinished<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
         self.reader.has_run && (self.has_more || self.is_scanning || !self.reader.is_done(pipeline))
     }
 }

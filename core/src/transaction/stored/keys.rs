@@ -2,12 +2,12 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `Q` slot, grain, number | [`StoredCall`](super::StoredCall): the inbox of a grain |
+//! | `Q` slot, grain, number | [`StoredCall`](crate::transaction::StoredCall): the inbox of a grain |
 //! | the same, then 2 and a revision of 4 bytes | the same call after it was rewritten |
-//! | `S` slot, grain, id | [`StoredCall`](super::StoredCall): a call that a grain has scheduled, or will retry |
+//! | `S` slot, grain, id | [`StoredCall`](crate::transaction::StoredCall): a call that a grain has scheduled, or will retry |
 //! | `D` slot, time, grain, id | the order among equal times: the `S` rows of a slot by time |
-//! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](super::StoredAnswer) |
-//! | `R` slot, grain, id of the call | [`StoredCall`](super::StoredCall): a dead letter |
+//! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](crate::transaction::StoredAnswer) |
+//! | `R` slot, grain, id of the call | [`StoredCall`](crate::transaction::StoredCall): a dead letter |
 //! | `C`, grain, name of the collection, key | a message in a collection of the grain |
 //! | `I` … | an index entry |
 //! | a `Q` or `S` key, then 1 | empty: an attempt marker, which only version 0.1.1 writes |
@@ -125,7 +125,7 @@ pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
 }
 
 /// The key to which a call of an inbox moves when it is rewritten. It keeps its position, and no key is used twice.
-pub(super) fn next_revision(key: &[u8]) -> Bytes {
+pub(crate) fn next_revision(key: &[u8]) -> Bytes {
     let (call, revision) = match (parse(key), key.split_last_chunk::<5>()) {
         (Some((_, rest)), Some((call, [2, revision @ ..]))) if rest.len() == 13 => {
             (call, u32::from_be_bytes(*revision))

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message as _;
 
-use super::commit::Rows;
-use super::format::{StoredAnswer, encoded, hash_128};
-use super::keys::{self, Table};
-use super::outcome::{Outcome, Rejection, Verdict};
+use crate::transaction::outcome::{Outcome, Rejection, Verdict};
+use crate::transaction::stored::commit::Rows;
+use crate::transaction::stored::format::{StoredAnswer, encoded, hash_128};
+use crate::transaction::stored::keys::{self, Table};
 
 /// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
 pub const MAX_KEY_BYTES: usize = 1_000;
@@ -27,13 +27,13 @@ pub const MAX_KEY_BYTES: usize = 1_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdempotencyKey {
     /// The key of the answer's row.
-    pub(super) row: Bytes,
+    pub(crate) row: Bytes,
     hash: u64,
 }
 
 /// The results of the last lookup that no call has used yet.
 #[derive(Debug, Default)]
-pub(super) struct AnswerLookups {
+pub(crate) struct AnswerLookups {
     /// The number of calls that have each key.
     asked: BTreeMap<Bytes, usize>,
     /// The answer, and the number of calls that may still use this result.
@@ -57,7 +57,7 @@ impl IdempotencyKey {
     }
 
     /// The answer to store. None if the call may be attempted again.
-    pub(super) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
+    pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
         let answer = StoredAnswer { answered: now, hash: self.hash, ..StoredAnswer::default() };
         Some(encoded(&match outcome {
             Outcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
@@ -71,7 +71,7 @@ impl IdempotencyKey {
     }
 
     /// The reply to a duplicate.
-    pub(super) fn verdict<E>(&self, answer: Bytes) -> Verdict<E> {
+    pub(crate) fn verdict<E>(&self, answer: Bytes) -> Verdict<E> {
         match StoredAnswer::decode(answer) {
             Ok(answer) if answer.hash == self.hash => Verdict::Duplicate(Box::new(answer)),
             Ok(_) => Verdict::KeyReused,
@@ -88,18 +88,18 @@ impl IdempotencyKey {
 }
 
 impl AnswerLookups {
-    pub(super) fn has(&self, key: &IdempotencyKey) -> bool {
+    pub(crate) fn has(&self, key: &IdempotencyKey) -> bool {
         self.found.contains_key(&key.row)
     }
 
     /// Forgets the last results, and returns the ranges to scan.
-    pub(super) fn begin(&mut self, keys: impl Iterator<Item = IdempotencyKey>) -> Vec<Range<Bytes>> {
+    pub(crate) fn begin(&mut self, keys: impl Iterator<Item = IdempotencyKey>) -> Vec<Range<Bytes>> {
         *self = Self::default();
         keys.for_each(|key| *self.asked.entry(key.row).or_default() += 1);
         self.asked.keys().cloned().map(keys::only).collect()
     }
 
-    pub(super) fn scanned(&mut self, rows: Rows) {
+    pub(crate) fn scanned(&mut self, rows: Rows) {
         let mut answers = BTreeMap::from_iter(rows);
         for (row, calls) in take(&mut self.asked) {
             let answer = answers.remove(&row);
@@ -108,7 +108,7 @@ impl AnswerLookups {
     }
 
     /// Takes a lookup result. A miss is valid only once, because the call then stores an answer.
-    pub(super) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
+    pub(crate) fn take(&mut self, key: &IdempotencyKey) -> Option<Option<Bytes>> {
         let (answer, calls) = self.found.remove(&key.row)?;
         if answer.is_some() && calls > 1 {
             self.found.insert(key.row.clone(), (answer.clone(), calls - 1));

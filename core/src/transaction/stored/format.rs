@@ -159,7 +159,7 @@ impl StoredCall {
         ClusterIdentity::new(&*self.kind, &*self.name)
     }
 
-    pub(super) fn is_for(&self, grain: &ClusterIdentity) -> bool {
+    pub(crate) fn is_for(&self, grain: &ClusterIdentity) -> bool {
         self.kind == grain.kind && self.name == grain.identity
     }
 
@@ -182,7 +182,7 @@ impl StoredCall {
     }
 }
 
-pub(super) fn hash_128(fields: &[&[u8]]) -> [u8; 16] {
+pub(crate) fn hash_128(fields: &[&[u8]]) -> [u8; 16] {
     let half = |salt| {
         let hasher = fields.iter().fold(StableHasher::new().u64(salt), |hasher, field| hasher.field(field));
         u128::from(StableHasher::mix(hasher.finish()))
@@ -190,6 +190,6 @@ pub(super) fn hash_128(fields: &[&[u8]]) -> [u8; 16] {
     (half(1) << 64 | half(2)).to_be_bytes()
 }
 
-pub(super) fn encoded(message: &impl Message) -> Bytes {
+pub(crate) fn encoded(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }

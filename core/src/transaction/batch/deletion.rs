@@ -8,23 +8,23 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use super::changes::{Changes, Entry};
-use super::commit::{RowChange, Rows};
-use super::keys::{self, Table};
-use super::outcome::CallEvent;
-use super::retry;
+use crate::transaction::changes::{Changes, Entry};
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::retry;
+use crate::transaction::stored::commit::{RowChange, Rows};
+use crate::transaction::stored::keys::{self, Table};
 
 /// The number of rows that are read from one range at a time.
-pub(super) const PAGE: usize = 1_000;
+pub(crate) const PAGE: usize = 1_000;
 
 #[derive(Debug)]
-pub(super) struct Deletion {
+pub(crate) struct Deletion {
     /// The key ranges that remain to be read.
-    pub(super) ranges: Vec<Range<Bytes>>,
+    pub(crate) ranges: Vec<Range<Bytes>>,
 }
 
 impl Deletion {
-    pub(super) fn new(grain: &ClusterIdentity) -> Self {
+    pub(crate) fn new(grain: &ClusterIdentity) -> Self {
         // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
         let mut ranges = vec![keys::collections(grain), Table::Due.of_slot(keys::slot(grain))];
         let tables = [Table::Answers, Table::Inbox, Table::DeadLetters, Table::Schedule];
@@ -33,7 +33,7 @@ impl Deletion {
     }
 
     /// Removes the rows that were read. Calls of other grains that have a fallback count as rejected.
-    pub(super) fn scanned(
+    pub(crate) fn scanned(
         &mut self,
         grain: &ClusterIdentity,
         rows: Rows,

@@ -18,14 +18,14 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
 use prost::Message as _;
 
-use super::changes::{Entry, Row};
-use super::commit::{RowChange, Rows};
-use super::format::{DueCall, Sequence, StoredCall};
-use super::interface::Environment;
-use super::keys::{self, Table};
-use super::outcome::CallEvent;
-use super::pipeline::{BatchKind, Pipeline};
 use super::reader::Reader;
+use crate::transaction::batch::pipeline::{BatchKind, Pipeline};
+use crate::transaction::changes::{Entry, Row};
+use crate::transaction::interface::Environment;
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::stored::commit::{RowChange, Rows};
+use crate::transaction::stored::format::{DueCall, Sequence, StoredCall};
+use crate::transaction::stored::keys::{self, Table};
 
 /// The size of the first page of a listing. It doubles with each round.
 const FIRST_PAGE: usize = 32;
@@ -42,8 +42,8 @@ const MIN_TIMER: u64 = 100;
 const MAX_BACKLOG: usize = 100_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
-    pub(super) reader: Reader,
+pub(crate) struct Schedule {
+    pub(crate) reader: Reader,
     /// A wake has arrived since the last listing began.
     is_woken: bool,
     has_timer: bool,
@@ -84,22 +84,22 @@ struct Listing {
 }
 
 /// The delay after which a grain checks for a call that it has just stored; `None` if the sweeper will find it in time.
-pub(super) fn timer_for(time: u64, now: u64) -> Option<u64> {
+pub(crate) fn timer_for(time: u64, now: u64) -> Option<u64> {
     let delay = time.saturating_sub(now);
     (delay < TIMER_HORIZON).then(|| (delay + 1).max(MIN_TIMER))
 }
 
 impl Schedule {
     /// Returns false if the timer is already set.
-    pub(super) const fn set_timer(&mut self) -> bool {
+    pub(crate) const fn set_timer(&mut self) -> bool {
         !replace(&mut self.has_timer, true)
     }
 
-    pub(super) const fn timer_expired(&mut self) {
+    pub(crate) const fn timer_expired(&mut self) {
         (self.has_timer, self.is_woken) = (false, true);
     }
 
-    pub(super) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
+    pub(crate) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
         if !due.is_empty() {
             self.is_woken = true;
             self.hints = due.into_iter().map(|call| (call.time, Table::Schedule.key(grain, &[&call.id]))).collect();
@@ -107,7 +107,7 @@ impl Schedule {
     }
 
     /// The next scan, with its limit. `next` is the sequence of the next call that the grain schedules.
-    pub(super) fn scan<W, S>(
+    pub(crate) fn scan<W, S>(
         &mut self,
         grain: &ClusterIdentity,
         next: Sequence,
@@ -143,7 +143,7 @@ impl Schedule {
         listing.scan()
     }
 
-    pub(super) fn scanned<W, S>(
+    pub(crate) fn scanned<W, S>(
         &mut self,
         grain: &ClusterIdentity,
         rows: Rows,
@@ -177,13 +177,13 @@ impl Schedule {
     }
 
     /// No call may overtake those that were not read, so the next wake starts over.
-    pub(super) fn scan_failed(&mut self) {
+    pub(crate) fn scan_failed(&mut self) {
         self.step = ScheduleStep::Idle;
         self.backlog.clear();
     }
 
     /// Discards what was read of a call that a turn has cancelled or rescheduled.
-    pub(super) fn forget(&mut self, key: &Bytes) {
+    pub(crate) fn forget(&mut self, key: &Bytes) {
         self.reader.forget(key);
         if let ScheduleStep::Reading(positions) = &mut self.step {
             positions.retain(|position| position.key != key);
@@ -191,7 +191,7 @@ impl Schedule {
     }
 
     /// Forgets what was read, and waits for the next wake.
-    pub(super) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
+    pub(crate) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         self.reader.abandon(pipeline);
         self.backlog.clear();
         if let ScheduleStep::Reading(positions) = &mut self.step {

@@ -12,7 +12,7 @@ use super::commit::{NewData, NewState, Record, StateChange};
 const FIRST_CHECK: u64 = 2_000;
 
 #[derive(Debug)]
-pub(super) struct Version {
+pub(crate) struct Version {
     /// The stored version, if a record exists. The outer `None` means that the grain has read nothing yet.
     known: Option<Option<u64>>,
     /// The version before the last commit.
@@ -27,20 +27,20 @@ pub(super) struct Version {
 }
 
 impl Version {
-    pub(super) const fn new(random: u64) -> Self {
+    pub(crate) const fn new(random: u64) -> Self {
         Self { known: None, previous: None, pending: None, commits: 0, random, unfenced: None }
     }
 
-    pub(super) const fn is_known(&self) -> bool {
+    pub(crate) const fn is_known(&self) -> bool {
         self.known.is_some()
     }
 
-    pub(super) const fn commits(&self) -> u64 {
+    pub(crate) const fn commits(&self) -> u64 {
         self.commits
     }
 
     /// Handles a load that began after `commits` commits. Returns false if another writer has changed the record.
-    pub(super) fn loaded(&mut self, commits: u64, found: Option<u64>, now: u64) -> bool {
+    pub(crate) fn loaded(&mut self, commits: u64, found: Option<u64>, now: u64) -> bool {
         if self.known.is_none() {
             (self.known, self.unfenced) = (Some(found), Some((now, now)));
         }
@@ -54,7 +54,7 @@ impl Version {
     }
 
     /// The change of the record for the next commit. None for a grain that has read nothing.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &mut self,
         grain: &ClusterIdentity,
         data: Option<NewData>,
@@ -74,11 +74,11 @@ impl Version {
     }
 
     /// Whether `found` is the version after the commit in flight.
-    pub(super) fn is_pending(&self, found: Option<u64>) -> bool {
+    pub(crate) fn is_pending(&self, found: Option<u64>) -> bool {
         self.pending == Some(found)
     }
 
-    pub(super) fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         let Some(new) = self.pending.take() else { return };
         (self.previous, self.known) = (self.known.flatten(), Some(new));
         self.commits += 1;
@@ -88,22 +88,22 @@ impl Version {
     }
 
     /// The commit in flight was not stored.
-    pub(super) const fn revert(&mut self) {
+    pub(crate) const fn revert(&mut self) {
         self.pending = None;
     }
 
     /// Abandons the commit in flight, which may still be applied. Returns false if another writer has changed the
     /// record.
-    pub(super) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
+    pub(crate) fn give_up(&mut self, found: Option<u64>, now: u64) -> bool {
         (self.pending, self.unfenced) = (None, Some((now, now)));
         self.known == Some(found)
     }
 
-    pub(super) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {
+    pub(crate) fn needs_check(&self, now: impl FnOnce() -> u64) -> bool {
         self.unfenced.is_some_and(|(since, last)| now().abs_diff(last) >= last.abs_diff(since).max(FIRST_CHECK))
     }
 
-    pub(super) const fn checked(&mut self, now: u64) {
+    pub(crate) const fn checked(&mut self, now: u64) {
         if let Some((_, last)) = &mut self.unfenced {
             *last = now;
         }

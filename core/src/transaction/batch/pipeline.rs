@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::changes::{Changes, Entry};
-use super::commit::{NewData, RowChange};
 use super::deletion::Deletion;
 use super::idempotency::IdempotencyKey;
-use super::outcome::CallEvent;
+use crate::transaction::changes::{Changes, Entry};
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::stored::commit::{NewData, RowChange};
 
 /// The number of turns that may wait for a commit.
 pub const MAX_TURNS: usize = 10_000;
@@ -23,9 +23,9 @@ pub const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// `W` waits for a batch, and `S` is an SQL statement.
 #[derive(Debug)]
-pub(super) struct Pipeline<W, S> {
+pub(crate) struct Pipeline<W, S> {
     batches: VecDeque<Batch<W, S>>,
-    pub(super) phase: BatchPhase,
+    pub(crate) phase: BatchPhase,
     /// The number of the last batch that was opened.
     opened: u64,
     /// The number of the last batch that was stored.
@@ -34,7 +34,7 @@ pub(super) struct Pipeline<W, S> {
 
 /// The phase of the first batch. Phases occur in this order, and some may be skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum BatchPhase {
+pub(crate) enum BatchPhase {
     /// Nothing is in flight.
     Idle,
     /// The batch still accepts turns.
@@ -45,24 +45,24 @@ pub(super) enum BatchPhase {
 }
 
 #[derive(Debug)]
-pub(super) struct Batch<W, S> {
-    pub(super) number: u64,
-    pub(super) kind: BatchKind,
-    pub(super) state: Option<NewData>,
-    pub(super) changes: Changes,
-    pub(super) statements: Vec<S>,
+pub(crate) struct Batch<W, S> {
+    pub(crate) number: u64,
+    pub(crate) kind: BatchKind,
+    pub(crate) state: Option<NewData>,
+    pub(crate) changes: Changes,
+    pub(crate) statements: Vec<S>,
     /// The grain needs a record even if it has saved no state.
-    pub(super) needs_record: bool,
-    pub(super) deletion: Option<Box<Deletion>>,
+    pub(crate) needs_record: bool,
+    pub(crate) deletion: Option<Box<Deletion>>,
     /// The batch has changes on which the replies of later turns depend.
-    pub(super) has_turn: bool,
-    pub(super) waiters: Vec<W>,
+    pub(crate) has_turn: bool,
+    pub(crate) waiters: Vec<W>,
     /// Emitted once the batch is stored.
-    pub(super) events: Vec<CallEvent>,
+    pub(crate) events: Vec<CallEvent>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum BatchKind {
+pub(crate) enum BatchKind {
     /// Any number of turns, and changes that belong to no turn.
     Shared,
     /// One turn with SQL or a deletion, and its cause. The database may reject it without failing other turns.
@@ -75,33 +75,33 @@ pub(super) enum BatchKind {
 
 /// The cause of a turn, other than an ordinary call.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     Durable(Box<Entry>),
     Keyed(IdempotencyKey),
 }
 
 impl<W, S> Pipeline<W, S> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { batches: VecDeque::new(), phase: BatchPhase::Idle, opened: 0, stored: 0 }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
     /// Whether the pipeline is full, so that the grain has to wait (backpressure).
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         let turns: usize = self.batches.iter().map(|batch| batch.waiters.len()).sum();
         turns >= MAX_TURNS || self.batches.back().is_some_and(|last| last.changes.bytes >= MAX_BYTES)
     }
 
     /// Whether the batch with this number is stored.
-    pub(super) const fn is_stored(&self, number: u64) -> bool {
+    pub(crate) const fn is_stored(&self, number: u64) -> bool {
         number <= self.stored
     }
 
     /// The batch that takes the next changes.
-    pub(super) fn open(&mut self, kind: BatchKind) -> &mut Batch<W, S> {
+    pub(crate) fn open(&mut self, kind: BatchKind) -> &mut Batch<W, S> {
         let is_sealed = self.batches.len() == 1 && self.phase > BatchPhase::Flushing;
         let shares = |last: &mut Batch<W, S>| kind == BatchKind::Shared && last.kind == BatchKind::Shared && !is_sealed;
         let batch = self.batches.pop_back_if(shares).unwrap_or_else(|| {
@@ -114,16 +114,16 @@ impl<W, S> Pipeline<W, S> {
         self.batches.push_back_mut(batch)
     }
 
-    pub(super) fn first(&mut self) -> Option<&mut Batch<W, S>> {
+    pub(crate) fn first(&mut self) -> Option<&mut Batch<W, S>> {
         self.batches.front_mut()
     }
 
-    pub(super) fn last(&mut self) -> Option<&mut Batch<W, S>> {
+    pub(crate) fn last(&mut self) -> Option<&mut Batch<W, S>> {
         self.batches.back_mut()
     }
 
     /// Takes the first batch, whose commit has ended or will not be sent.
-    pub(super) fn finish(&mut self, is_stored: bool) -> Option<Batch<W, S>> {
+    pub(crate) fn finish(&mut self, is_stored: bool) -> Option<Batch<W, S>> {
         self.phase = BatchPhase::Idle;
         let batch = self.batches.pop_front()?;
         if is_stored {
@@ -137,21 +137,21 @@ impl<W, S> Pipeline<W, S> {
     }
 
     /// The batch that a turn without changes has to wait for.
-    pub(super) fn last_turn(&mut self) -> Option<&mut Batch<W, S>> {
+    pub(crate) fn last_turn(&mut self) -> Option<&mut Batch<W, S>> {
         self.batches.iter_mut().rfind(|batch| batch.has_turn)
     }
 
     /// The latest change of a row.
-    pub(super) fn row(&self, key: &Bytes) -> Option<&RowChange> {
+    pub(crate) fn row(&self, key: &Bytes) -> Option<&RowChange> {
         self.batches.iter().rev().find_map(|batch| batch.changes.rows.get(key))
     }
 
     /// The batches, oldest first.
-    pub(super) fn batches(&self) -> impl Iterator<Item = &Batch<W, S>> {
+    pub(crate) fn batches(&self) -> impl Iterator<Item = &Batch<W, S>> {
         self.batches.iter()
     }
 
-    pub(super) fn waiters(&mut self) -> impl Iterator<Item = &mut W> {
+    pub(crate) fn waiters(&mut self) -> impl Iterator<Item = &mut W> {
         self.batches.iter_mut().flat_map(|batch| &mut batch.waiters)
     }
 }

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::commit::{Record, RowChange, Rows, Write};
-use super::format::{Due, DueCall, StoredCall};
-use super::keys::{self, Table};
-use super::outcome::CallEvent;
 use crate::outbox::Outbox;
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::stored::commit::{Record, RowChange, Rows, Write};
+use crate::transaction::stored::format::{Due, DueCall, StoredCall};
+use crate::transaction::stored::keys::{self, Table};
 
 /// The number of inboxes, and of overdue rows, that a tick visits.
 const PAGE: usize = 128;
@@ -35,7 +35,8 @@ const MAX_NEW_PAGES: usize = 16;
 /// A more recent call is left to its sender's wake.
 const WAKE_TIMEOUT: u64 = 500;
 
-/// An action requested by a [`Sweeper`] or an [`Upkeep`](super::Upkeep). Each except a wake gets one [`Response`].
+/// An action requested by a [`Sweeper`] or an [`Upkeep`](crate::transaction::Upkeep). Each except a wake gets one
+/// [`Response`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Reads the first rows of each range, up to a limit for each.
@@ -48,7 +49,7 @@ pub enum Request {
     Wake(ClusterIdentity, Due),
 }
 
-/// The input of a [`Sweeper`] or an [`Upkeep`](super::Upkeep).
+/// The input of a [`Sweeper`] or an [`Upkeep`](crate::transaction::Upkeep).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
     /// Arrives about once per second, while no request is in flight.
@@ -63,7 +64,7 @@ pub enum Response {
     Failed,
 }
 
-pub(super) type SlotOut = Outbox<Request, CallEvent>;
+pub(crate) type SlotOut = Outbox<Request, CallEvent>;
 
 /// Finds the grains of one slot that have to be woken.
 #[derive(Debug)]

@@ -1,0 +1,6 @@
+//! Collects the changes of turns into batches for group commit.
+
+pub(super) mod deletion;
+pub(super) mod idempotency;
+pub(super) mod pipeline;
+pub(super) mod turn;

@@ -1,0 +1,7 @@
+//! What is stored: keys, row formats, canonical message encoding, commits and record versions.
+
+pub(super) mod canonical;
+pub(super) mod commit;
+pub(super) mod format;
+pub mod keys;
+pub(super) mod version;
