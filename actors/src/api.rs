@@ -36,21 +36,18 @@ pub mod durable {
     pub use gristmill_core::transaction::DurableCallStatus;
 }
 
-/// The life cycle of activations, and integration with ractor: hosting an existing actor as a grain, and supervising
-/// the [`ClusterActor`](crate::ClusterActor).
+/// The life cycle of activations, and hosting an existing ractor actor as a grain.
 pub mod hosting {
-    pub use crate::cluster::{ClusterArguments, ClusterMessage, ClusterState};
     pub use crate::grain::{Answer, DeactivationReason, HostedCall, OnPanic};
     #[doc(inline)]
     pub use gristmill_messages::{ActivationEpoch, ActivationId};
 }
 
-/// Cluster membership: members and topologies, failure detection, split-brain handling, draining, and the values that
-/// members share by gossip.
+/// Cluster membership: members and topologies, failure detection, split-brain handling, and the values that members
+/// share by gossip.
 pub mod membership {
     pub use crate::node::MemberInfo;
     pub use crate::node::settings::OnEviction;
-    pub use crate::system::admin::operator::{DrainPlan, Operator, OperatorError, Returned};
     pub use crate::system::gossip::{
         ClusterGossip, ConsensusError, ConsensusHandle, GossipError, GossipUpdate, GossipUpdates,
     };
@@ -70,7 +67,7 @@ pub mod membership {
     pub use gristmill_messages::{MemberId, TopologyHash, TopologyVersion};
 }
 
-/// Metrics, cluster events, health checks and distributed tracing.
+/// Metrics, cluster events, health checks, distributed tracing, and operator commands such as a drain.
 ///
 /// Start at [`ClusterContext::metrics`](crate::ClusterContext::metrics) and [`events`](crate::ClusterContext::events).
 /// The crate `gristmill-admin` adds a dashboard and a Prometheus endpoint, and `gristmill-opentelemetry` a
@@ -79,6 +76,7 @@ pub mod monitoring {
     pub use crate::call::trace::Propagator;
     pub use crate::node::context::Unhealthy;
     pub use crate::system::admin::health::Health;
+    pub use crate::system::admin::operator::{DrainPlan, Operator, OperatorError, Returned};
     pub use crate::telemetry::event::{ClusterEvent, EventStream, Operation, TopologyApplyError, TopologyPart};
     pub use crate::telemetry::metrics::{Metric, MetricKind, MetricsError, MetricsSnapshot};
 }

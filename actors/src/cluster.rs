@@ -11,11 +11,11 @@
 //! even if no peer responds.
 
 mod actor;
-mod background;
 pub(crate) mod config;
 mod instance;
 mod rejoin;
 mod settings_check;
+mod task_monitor;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,11 +21,12 @@ pub(crate) mod durable;
 pub mod generated;
 mod hosted;
 mod kind;
-mod schedule;
+mod reminder;
 pub(crate) mod service;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 use std::fmt::Display;
 use std::future::Future;
@@ -34,7 +35,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
-use gristmill_storage::internal::since_1970;
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -48,6 +48,7 @@ use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{Call, Envelope, GrainError, Reply};
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
+use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
 pub use gristmill_core::placement::DeactivationReason;
 

@@ -1,8 +1,8 @@
 //! Virtual actors for Rust, clustered.
 //!
-//! A *grain* is a virtual actor: it is called by its name, such as `("account", "alice")`, from any node. The members of the
-//! cluster compute which of them owns the name. The owner activates the grain for its first message, and deactivates it
-//! when it is idle. Members find each other by gossip; there is no coordinator.
+//! A *grain* is a virtual actor: it is called by its name, such as `("account", "alice")`, from any node. The members
+//! of the cluster compute which of them owns the name. The owner activates the grain for its first message, and
+//! deactivates it when it is idle. Members find each other by gossip; there is no coordinator.
 //!
 //! ```
 //! use std::time::Duration;
@@ -61,8 +61,8 @@
 //! | monitor a cluster | [`monitoring`], [`report`]; the crate `gristmill-admin` has a dashboard |
 //! | test | the crate `gristmill-testkit` starts, partitions and crashes clusters in one process |
 //!
-//! The items of the modules can also be imported from the crate root. `docs/semantics.md` in the repository specifies
-//! what is guaranteed when something fails.
+//! Paths of earlier versions, such as `gristmill::PostgresStorage`, still work. `docs/semantics.md` in the repository
+//! specifies what is guaranteed when something fails.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Of two macros with one name, `macro_use` takes the last. So `#[async_trait]` is that of ractor if its feature
@@ -108,16 +108,12 @@ pub use {prost, prost_types, ractor};
 pub use self::api::{
     calls, discovery, durable, hosting, membership, monitoring, network, pubsub, query, storage, timing,
 };
-// Every item of these modules is available at the root too, where it is hidden to keep the front page short.
-#[doc(hidden)]
-pub use self::api::{
-    calls::*, discovery::*, durable::*, hosting::*, membership::*, monitoring::*, network::*, pubsub::*, query::*,
-    storage::*,
-};
 pub use self::call::request_error::RequestError;
 pub use self::call::{Call, ErrorCode, GrainError, Reply};
 pub use self::cluster::config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
-pub use self::cluster::{Cluster, ClusterActor, Shutdown, ShutdownError, StartError};
+pub use self::cluster::{
+    Cluster, ClusterActor, ClusterArguments, ClusterMessage, ClusterState, Shutdown, ShutdownError, StartError,
+};
 pub use self::grain::durable::rows::Rows;
 pub use self::grain::durable::state::State;
 pub use self::grain::durable::turn::Turn;
@@ -128,6 +124,58 @@ pub use self::node::context::ClusterContext;
 pub use self::node::settings::Timing;
 pub use self::request::{GrainClient, GrainRef};
 pub use self::system::admin::report;
+
+// Released versions export these items from the root. They stay available there, but are documented only in their
+// modules. The list is closed: a new item gets only its module path.
+#[doc(hidden)]
+pub use self::api::calls::{
+    DecodeError, InvalidId, InvalidIdentity, KindName, NamedMessage, NotDeliveredReason, NotRunning, ProtoService,
+    Undelivered, Unresolved,
+};
+#[doc(hidden)]
+pub use self::api::discovery::{
+    ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList,
+};
+#[doc(hidden)]
+pub use self::api::durable::{
+    DurableCall, DurableCallPage, DurableCallStatus, DurableCalls, GrainCall, Later, RefusedCall, Sent,
+};
+#[doc(hidden)]
+pub use self::api::hosting::{ActivationEpoch, ActivationId, Answer, DeactivationReason, HostedCall, OnPanic};
+#[doc(hidden)]
+pub use self::api::membership::{
+    Accusation, ClusterGossip, ConsensusError, ConsensusHandle, Downing, Evidence, Explanation, Fence, FenceReason,
+    GossipError, GossipUpdate, GossipUpdates, InvalidTopology, JoinError, Member, MemberId, MemberInfo, MemberStatus,
+    OnEviction, QuarantineReason, RefusedBecause, SeedFailure, SetRefusal, SuspicionOutcome, Timestamp, Topology,
+    TopologyHash, TopologyUpdated, TopologyVersion,
+};
+#[doc(hidden)]
+pub use self::api::monitoring::{
+    ClusterEvent, DrainPlan, EventStream, Health, Metric, MetricKind, MetricsError, MetricsSnapshot, Operation,
+    Operator, OperatorError, Propagator, Returned, TopologyApplyError, TopologyPart, Unhealthy,
+};
+#[doc(hidden)]
+pub use self::api::network::{
+    Address, Certificates, MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig,
+};
+#[doc(hidden)]
+pub use self::api::pubsub::{DeliveryStatus, PublishReceipt, Subscriber, Subscription};
+#[doc(hidden)]
+pub use self::api::query::{Find, FindError, Index, Key, Page, TupleKey};
+#[cfg(feature = "sqlite")]
+#[doc(hidden)]
+pub use self::api::storage::SqliteStorage;
+#[doc(hidden)]
+pub use self::api::storage::{
+    Commit, FromSqlValue, GrainStorage, MemoryStorage, NewState, Order, Record, Reminder, RowChange, Sql, SqlRow,
+    SqlValue, StateChange, StorageError, StorageFuture, copy_storage,
+};
+#[cfg(feature = "postgres")]
+#[doc(hidden)]
+pub use self::api::storage::{PostgresBuilder, PostgresStorage};
+#[cfg(feature = "redb")]
+#[doc(hidden)]
+pub use self::api::storage::{RedbBuilder, RedbStorage};
 
 /// Runs the code of the README.
 #[cfg(doctest)]

@@ -3,10 +3,10 @@
 mod calls;
 mod delete;
 mod driver;
+pub(crate) mod effects;
 #[cfg(test)]
 mod golden;
 pub(crate) mod index_status;
-pub(crate) mod notify;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};

@@ -16,6 +16,7 @@ pub mod gossip;
 pub mod member;
 pub mod membership;
 pub mod outbox;
+#[doc(hidden)]
 pub mod ownership;
 pub mod placement;
 pub mod request;

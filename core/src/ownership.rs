@@ -93,7 +93,7 @@ impl fmt::Display for Owners {
 
 /// The progress of a member in acquiring the ownership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Phase {
+pub enum OwnershipPhase {
     /// The member does not know who owns the backend.
     Unknown,
     /// The member has challenged the owners.
@@ -122,17 +122,17 @@ pub enum Action {
 
 /// Decides the next step of a member that has read `stored`, and whose cluster would write `own`.
 #[must_use]
-pub fn decide(stored: &Owners, own: &Owners, is_joined: bool, phase: Phase, now: Timestamp) -> Action {
+pub fn decide(stored: &Owners, own: &Owners, is_joined: bool, phase: OwnershipPhase, now: Timestamp) -> Action {
     if stored.members.is_empty() || is_joined {
         return if stored == own { Action::Keep } else { Action::Write };
     }
     let is_younger = stored.members.first().map(|first| &first.id) > own.members.first().map(|first| &first.id);
     match phase {
-        Phase::Owning if is_younger => Action::Write,
-        Phase::Unknown | Phase::Owning => Action::Challenge,
-        Phase::Challenging { .. } if stored.challenged_by.is_empty() => Action::Stop,
-        Phase::Challenging { until } if now >= until => Action::Write,
-        Phase::Challenging { .. } => Action::Wait,
+        OwnershipPhase::Owning if is_younger => Action::Write,
+        OwnershipPhase::Unknown | OwnershipPhase::Owning => Action::Challenge,
+        OwnershipPhase::Challenging { .. } if stored.challenged_by.is_empty() => Action::Stop,
+        OwnershipPhase::Challenging { until } if now >= until => Action::Write,
+        OwnershipPhase::Challenging { .. } => Action::Wait,
     }
 }
 
@@ -171,19 +171,19 @@ mod tests {
     fn live_members_answer_and_dead_ones_are_replaced() {
         let (own, now) = (owners(&[5], ""), Timestamp::new(Duration::ZERO));
         let decide = |stored, phase| decide(&stored, &own, false, phase, now);
-        assert_eq!(decide(owners(&[], ""), Phase::Unknown), Action::Write);
-        assert_eq!(decide(owners(&[3], ""), Phase::Unknown), Action::Challenge);
-        let asked = Phase::Challenging { until: Timestamp::new(Duration::from_secs(1)) };
+        assert_eq!(decide(owners(&[], ""), OwnershipPhase::Unknown), Action::Write);
+        assert_eq!(decide(owners(&[3], ""), OwnershipPhase::Unknown), Action::Challenge);
+        let asked = OwnershipPhase::Challenging { until: Timestamp::new(Duration::from_secs(1)) };
         assert_eq!(decide(owners(&[3], "5"), asked), Action::Wait);
         assert_eq!(decide(owners(&[3], "6"), asked), Action::Wait, "a second challenger");
         assert_eq!(decide(owners(&[3], ""), asked), Action::Stop);
-        assert_eq!(decide(owners(&[3], "5"), Phase::Challenging { until: now }), Action::Write);
+        assert_eq!(decide(owners(&[3], "5"), OwnershipPhase::Challenging { until: now }), Action::Write);
     }
 
     #[test]
     fn a_member_answers_for_its_cluster() {
         let (own, now) = (owners(&[3, 4], ""), Timestamp::new(Duration::ZERO));
-        let decide = |stored| decide(&stored, &own, true, Phase::Owning, now);
+        let decide = |stored| decide(&stored, &own, true, OwnershipPhase::Owning, now);
         assert_eq!(decide(owners(&[3, 4], "")), Action::Keep);
         assert_eq!(decide(owners(&[3, 4], "5")), Action::Write);
         assert_eq!(decide(owners(&[2, 3, 4], "")), Action::Write, "one has left");
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn of_two_clusters_the_younger_one_stops() {
         let now = Timestamp::new(Duration::ZERO);
-        let decide = |stored, own| decide(&stored, &own, false, Phase::Owning, now);
+        let decide = |stored, own| decide(&stored, &own, false, OwnershipPhase::Owning, now);
         assert_eq!(decide(owners(&[5], ""), owners(&[3], "")), Action::Write);
         assert_eq!(decide(owners(&[3], ""), owners(&[5], "")), Action::Challenge);
     }

@@ -41,7 +41,7 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         .listen(variable("LISTEN", "127.0.0.1:7711"))
         .seeds([variable("SEEDS", "")]) // without any, it forms a cluster
         .secret(variable("SECRET", "")) // required for an address other than localhost
-        .health_checks(variable("HEALTH", "")) // where to answer GET /alive and GET /ready
+        .health_checks(variable("HEALTH", "")) // serves GET /livez and GET /readyz
         .kind(Ledger::kind(Ledger::default))
         .build()?;
     let (cluster, _context) = tokio::select! {

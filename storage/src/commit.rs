@@ -26,9 +26,7 @@ impl Commit {
     }
 
     /// Creates a commit that replaces the record with version `old` by `new`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> Self {
+    pub(crate) fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> Self {
         let new = new.map_or(NewState::Nothing, NewState::Record);
         Self::new(Some(StateChange { grain: grain.clone(), old, new }), Vec::new())
     }

@@ -46,6 +46,13 @@ pub mod internal {
     pub use crate::clock::{jump_clock, milliseconds, since_1970, wall_clock};
     pub use crate::commit::{has_state, version};
     pub use crate::copy::INDEX_PREFIX;
+    use crate::error::StorageError;
     pub use crate::error::state_too_large;
+    use crate::sql::Sql;
     pub use crate::sql::{from_hex, hex};
+
+    /// Rejects a statement that a grain must not run, and returns the approximate size of any other in bytes.
+    pub fn check_sql(sql: &Sql) -> Result<usize, StorageError> {
+        sql.check().map(|()| sql.size())
+    }
 }

@@ -2,8 +2,7 @@ use std::time::Duration;
 
 use prost::Message;
 
-use crate::clock::{milliseconds, since_1970};
-use crate::commit::version;
+use crate::clock::since_1970;
 
 /// A persistent timer that calls a method of a grain. The method may take the reminder as its message.
 ///
@@ -25,25 +24,9 @@ pub struct Reminder {
 }
 
 impl Reminder {
-    /// Creates a reminder with a new version that is due `after` from now.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn new(method: &str, after: Duration, period: Duration) -> Self {
-        let due = milliseconds(since_1970().saturating_add(after));
-        Self { method: method.into(), due, period: milliseconds(period), version: version() }
-    }
-
     /// Returns how overdue the reminder is. After an outage this is the time since the first missed call.
     #[must_use]
     pub fn late(&self) -> Duration {
         since_1970().saturating_sub(Duration::from_millis(self.due))
-    }
-
-    /// Returns the next occurrence of a periodic reminder that fires now. Missed periods are skipped.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn next(&self) -> Option<Self> {
-        let missed = milliseconds(self.late()).checked_div(self.period)?;
-        Some(Self { due: self.due + (missed + 1) * self.period, version: version(), ..self.clone() })
     }
 }

@@ -90,8 +90,7 @@ impl Sql {
     }
 
     /// Rejects statements that could end the commit's transaction or alter a connection that other grains use.
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), StorageError> {
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
         const VERBS: [&str; 9] = ["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE", "CALL", "VALUES"];
         if self.overflows {
             let problem = "a number is out of range for BIGINT: bind it as text, for a NUMERIC column or, in SQLite, \
@@ -118,9 +117,7 @@ impl Sql {
     }
 
     /// Returns the approximate size in bytes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let size = |value: &SqlValue| match value {
             SqlValue::Text(text) => text.len(),
             SqlValue::Bytes(bytes) => bytes.len(),

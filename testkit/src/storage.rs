@@ -42,7 +42,7 @@ use gristmill::{ClusterIdentity, GrainStorage, Record, StorageError, StorageFutu
 use tokio::task::JoinSet;
 
 pub use self::commits::check_commits;
-pub use self::faulty::{FaultyStorage, Operation};
+pub use self::faulty::{FaultyStorage, StorageOperation};
 pub use self::listing::check_listing;
 pub use self::reminders::check_reminders;
 pub use self::state::check_state;

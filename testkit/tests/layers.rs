@@ -1,7 +1,8 @@
 //! Checks the imports of the library crates: no cycle among sibling modules at any depth, no import through the crate
 //! root, and only downward imports between the layers of `gristmill`.
 //!
-//! A module may use the items that its ancestors define. Unit tests and documentation links are exempt.
+//! A module may use the items that its ancestors define. Unit tests and documentation links are exempt. Only paths are
+//! checked, so a call of a method that a higher layer adds to a shared type goes unnoticed.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)] // a test fails by panicking
 
 use std::collections::{BTreeMap, BTreeSet};

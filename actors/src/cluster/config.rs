@@ -267,7 +267,8 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The size of the PID cache, in activations; default 1,000,000, about 256 MB at most with short names. A smaller one causes more lookups.
+    /// The size of the PID cache, in activations; default 1,000,000, about 256 MB at most with short names. A smaller
+    /// one causes more lookups.
     pub const fn pid_cache(mut self, entries: NonZeroUsize) -> Self {
         self.config.settings.pid_cache = entries;
         self

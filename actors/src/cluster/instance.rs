@@ -11,15 +11,16 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call::reserved::DRAINED;
-use crate::cluster::background::{TaskFailure, TaskMonitor, keep_awake};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
+use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
 use crate::cluster::{ClusterMessage, Internal, NodeSignal, ShutdownError, StartError};
 use crate::node::peers::Peers;
 use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
 };
 use crate::request::flush_connections;
+use crate::runtime::keep_awake::keep_awake;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;

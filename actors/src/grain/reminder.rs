@@ -1,53 +1,18 @@
-//! Timers, which end with the activation, and legacy reminders, which are persistent.
+//! The legacy API for reminders, which are persistent timers.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill_messages::Payload;
+use gristmill_storage::internal::version;
 use gristmill_storage::{Reminder, StorageError};
-use smol_str::SmolStr;
-use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
-use tokio::time::sleep;
 
 use super::GrainContext;
 use crate::call::storage_error::after_activation;
-use crate::call::trace::{Relation, Side};
-use crate::call::{Envelope, Origin, ReplyTo, Unanswered};
-use crate::telemetry::warn_throttled;
+use crate::runtime::clock::{milliseconds, since_1970};
 
 /// The shortest period of a reminder. Members poll for due reminders at this interval.
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 
 impl GrainContext {
-    /// Starts a timer that calls a method of this activation repeatedly, waiting `period` after each call returns. The
-    /// method runs as a normal turn. The activation is never idle while it has a timer. The timer stops when the
-    /// activation ends or the handle is [aborted](AbortHandle::abort). Each call to `timer` starts an additional timer.
-    ///
-    /// In a typed grain, name the method with its trait constant, such as `Self::FLUSH` for `flush`. The method takes
-    /// either no message or a [`Reminder`].
-    pub fn timer(&self, method: &'static str, period: Duration) -> AbortHandle {
-        let (cluster, activation, identity) = (self.cluster.clone(), self.activation, Arc::clone(&self.identity));
-        self.spawn(async move {
-            loop {
-                sleep(period.max(Duration::from_millis(1))).await;
-                let Some(handle) = cluster.activation_handle(activation) else { return };
-                let (caller, answer) = oneshot::channel();
-                let data = Payload::encode(&Reminder::new(method, Duration::ZERO, period));
-                let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
-                let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
-                let origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
-                // If the mailbox is full, this tick is skipped.
-                let _ = handle.deliver(Envelope { message, data, origin, reply });
-                if let Ok(Err(unanswered)) = answer.await
-                    && let Unanswered::Rejected(error) = *unanswered
-                {
-                    warn_throttled!(cluster.instance(), %identity, method, %error, "a timer call failed");
-                }
-            }
-        })
-    }
-
     /// Legacy API: use a scheduled call ([`Turn::after`](crate::Turn::after)) instead, which commits with the grain's
     /// state and takes effect exactly once.
     ///
@@ -66,7 +31,7 @@ impl GrainContext {
     /// # Errors
     /// See [`StorageError`].
     pub async fn remind(&self, method: &str, after: Duration) -> Result<Reminder, StorageError> {
-        let reminder = Reminder::new(method, after, Duration::ZERO);
+        let reminder = new_reminder(method, after, Duration::ZERO);
         self.replace_reminder(method, Some(reminder.clone())).await?;
         Ok(reminder)
     }
@@ -82,7 +47,7 @@ impl GrainContext {
     /// See [`StorageError`].
     pub async fn remind_every(&self, method: &str, period: Duration) -> Result<(), StorageError> {
         let period = period.max(MIN_PERIOD);
-        self.replace_reminder(method, Some(Reminder::new(method, period, period))).await
+        self.replace_reminder(method, Some(new_reminder(method, period, period))).await
     }
 
     /// Legacy API: for scheduled calls ([`Turn::after`](crate::Turn::after)), use
@@ -133,4 +98,10 @@ impl GrainContext {
             }
         }
     }
+}
+
+/// Creates a reminder with a new version that is due `after` from now.
+pub(super) fn new_reminder(method: &str, after: Duration, period: Duration) -> Reminder {
+    let due = milliseconds(since_1970().saturating_add(after));
+    Reminder { method: method.into(), due, period: milliseconds(period), version: version() }
 }

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{Due, DurableCallStatus, Entry, MAX_DEATHS};
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::{from_hex, hex, wall_clock};
+use gristmill_storage::internal::{from_hex, hex};
 use gristmill_storage::{Commit, RowChange, StorageError};
 
-use super::notify::wake;
+use super::effects::wake;
 use crate::node::context::ClusterContext;
+use crate::runtime::clock::wall_clock;
 
 /// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
 const SCAN_BATCH: usize = 1_000;

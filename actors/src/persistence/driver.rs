@@ -12,19 +12,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::transaction::{self, Due, Environment, Event, Machine, Scan, StoredAnswer, StoredCall, Verdict};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
-use gristmill_storage::internal::{Priority, wall_clock};
+use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
-use super::notify::{report, wake};
+use super::effects::{report, wake};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
 use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
+use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
 type Input = transaction::Input<CommitWaiter, Sql, StorageError>;

@@ -94,7 +94,12 @@ impl<'a> IndexRecord<'a> {
     async fn replace(&mut self, by: Option<Bytes>, rows: Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
         let new = by.map(|data| Record { version: version(), schema: 1, data });
         let old = self.record.as_ref().map(|record| record.version);
-        self.storage.commit(&Commit::new(Commit::replace(&self.identity, old, new.clone()).state, rows)).await?;
+        let state = StateChange {
+            grain: self.identity.clone(),
+            old,
+            new: new.clone().map_or(NewState::Nothing, NewState::Record),
+        };
+        self.storage.commit(&Commit::new(Some(state), rows)).await?;
         self.record = new;
         Ok(())
     }

@@ -25,13 +25,13 @@ use crate::runtime::timer::deadline_after;
 
 /// The future that delivers a message to a grain, including all retries.
 pub(crate) struct Delivery<'a> {
-    state: DeliveryState<'a>,
+    state: CallProgress<'a>,
     attempts: Attempts<'a>,
     observed: Observed<'a>,
     _in_flight: Option<Entered<'a>>,
 }
 
-enum DeliveryState<'a> {
+enum CallProgress<'a> {
     /// A one-way message was sent.
     Sent,
     Local(oneshot::Receiver<Answered>),
@@ -58,20 +58,20 @@ impl GrainRef {
             Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         let state = if in_flight.is_none() {
-            DeliveryState::failed(RequestError::NotRunning)
+            CallProgress::failed(RequestError::NotRunning)
         } else if let Err(cycle) = attempts.inherit(trace) {
-            DeliveryState::failed(cycle)
+            CallProgress::failed(cycle)
         } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != EarlierCommits::Stored) {
             let queued = Attempt::Queued(attempts.enqueue(QueueReason::Commits(earlier), now));
-            DeliveryState::boxed(attempts.clone().complete(queued, now))
+            CallProgress::boxed(attempts.clone().complete(queued, now))
         } else {
             match attempts.begin(node, now) {
-                Ok(Dispatched::Remote(answer)) => DeliveryState::Remote(answer),
-                Ok(Dispatched::Local(answer, false)) => DeliveryState::Local(answer),
-                Ok(Dispatched::OneWay) => DeliveryState::Sent,
+                Ok(Dispatched::Remote(answer)) => CallProgress::Remote(answer),
+                Ok(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
+                Ok(Dispatched::OneWay) => CallProgress::Sent,
                 begun => match begun.map_or_else(|why| attempts.begin_slow_path(node, why, now), Attempt::Dispatched) {
-                    Attempt::Dispatched(Dispatched::Local(answer, false)) => DeliveryState::Local(answer),
-                    attempt => DeliveryState::boxed(attempts.clone().complete(attempt, now)),
+                    Attempt::Dispatched(Dispatched::Local(answer, false)) => CallProgress::Local(answer),
+                    attempt => CallProgress::boxed(attempts.clone().complete(attempt, now)),
                 },
             }
         };
@@ -88,13 +88,13 @@ impl Future for Delivery<'_> {
         // reverse order, and rejected calls would be retried in that order. `unconstrained` prevents this.
         let reply = loop {
             let attempted = match state {
-                DeliveryState::Sent => break one_way_reply(),
-                DeliveryState::Local(answer) => local_reply(ready!(unconstrained(answer).poll_unpin(context)).ok()),
-                DeliveryState::Remote(answer) => match ready!(answer.poll_unpin(context)) {
+                CallProgress::Sent => break one_way_reply(),
+                CallProgress::Local(answer) => local_reply(ready!(unconstrained(answer).poll_unpin(context)).ok()),
+                CallProgress::Remote(answer) => match ready!(answer.poll_unpin(context)) {
                     Ok(Outcome::Response { message, data }) => break Reply { message, data },
                     other => remote_reply(other),
                 },
-                DeliveryState::Boxed(rest) => {
+                CallProgress::Boxed(rest) => {
                     let ended = ready!(unconstrained(rest).poll_unpin(context));
                     break ended.map_err(|error| observed.failed(attempts.grain, attempts.message.name(), error))?;
                 }
@@ -103,7 +103,7 @@ impl Future for Delivery<'_> {
                 Ok(reply) => break reply,
                 Err(error) => {
                     let begun = observed.begun.unwrap_or_else(Instant::now);
-                    *state = DeliveryState::boxed(attempts.clone().complete(Attempt::Failed(error), begun));
+                    *state = CallProgress::boxed(attempts.clone().complete(Attempt::Failed(error), begun));
                 }
             }
         };
@@ -112,7 +112,7 @@ impl Future for Delivery<'_> {
     }
 }
 
-impl<'a> DeliveryState<'a> {
+impl<'a> CallProgress<'a> {
     #[cold]
     fn boxed(rest: impl Future<Output = Result<Reply, RequestError>> + Send + Sync + 'a) -> Self {
         Self::Boxed(Box::pin(rest))

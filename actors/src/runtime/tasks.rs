@@ -27,19 +27,26 @@ impl Tasks {
         owner: &ActorRef<M>,
         report: fn(TaskPanic) -> M,
     ) {
-        let owner = owner.clone();
-        self.0.spawn(async move {
-            if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-                let panic = TaskPanic { task: name, message: message.unwrap_or("see the log").into() };
-                // Fails if the owner is stopping anyway.
-                drop(owner.cast(report(panic)));
-            }
-        });
+        self.0.spawn(supervised(name, task, owner.clone(), report));
     }
 
     /// Aborts the tasks, and waits until they have been dropped.
     pub(crate) async fn shutdown(&mut self) {
         self.0.shutdown().await;
+    }
+}
+
+/// Runs a task as [`Tasks::spawn`] does, for an owner that spawns it by other means.
+pub(crate) async fn supervised<M: ractor::Message>(
+    name: &'static str,
+    task: impl Future<Output = ()>,
+    owner: ActorRef<M>,
+    report: fn(TaskPanic) -> M,
+) {
+    if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+        let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        let panic = TaskPanic { task: name, message: message.unwrap_or("see the log").into() };
+        // Fails if the owner is stopping anyway.
+        drop(owner.cast(report(panic)));
     }
 }

@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use gristmill_core::placement::Rendezvous;
-use gristmill_storage::internal::{milliseconds, since_1970};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::calls::{Calls, KindCounters};
@@ -20,6 +19,7 @@ pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
+use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::sync::lock;
 
 /// The period of the timer whose lateness reveals a stall. A stall may be longer than measured by up to this much.

@@ -23,7 +23,7 @@ use gristmill::{
 /// ```
 /// use gristmill::{GrainStorage as _, MemoryStorage, StorageError};
 /// use gristmill_testkit::TestCluster;
-/// use gristmill_testkit::storage::{FaultyStorage, Operation};
+/// use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 ///
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
 /// let storage = FaultyStorage::new(MemoryStorage::new());
@@ -31,7 +31,7 @@ use gristmill::{
 /// let cluster = TestCluster::builder().configure(move |config| config.storage(shared.clone())).start().await;
 ///
 /// storage.before(async |operation| match operation {
-///     Operation::Commit(_) => Err(StorageError::Unavailable("injected".into())),
+///     StorageOperation::Commit(_) => Err(StorageError::Unavailable("injected".into())),
 ///     _ => Ok(()),
 /// });
 /// // Grains can now load their state, but not save it.
@@ -48,7 +48,7 @@ pub struct FaultyStorage {
 /// A call of a [`GrainStorage`] method, as the hooks of a [`FaultyStorage`] see it.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub enum Operation {
+pub enum StorageOperation {
     /// [`GrainStorage::load`].
     Load(ClusterIdentity),
     /// [`GrainStorage::commit`], or [`GrainStorage::replace`] as a commit that changes only a state.
@@ -67,7 +67,7 @@ pub enum Operation {
         /// The kind whose grains are listed.
         kind: String,
     },
-    /// Any other asynchronous method.
+    /// Any other asynchronous method. A later version may give a method a variant of its own.
     #[non_exhaustive]
     Other {
         /// The name of the method, such as `"replace_reminder"`.
@@ -75,7 +75,7 @@ pub enum Operation {
     },
 }
 
-type Hook = Arc<dyn Fn(Operation) -> StorageFuture<'static, ()> + Send + Sync>;
+type Hook = Arc<dyn Fn(StorageOperation) -> StorageFuture<'static, ()> + Send + Sync>;
 
 #[derive(Default)]
 struct Hooks {
@@ -92,7 +92,7 @@ impl FaultyStorage {
 
     /// Sets the hook that runs before each operation, replacing the previous one. If it returns an error, the operation
     /// fails with that error and does not reach the backend.
-    pub fn before<F>(&self, hook: impl Fn(Operation) -> F + Send + Sync + 'static)
+    pub fn before<F>(&self, hook: impl Fn(StorageOperation) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<(), StorageError>> + Send + 'static,
     {
@@ -101,7 +101,7 @@ impl FaultyStorage {
 
     /// Sets the hook that runs after each operation that has succeeded, replacing the previous one. If it returns an
     /// error, the operation fails with that error although it has taken effect.
-    pub fn after<F>(&self, hook: impl Fn(Operation) -> F + Send + Sync + 'static)
+    pub fn after<F>(&self, hook: impl Fn(StorageOperation) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Result<(), StorageError>> + Send + 'static,
     {
@@ -120,7 +120,7 @@ impl FaultyStorage {
     /// Takes a closure, because a backend may start its work when the method is called, not when it is awaited.
     fn run<'a, T: Send + 'a>(
         &'a self,
-        operation: Operation,
+        operation: StorageOperation,
         call: impl FnOnce(&'a dyn GrainStorage) -> StorageFuture<'a, T> + Send + 'a,
     ) -> StorageFuture<'a, T> {
         Box::pin(async move {
@@ -140,7 +140,7 @@ impl FaultyStorage {
 
 impl GrainStorage for FaultyStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        self.run(Operation::Load(grain.clone()), |backend| backend.load(grain))
+        self.run(StorageOperation::Load(grain.clone()), |backend| backend.load(grain))
     }
 
     fn replace<'a>(
@@ -151,13 +151,13 @@ impl GrainStorage for FaultyStorage {
     ) -> StorageFuture<'a, ()> {
         let state =
             StateChange { grain: grain.clone(), old, new: new.clone().map_or(NewState::Nothing, NewState::Record) };
-        self.run(Operation::Commit(Commit::new(Some(state), Vec::new())), move |backend| {
+        self.run(StorageOperation::Commit(Commit::new(Some(state), Vec::new())), move |backend| {
             backend.replace(grain, old, new)
         })
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
-        self.run(Operation::Other { method: "reminders" }, |backend| backend.reminders(grain))
+        self.run(StorageOperation::Other { method: "reminders" }, |backend| backend.reminders(grain))
     }
 
     fn replace_reminder<'a>(
@@ -167,25 +167,27 @@ impl GrainStorage for FaultyStorage {
         old: Option<u64>,
         new: Option<Reminder>,
     ) -> StorageFuture<'a, ()> {
-        let operation = Operation::Other { method: "replace_reminder" };
+        let operation = StorageOperation::Other { method: "replace_reminder" };
         self.run(operation, move |backend| backend.replace_reminder(grain, method, old, new))
     }
 
     fn due_reminders(&self, now: u64, again: u64, limit: usize) -> StorageFuture<'_, Vec<(ClusterIdentity, Reminder)>> {
-        self.run(Operation::Other { method: "due_reminders" }, move |backend| backend.due_reminders(now, again, limit))
+        self.run(StorageOperation::Other { method: "due_reminders" }, move |backend| {
+            backend.due_reminders(now, again, limit)
+        })
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        self.run(Operation::Commit(commit.clone()), |backend| backend.commit(commit))
+        self.run(StorageOperation::Commit(commit.clone()), |backend| backend.commit(commit))
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         let range = Bytes::copy_from_slice(keys.start)..Bytes::copy_from_slice(keys.end);
-        self.run(Operation::Scan { keys: range, limit }, move |backend| backend.scan(keys, order, limit))
+        self.run(StorageOperation::Scan { keys: range, limit }, move |backend| backend.scan(keys, order, limit))
     }
 
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
-        self.run(Operation::Other { method: "count_rows" }, |backend| backend.count_rows(keys))
+        self.run(StorageOperation::Other { method: "count_rows" }, |backend| backend.count_rows(keys))
     }
 
     fn names<'a>(
@@ -195,15 +197,15 @@ impl GrainStorage for FaultyStorage {
         order: Order,
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
-        self.run(Operation::Names { kind: kind.into() }, move |backend| backend.names(kind, after, order, limit))
+        self.run(StorageOperation::Names { kind: kind.into() }, move |backend| backend.names(kind, after, order, limit))
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
-        self.run(Operation::Other { method: "count_names" }, |backend| backend.count_names(kind))
+        self.run(StorageOperation::Other { method: "count_names" }, |backend| backend.count_names(kind))
     }
 
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
-        self.run(Operation::Other { method: "load_many" }, |backend| backend.load_many(kind, names))
+        self.run(StorageOperation::Other { method: "load_many" }, |backend| backend.load_many(kind, names))
     }
 
     fn runs_sql(&self) -> bool {
@@ -211,15 +213,15 @@ impl GrainStorage for FaultyStorage {
     }
 
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
-        self.run(Operation::Other { method: "select" }, |backend| backend.select(sql))
+        self.run(StorageOperation::Other { method: "select" }, |backend| backend.select(sql))
     }
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
-        self.run(Operation::Other { method: "check_configuration" }, GrainStorage::check_configuration)
+        self.run(StorageOperation::Other { method: "check_configuration" }, GrainStorage::check_configuration)
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
-        self.run(Operation::Other { method: "appended" }, move |backend| backend.appended(at_least))
+        self.run(StorageOperation::Other { method: "appended" }, move |backend| backend.appended(at_least))
     }
 
     fn grains<'a>(
@@ -227,7 +229,7 @@ impl GrainStorage for FaultyStorage {
         after: Option<&'a ClusterIdentity>,
         limit: usize,
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
-        self.run(Operation::Other { method: "grains" }, move |backend| backend.grains(after, limit))
+        self.run(StorageOperation::Other { method: "grains" }, move |backend| backend.grains(after, limit))
     }
 }
 

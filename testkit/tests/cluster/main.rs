@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod addresses;
+mod api;
 mod clients;
 mod downing;
 mod gossip;

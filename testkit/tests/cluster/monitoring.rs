@@ -32,7 +32,7 @@ async fn any_member_observes_events_of_the_others() {
     assert!(log.iter().any(|entry| entry.subject() == Subject::Operators && entry.text.contains("oncall")), "{log:?}");
 }
 
-// proves VA-4.2
+/// The recipe in `docs/operations/monitoring.md`.
 #[tokio::test(start_paused = true)]
 async fn chosen_events_are_broadcast_through_a_topic() {
     let cluster = TestCluster::builder().members(3).kind(Probe::new().kind("echo")).start().await;

@@ -2,20 +2,18 @@
 
 use std::future::poll_fn;
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, maybe_done};
 use gristmill::{
-    ClusterContext, ClusterIdentity, Commit, ErrorCode, GrainContext, GrainError, GrainStorage, Kind, MemoryStorage,
-    Order, Record, RequestError, StorageFuture, TransportConfig, Turn,
+    ClusterContext, ErrorCode, GrainContext, GrainError, Kind, MemoryStorage, RequestError, TransportConfig, Turn,
 };
 use gristmill_testkit::TestCluster;
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use tokio::sync::Notify;
 use tokio::time::{Instant, advance, sleep};
 
@@ -264,30 +262,15 @@ async fn calls_to_a_stopped_activation_keep_order() {
     }
 }
 
-/// A storage backend whose commits take 100 ms.
-#[derive(Debug, Clone)]
-struct SlowStorage(MemoryStorage);
-
-impl GrainStorage for SlowStorage {
-    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        self.0.load(grain)
-    }
-
-    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        Box::pin(async move {
-            sleep(Duration::from_millis(100)).await;
-            self.0.commit(commit).await
-        })
-    }
-
-    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
-        self.0.scan(keys, order, limit)
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn burst_keeps_order_behind_pending_commits() {
-    let (shared, storage) = (Arc::new(Shared::default()), SlowStorage(MemoryStorage::new()));
+    let (shared, storage) = (Arc::new(Shared::default()), FaultyStorage::new(MemoryStorage::new()));
+    storage.before(async |operation| {
+        if let StorageOperation::Commit(_) = operation {
+            sleep(Duration::from_millis(100)).await;
+        }
+        Ok(())
+    });
     let builder = TestCluster::builder().kind(shared.kind());
     let cluster = builder.configure(move |builder| builder.storage(storage.clone())).start().await;
     let [sender, receiver] = ["sender", "receiver"].map(|name| LogClient::new(cluster.member(0).context(), name));

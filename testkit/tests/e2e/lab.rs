@@ -121,7 +121,11 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
 }
 
 fn run(command: &mut Command) -> Result<String, String> {
-    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    let output = command.output().map_err(|error| match error.kind() {
+        // `.ci/run` recognizes a missing tool by these words.
+        std::io::ErrorKind::NotFound => format!("{} is not installed", command.get_program().display()),
+        _ => format!("{command:?}: {error}"),
+    })?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         Ok(text(&output.stdout))

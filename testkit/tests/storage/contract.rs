@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gristmill::{ClusterIdentity, Commit, GrainStorage, MemoryStorage, Record, RowChange, StorageError, StorageFuture};
 use gristmill_testkit::storage::{
-    FaultyStorage, Operation, check_commits, check_listing, check_reminders, check_state,
+    FaultyStorage, StorageOperation, check_commits, check_listing, check_reminders, check_state,
 };
 
 use crate::{record, suite};
@@ -36,7 +36,8 @@ where
     let data = MemoryStorage::new();
     let storage = FaultyStorage::new(data.clone());
     storage.before(move |operation| {
-        let damage = if let Operation::Commit(commit) = operation { Some(defect(data.clone(), commit)) } else { None };
+        let damage =
+            if let StorageOperation::Commit(commit) = operation { Some(defect(data.clone(), commit)) } else { None };
         async { if let Some(damage) = damage { damage.await } else { Ok(()) } }
     });
     Arc::new(storage)

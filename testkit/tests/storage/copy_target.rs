@@ -9,7 +9,7 @@ use gristmill::{
 };
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::TestCluster;
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 
 use crate::{Folder, record, reminder};
 
@@ -121,10 +121,12 @@ where
     let storage = FaultyStorage::new(data.clone());
     storage.before(move |operation| -> StorageFuture<'static, ()> {
         let outcome = match operation {
-            Operation::Commit(_) => return Box::pin(hook(commits.fetch_add(1, Ordering::Relaxed), data.clone())),
-            Operation::Other { method: "grains", .. } => Err(StorageError::NoList),
-            Operation::Other { method: "appended", .. } => Err(StorageError::NoTurns),
-            Operation::Other { method: "reminders" | "replace_reminder", .. } => Err(StorageError::NoReminders),
+            StorageOperation::Commit(_) => {
+                return Box::pin(hook(commits.fetch_add(1, Ordering::Relaxed), data.clone()));
+            }
+            StorageOperation::Other { method: "grains", .. } => Err(StorageError::NoList),
+            StorageOperation::Other { method: "appended", .. } => Err(StorageError::NoTurns),
+            StorageOperation::Other { method: "reminders" | "replace_reminder", .. } => Err(StorageError::NoReminders),
             _ => Ok(()),
         };
         Box::pin(std::future::ready(outcome))

@@ -7,7 +7,7 @@ use gristmill::{
     Cluster, ClusterActor, ClusterConfig, Downing, GrainStorage, MemoryNetwork, MemoryProvider, MemoryStorage,
     Shutdown, ShutdownError, StartError, StorageError, Timing,
 };
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Probe, TestCluster};
 use tokio::time::timeout;
 
@@ -49,7 +49,7 @@ async fn member_refuses_the_storage_of_another_cluster() {
 async fn the_younger_of_two_clusters_stops() {
     let storage = FaultyStorage::new(StateOnly::default());
     storage.before(async |operation| match operation {
-        Operation::Load(_) => Err(StorageError::Failed("the database is starting".into())),
+        StorageOperation::Load(_) => Err(StorageError::Failed("the database is starting".into())),
         _ => Ok(()),
     });
     let old = start_alone(storage.clone()).await.unwrap();
@@ -68,7 +68,7 @@ async fn failing_ownership_write_does_not_block_startup() {
         // A backend may accept only the records of the application's grains.
         let storage = FaultyStorage::new(StateOnly::default());
         storage.before(move |operation| async move {
-            let Operation::Commit(_) = operation else { return Ok(()) };
+            let StorageOperation::Commit(_) = operation else { return Ok(()) };
             assert!(!panics, "there is no such table");
             Err(StorageError::StaleWriter)
         });

@@ -7,7 +7,7 @@ use gristmill::{
     ClusterEvent, ClusterIdentity, DeactivationReason, Downing, ErrorCode, GrainContext, GrainError, GrainStorage,
     MemoryStorage, RequestError, State, StorageError, StorageFuture,
 };
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{TestCluster, TestNode};
 
 use crate::contract::StateOnly;
@@ -177,10 +177,10 @@ async fn state_needs_a_storage_and_has_to_be_loaded() {
 }
 
 /// A hook that fails every write with this error, or hangs without one.
-fn on_write(error: Option<StorageError>) -> impl Fn(Operation) -> StorageFuture<'static, ()> {
+fn on_write(error: Option<StorageError>) -> impl Fn(StorageOperation) -> StorageFuture<'static, ()> {
     move |operation| match (operation, error.clone()) {
-        (Operation::Commit(_), Some(error)) => Box::pin(ready(Err(error))),
-        (Operation::Commit(_), None) => Box::pin(pending()),
+        (StorageOperation::Commit(_), Some(error)) => Box::pin(ready(Err(error))),
+        (StorageOperation::Commit(_), None) => Box::pin(pending()),
         _ => Box::pin(ready(Ok(()))),
     }
 }

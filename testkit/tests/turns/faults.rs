@@ -14,7 +14,7 @@ use gristmill::{
     RequestError, RowChange, StorageError, StorageFuture,
 };
 use gristmill_testkit::TestCluster;
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -79,8 +79,8 @@ impl Chaos {
         StdRng::seed_from_u64(self.random.fetch_add(1, Ordering::Relaxed))
     }
 
-    async fn before(self, operation: Operation) -> Result<(), StorageError> {
-        if self.is_healed.load(Ordering::Relaxed) || matches!(operation, Operation::Other { .. }) {
+    async fn before(self, operation: StorageOperation) -> Result<(), StorageError> {
+        if self.is_healed.load(Ordering::Relaxed) || matches!(operation, StorageOperation::Other { .. }) {
             return Ok(());
         }
         let (latency, fails) = (self.random().random_range(0..20), self.random().random_bool(0.03));
@@ -99,8 +99,8 @@ impl Chaos {
     }
 
     /// The commit, if its outcome may become unknown. The members' own records are spared, so that they can start.
-    fn commit_at_risk(&self, operation: Operation) -> Option<Commit> {
-        let Operation::Commit(commit) = operation else { return None };
+    fn commit_at_risk(&self, operation: StorageOperation) -> Option<Commit> {
+        let StorageOperation::Commit(commit) = operation else { return None };
         let is_own = commit.rows.is_empty() && commit.state.as_ref().is_some_and(|it| it.grain.kind == "gristmill");
         (!is_own && self.defect != Defect::Slow && !self.is_healed.load(Ordering::Relaxed)).then_some(commit)
     }

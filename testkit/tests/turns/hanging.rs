@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gristmill::MemoryStorage;
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,7 +16,7 @@ async fn calls_time_out_while_the_storage_hangs() {
     storage.before(move |operation| {
         let mut hangs = observed.clone();
         async move {
-            if let Operation::Commit(_) = operation {
+            if let StorageOperation::Commit(_) = operation {
                 drop(hangs.wait_for(|hangs| !hangs).await);
             }
             Ok(())

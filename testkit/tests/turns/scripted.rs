@@ -8,7 +8,7 @@ use gristmill::{
     ClusterConfigBuilder, Commit, GrainStorage, Kind, MemoryStorage, NewState, Order, RowChange, StorageError, Timing,
 };
 use gristmill_testkit::TestCluster;
-use gristmill_testkit::storage::{FaultyStorage, Operation};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use tokio::time::sleep;
 
 /// What happens to a commit instead of being stored.
@@ -137,10 +137,10 @@ impl Scripted {
         keys
     }
 
-    async fn before(self, operation: Operation) -> Result<(), StorageError> {
+    async fn before(self, operation: StorageOperation) -> Result<(), StorageError> {
         let unavailable = || Err(StorageError::Unavailable("no connection".into()));
         match operation {
-            Operation::Commit(commit) => {
+            StorageOperation::Commit(commit) => {
                 let latency = self.script().commit_latency;
                 delay(latency).await;
                 match self.fault_for(&commit) {
@@ -152,19 +152,21 @@ impl Scripted {
                     Some(Fault::Panic) => panic!("scripted panic"),
                 }
             }
-            Operation::Scan { keys, .. }
+            StorageOperation::Scan { keys, .. }
                 if self.script().unreadable.is_some_and(|tag| keys.start.starts_with(&[tag])) =>
             {
                 unavailable()
             }
-            Operation::Names { kind, .. } if self.script().panics_on_list == Some(&kind) => panic!("scripted panic"),
+            StorageOperation::Names { kind, .. } if self.script().panics_on_list == Some(&kind) => {
+                panic!("scripted panic")
+            }
             _ => Ok(()),
         }
     }
 
-    async fn after(self, operation: Operation) -> Result<(), StorageError> {
+    async fn after(self, operation: StorageOperation) -> Result<(), StorageError> {
         match operation {
-            Operation::Load(grain) => {
+            StorageOperation::Load(grain) => {
                 let lands = self.script().held.as_ref().is_some_and(|(commit, fault)| {
                     *fault == Fault::LandsAfterLoad && commit.state.as_ref().is_some_and(|state| state.grain == grain)
                 });
@@ -172,7 +174,7 @@ impl Scripted {
                     self.land().await;
                 }
             }
-            Operation::Scan { keys, limit, .. } => {
+            StorageOperation::Scan { keys, limit, .. } => {
                 // A hook does not see the result. In memory, nothing can change between the scan and its repetition.
                 let rows = self.backend.scan(&keys.start..&keys.end, Order::Ascending, limit).await?;
                 let latency = {

@@ -188,9 +188,8 @@ async fn panic_in_a_node_task_is_part_failed() {
     becomes("PartFailed is published", true, async || has_reported_panic(&cluster)).await;
 }
 
-/// The sweeper may treat a panic of the storage as an error and continue. Otherwise the member has to fail.
 #[tokio::test(start_paused = true)]
-async fn panic_does_not_stop_the_sweeper_silently() {
+async fn sweeper_continues_after_a_panic_of_the_backend() {
     let fixture = Fixture::start().await;
     fixture.journal("alice").once("old").append(0).await.unwrap();
     fixture.journal("bob").post(Batch::new("bob", 0..1).at(fixture.now() + 7 * DAY)).await.unwrap();
@@ -199,6 +198,6 @@ async fn panic_does_not_stop_the_sweeper_silently() {
     assert_eq!(poll(HOUR, async || fixture.storage.injected(), |panics| *panics > 0).await, 1);
     sleep(MINUTE).await;
     fixture.cluster.jump(7 * DAY);
-    let is_noticed = async || has_reported_panic(&fixture.cluster) || fixture.controls().attempts == 2;
-    becomes("PartFailed is published, or the scheduled call comes", true, is_noticed).await;
+    becomes("the scheduled call runs", 2, async || fixture.controls().attempts).await;
+    assert!(!has_reported_panic(&fixture.cluster));
 }

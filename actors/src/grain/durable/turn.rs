@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use gristmill_core::transaction::{Outgoing, StoredCall, StoredTrace, Transaction, encode_canonical};
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::{milliseconds, since_1970, wall_clock};
+use gristmill_storage::internal::check_sql;
 use gristmill_storage::{Sql, StorageError};
 use pin_project_lite::pin_project;
 use prost::Message;
@@ -20,6 +20,7 @@ use crate::call::trace::{Relation, Side, w3c};
 use crate::call::{ErrorCode, GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
+use crate::runtime::clock::{milliseconds, since_1970, wall_clock};
 
 /// The latest due time of a scheduled call, since the Unix epoch.
 const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
@@ -217,10 +218,9 @@ impl Turn {
     /// see [`StorageError::Constraint`]. The grain is then reloaded from storage. The next turn waits for this commit,
     /// so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
-        let checked = if self.driver.storage().runs_sql() { sql.check() } else { Err(StorageError::NoSql) };
+        let checked = if self.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
         self.change(|transaction| {
-            checked?;
-            let bytes = sql.size();
+            let bytes = checked?;
             transaction.execute(sql, bytes).map_err(GrainError::internal)
         });
     }

@@ -8,7 +8,6 @@ use gristmill_core::transaction::{
     IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredTrace, Transaction, keys,
 };
 use gristmill_messages::Payload;
-use gristmill_storage::internal::wall_clock;
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -19,6 +18,7 @@ use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
 use crate::node::index;
+use crate::runtime::clock::wall_clock;
 
 /// A running transactional turn.
 #[derive(Default)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use gristmill_core::{Address, Member};
 use gristmill_messages::{ClusterIdentity, MemberId};
-use gristmill_storage::internal::milliseconds;
 use tokio::time::{sleep, timeout};
 
 use crate::node::context::ClusterContext;
+use crate::runtime::clock::milliseconds;
 use crate::system::admin::report::{ReportError, Wanted, is_drained, kinds};
 use crate::system::admin::request::command::{CommandAction, CommandRefusal, OperatorCommand, may_drain};
 use crate::system::admin::request::{AdminRequest, AdminRequestBody, ask, owner};

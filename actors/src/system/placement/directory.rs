@@ -14,7 +14,6 @@ use gristmill_core::{KindName, Outbox, RequestId};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
 use gristmill_messages::remote::SystemActor;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
-use gristmill_storage::internal::since_1970;
 use gristmill_transport::Lane;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -24,6 +23,7 @@ use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
 use crate::node::{Activator, DeliveryMessage, MAX_PEER_MESSAGES, Node, PeerRequest, PlacementMessage};
+use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
 use crate::runtime::timer::deadline_in;
 use crate::telemetry::event::ClusterEvent;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::gossip::{GossipValue, STORAGE};
 use gristmill_core::membership::Downing;
-use gristmill_core::ownership::{self, Action, MAX_OWNERS, Owners, Phase, Process, decide};
+use gristmill_core::ownership::{self, Action, MAX_OWNERS, Owners, OwnershipPhase, Process, decide};
 use gristmill_core::topology::Topology;
 use gristmill_core::{KindName, Member};
 use gristmill_messages::ClusterIdentity;
@@ -65,7 +65,7 @@ pub(super) struct Ownership {
     storage: Store,
     /// The key of the [`Owners`] record.
     key: ClusterIdentity,
-    phase: Phase,
+    phase: OwnershipPhase,
     /// How often the record is polled for challenges and answers.
     poll_interval: Duration,
     /// When this member began to wait for the backend ids of the members that it has joined.
@@ -77,13 +77,21 @@ impl Ownership {
     pub(super) fn new(node: Arc<Node>, storage: Store) -> Self {
         let key = ownership::record();
         let poll_interval = node.config.timing.membership.probe_interval / 2;
-        Self { node, storage, key, phase: Phase::Unknown, poll_interval, waiting_since: None, is_starting: true }
+        Self {
+            node,
+            storage,
+            key,
+            phase: OwnershipPhase::Unknown,
+            poll_interval,
+            waiting_since: None,
+            is_starting: true,
+        }
     }
 
     /// Returns once this cluster owns the backend, or the backend fails to respond.
     pub(super) async fn acquire(&mut self) -> Result<(), StorageRefusal> {
         let mut conflicts = 0;
-        while self.phase != Phase::Owning {
+        while self.phase != OwnershipPhase::Owning {
             match timeout(STARTUP_TIMEOUT, self.poll()).await {
                 // This member has joined one side of a partition, which is allowed to continue.
                 Ok(Ok(Some(StorageRefusal::InUse(_))))
@@ -92,7 +100,7 @@ impl Ownership {
                     break;
                 }
                 Ok(Ok(Some(refusal))) => return Err(refusal),
-                Ok(Ok(None)) if self.phase != Phase::Owning => sleep(self.poll_interval).await,
+                Ok(Ok(None)) if self.phase != OwnershipPhase::Owning => sleep(self.poll_interval).await,
                 Ok(Ok(None)) => {}
                 // Another member wrote concurrently.
                 Ok(Err(StorageError::StaleWriter)) if conflicts < MAX_CONFLICTS => {
@@ -118,13 +126,13 @@ impl Ownership {
             sleep(self.poll_interval).await;
             // After a stall, a challenge may have gone unanswered, and another cluster may own the backend.
             if std::mem::replace(&mut last, Instant::now()).elapsed() >= CHALLENGE_POLLS * self.poll_interval {
-                self.phase = Phase::Unknown;
+                self.phase = OwnershipPhase::Unknown;
             }
             let topology = Arc::clone(self.node.view.load().topology());
             let is_owner = topology.members().iter().take(MAX_OWNERS).any(|member| member.id == self.node.me.id);
             // A member that may have been declared dead must not answer for its cluster.
             let may_be_dead = self.node.fenced().is_some() || !self.node.lease.holds(Instant::now(), &mut None);
-            if may_be_dead || !is_owner && self.phase == Phase::Owning {
+            if may_be_dead || !is_owner && self.phase == OwnershipPhase::Owning {
                 continue;
             }
             // After an error, the next poll retries.
@@ -160,7 +168,7 @@ impl Ownership {
             }
         }
         self.phase = match decide(&stored, &own, is_joined, self.phase, self.node.clock.at(now)) {
-            Action::Keep => Phase::Owning,
+            Action::Keep => OwnershipPhase::Owning,
             Action::Wait => self.phase,
             Action::Write => {
                 self.write(old, &own).await?;
@@ -170,15 +178,15 @@ impl Ownership {
                         "the storage backend holds the data of a cluster with a different name"
                     );
                 }
-                Phase::Owning
+                OwnershipPhase::Owning
             }
             Action::Challenge => {
                 tracing::info!(by = %stored, "checking whether the previous owners of the storage backend are alive");
                 self.write(old, &Owners { challenged_by: self.node.me.id.to_string(), ..stored }).await?;
-                Phase::Challenging { until: self.node.clock.at(now + CHALLENGE_POLLS * self.poll_interval) }
+                OwnershipPhase::Challenging { until: self.node.clock.at(now + CHALLENGE_POLLS * self.poll_interval) }
             }
             Action::Stop => {
-                self.phase = Phase::Unknown;
+                self.phase = OwnershipPhase::Unknown;
                 return Ok(Some(StorageRefusal::InUse(stored.to_string())));
             }
         };

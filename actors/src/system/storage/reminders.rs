@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::{milliseconds, since_1970};
+use gristmill_storage::internal::version;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -24,8 +24,10 @@ use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::request::GrainRef;
+use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
+use crate::runtime::tasks::{TaskPanic, supervised};
 use crate::telemetry::event::ClusterEvent;
 use crate::telemetry::warn_throttled;
 
@@ -57,6 +59,7 @@ pub(crate) enum ReminderMessage {
     Leased(Result<Vec<(ClusterIdentity, Reminder)>, StorageError>),
     /// Sent before a graceful stop: wait for the calls in flight.
     Finish,
+    Panicked(TaskPanic),
 }
 
 local_message!(ReminderMessage);
@@ -97,17 +100,21 @@ impl Actor for ReminderActor {
         let mut delay = rand::rng().random_range(POLL_INTERVAL / 2..=POLL_INTERVAL);
         match message {
             ReminderMessage::Poll => {
-                while state.calls.try_join_next().is_some() {}
+                while let Some(finished) = state.calls.try_join_next() {
+                    finished?;
+                }
                 // Calls in flight continue while this member drains its grains.
                 if state.cluster.node().is_stopping() {
                     return Ok(());
                 }
                 if state.calls.len() + LEASE_BATCH <= MAX_CALLS {
-                    state.calls.spawn(lease_due(myself, state.storage.clone()));
+                    let lease = lease_due(myself.clone(), state.storage.clone());
+                    state.calls.spawn(supervised("reminder poll", lease, myself, ReminderMessage::Panicked));
                     return Ok(());
                 }
                 delay = BUSY_POLL_INTERVAL;
             }
+            ReminderMessage::Panicked(panic) => return Err(panic.into()),
             ReminderMessage::Leased(Ok(due)) => {
                 state.is_failing = false;
                 if due.len() >= LEASE_BATCH {
@@ -170,7 +177,7 @@ async fn deliver(
     if lock(&unknown).has(&reminder, topology) {
         return;
     }
-    let (node, next) = (Arc::clone(cluster.node()), reminder.next());
+    let (node, next) = (Arc::clone(cluster.node()), next_occurrence(&reminder));
     let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
     if let Err(error) = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await {
         node.telemetry.metrics.failed_reminders.add_one();
@@ -189,4 +196,10 @@ async fn deliver(
         Ok(Err(error)) => warn_throttled!(node, %grain, method = reminder.method, %error, "a reminder will fire twice"),
         Err(late) => warn_throttled!(node, %grain, method = reminder.method, %late, "a reminder will fire twice"),
     }
+}
+
+/// The next occurrence of a periodic reminder that fires now. Missed periods are skipped.
+fn next_occurrence(reminder: &Reminder) -> Option<Reminder> {
+    let missed = milliseconds(reminder.late()).checked_div(reminder.period)?;
+    Some(Reminder { due: reminder.due + (missed + 1) * reminder.period, version: version(), ..reminder.clone() })
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use gristmill_core::Outbox;
 use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::wall_clock;
 use gristmill_storage::{Commit, StorageError};
 use rand::RngExt as _;
 use tokio::sync::watch;
@@ -18,7 +17,8 @@ use tokio::time::sleep;
 use crate::call::reserved::SWEEPER_KIND;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
-use crate::persistence::notify::{report, wake};
+use crate::persistence::effects::{report, wake};
+use crate::runtime::clock::wall_clock;
 
 /// The longest interval between two ticks. The actual one is random, so that members do not poll at the same time.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,13 +5,13 @@ use gristmill_core::topology::Topology;
 use gristmill_core::transaction::Entry;
 use gristmill_core::transaction::keys::Table;
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::internal::milliseconds;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
 use tokio::time::timeout;
 
 use crate::node::store::Store;
 use crate::node::{Node, PlacementMessage};
+use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::{Failure, MAX_VIEWS, time_of_day, truncated};
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use gristmill_core::MemberStatus;
 use gristmill_core::membership::{Evidence, SuspicionOutcome};
 use gristmill_messages::MemberId;
-use gristmill_storage::internal::milliseconds;
 use prost::Message;
 
 use crate::call::reserved::is_reserved;
 use crate::node::context::ClusterContext;
 use crate::node::{MemberInfo, Node, PlacementMessage, Role};
+use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::system::admin::health::warnings;
 use crate::telemetry::statistics::{CallCounts, Failure, Minute, Note, Pauses, time_of_day};

@@ -3,10 +3,10 @@ use std::time::Duration;
 
 use gristmill_messages::TopologyHash;
 use gristmill_storage::Reminder;
-use gristmill_storage::internal::since_1970;
 
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError};
+use crate::runtime::clock::since_1970;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
