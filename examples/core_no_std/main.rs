@@ -13,7 +13,7 @@
 //! ```
 //!
 //! `gristmill_core` consists of state machines: an input goes in, effects and events come out, and time is an argument.
-//! [`world`] performs the effects on a simulated network. In a real node, `MemberListActor` performs them.
+//! `world.rs` performs the effects on a simulated network. In a real node, `MemberListActor` performs them.
 #![no_std]
 
 extern crate alloc;
