@@ -225,7 +225,7 @@ pub enum StartError {
     /// The storage backend is owned by live members that this one has not joined, so both would run the same grains.
     /// Correct this member's seeds, or give it a separate backend.
     #[error(
-        "the storage is in use by {by}, which this member has not joined: use another database, or that cluster's seeds"
+        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's seeds"
     )]
     StorageInUse {
         /// The name of the owning cluster, and some of its addresses.
@@ -269,7 +269,7 @@ pub enum ShutdownError {
     },
     /// Like [`StartError::StorageInUse`], but detected later because the backend was unavailable during startup.
     #[error(
-        "the storage is in use by {by}, which this member has not joined: use another database, or that cluster's seeds"
+        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's seeds"
     )]
     StorageInUse {
         /// The name of the owning cluster, and some of its addresses.

@@ -131,7 +131,7 @@ const MEMBER_COLUMNS = [
   { label: 'Load', class: 'medium', rank: it => it.load, cell: loadBar },
   { label: 'Calls made/s', class: 'wide medium', rank: it => it.calls, cell: it => rounded(it.calls) },
   { label: 'Errors', hint: 'Outgoing calls that fail', rank: it => it.errors, cell: it => errorShare(it.errors) },
-  { label: 'Last pause', class: 'wide long', rank: it => it.pause?.ms, cell: lastPause },
+  { label: 'Last stall', class: 'wide long', rank: it => it.pause?.ms, cell: lastPause },
 ];
 const CLIENT_COLUMNS = MEMBER_COLUMNS.filter(column => column.label !== 'Grains');
 

@@ -43,7 +43,7 @@ const memberFacts = member => [
     'Grains': integer(member.grains),
     'Load': loadBar(member),
     'Calls made': member.calls == null ? '–' : [rounded(member.calls), '/s; ', errorShare(member.errors), ' fail'],
-    'Last pause': lastPause(member),
+    'Last stall': lastPause(member),
     'Hosts': member.kinds.length > 0 ? member.kinds.map((kind, index) => [index > 0 && ', ', kindLink(kind)]) : '–',
     'Id': member.id,
   }),

@@ -47,7 +47,7 @@ pub enum Unresolved {
     #[error("no member hosts this kind")]
     UnknownKind,
     /// The contacted member has a different topology, in which it is not the owner. Retried.
-    #[error("the asked member is not the owner")]
+    #[error("the contacted member is not the owner")]
     NotOwner,
     /// The grain's `on_activate` failed with a transient error. Retried.
     #[error("the grain cannot activate now: {0}")]

@@ -233,7 +233,7 @@ impl Drop for ReplyTo {
     #[inline]
     fn drop(&mut self) {
         if self.0.is_some() {
-            self.take().fail(Failure::UnknownOutcome("the grain ended without an answer".into()));
+            self.take().fail(Failure::UnknownOutcome("the activation ended without a reply".into()));
         }
     }
 }

@@ -380,7 +380,7 @@ impl ClusterConfigBuilder {
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
             check("kind", name, is_new, "a member hosts each kind once")?;
             for index in &kind.indexes {
-                check("index", &index.id, index.id.kind == name, "add it to the kind of its client")?;
+                check("index", &index.id, index.id.kind == name, "add it to the kind that its client type calls")?;
             }
         }
         check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;

@@ -123,7 +123,7 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
     let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
     reply.data.decode().map_err(|error| RequestError::UnexpectedReply {
-        expected: format!("the answer to {method}"),
+        expected: format!("the result of {method}"),
         problem: error.to_string(),
     })
 }

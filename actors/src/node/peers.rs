@@ -132,7 +132,7 @@ impl Peers {
         self.endpoints.retain(|peer, endpoint| {
             let kept = endpoint.is_connected() || endpoint.is_dialing() || keep(*peer);
             if !kept {
-                endpoint.close("the peer has gone");
+                endpoint.close("the peer has left or died");
             }
             kept
         });

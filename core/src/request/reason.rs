@@ -43,7 +43,7 @@ pub enum NotDeliveredReason {
     #[error("the member cannot be reached")]
     Unreachable,
     /// The grain did nothing and asked for a retry. Retried.
-    #[error("the grain asks to try again")]
+    #[error("the grain requested a retry")]
     TryAgain,
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn prepare(from: &dyn GrainStorage, to: &dyn GrainStorage) -> R
     let id_record = ClusterIdentity::new("gristmill", "storage");
     let id = to.load(&id_record).await?;
     if id.is_some() && from.load(&id_record).await? == id {
-        return Err(invalid_target("is the same storage as the source, or a backup of it"));
+        return Err(invalid_target("is the same database as the source, or a backup of it"));
     }
     if !rows_after(from, &[]).await?.is_empty() {
         // Fails if the target cannot hold rows.
@@ -47,7 +47,7 @@ pub(super) async fn prepare(from: &dyn GrainStorage, to: &dyn GrainStorage) -> R
         return Err(invalid_target("has been used by a cluster, whose handled calls would run again"));
     }
     if has_data && is_same(from, to).await? {
-        return Err(invalid_target("is the same storage as the source"));
+        return Err(invalid_target("is the same database as the source"));
     }
     if let Some(members) = live_members(to).await? {
         return Err(invalid_target(&format!("is in use by {members}")));

@@ -94,10 +94,10 @@ async fn a_storage_is_not_copied_onto_itself() {
     let folder = Folder::new("copy-itself");
     let [one, other] = [(); 2].map(|()| SqliteStorage::open(folder.0.join("state")).unwrap());
     copy_storage(&source().await, &one).await.unwrap();
-    assert_refused(&one, &other, "same storage").await;
+    assert_refused(&one, &other, "same database").await;
     assert_eq!(one.grains(None, 9).await, Ok(vec![account("alice")]));
     one.replace(&ClusterIdentity::new("gristmill", "storage"), None, Some(record(1, b""))).await.unwrap();
-    assert_refused(&one, &other, "same storage").await;
+    assert_refused(&one, &other, "same database").await;
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn index_status_is_copied_from_the_source() {
     for status in [None, Some(record(2, b"building"))] {
         let (from, to) = (source().await, MemoryStorage::new());
         from.replace(&index(), None, status.clone()).await.unwrap();
-        // An index is complete at once on an empty storage.
+        // An index is complete at once on an empty backend.
         to.replace(&index(), None, Some(record(1, b"complete"))).await.unwrap();
         assert_eq!(copy_storage(&from, &to).await, Ok(1));
         assert_eq!(to.load(&index()).await, Ok(status));

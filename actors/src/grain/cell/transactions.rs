@@ -64,7 +64,7 @@ impl<G: Grain> Cell<G> {
         };
         // Run like a turn, so that callers time out if their deadline passes in the meantime.
         if let Err(interruption) = self.run(None, &mut self.running(false), ended).await {
-            self.end_turn(Err(GrainError::internal(format!("the storage {interruption}"))));
+            self.end_turn(Err(GrainError::internal(format!("the storage backend {interruption}"))));
         }
     }
 

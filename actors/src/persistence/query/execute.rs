@@ -76,7 +76,7 @@ impl QueryRequest {
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::Unimplemented && finder != first => {}
                 reply => {
                     let unexpected = |error: prost::DecodeError| RequestError::UnexpectedReply {
-                        expected: format!("the answer to {METHOD}"),
+                        expected: format!("the result of {METHOD}"),
                         problem: error.to_string(),
                     };
                     return reply?.data.decode().map_err(unexpected);

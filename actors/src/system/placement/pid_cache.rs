@@ -195,6 +195,6 @@ async fn ask_owner(node: &Node, owner: &Member, identity: &ClusterIdentity) -> R
     let answer = wire::from_response(response).map_err(|error| Unresolved::Unreachable(error.to_string()))?;
     match answer? {
         location if location.member == owner.id => Ok(location),
-        other => Err(Unresolved::Unreachable(format!("{} named an activation of {}", owner.id, other.member))),
+        other => Err(Unresolved::Unreachable(format!("{} returned an activation on {}", owner.id, other.member))),
     }
 }

@@ -74,9 +74,9 @@ impl Actor for ProviderActor {
                 Role::Client => provider.start_client(discovery).await?,
             }
             let listed = reports.wait_for(Option::is_some).await.map(|listed| listed.clone().unwrap_or_default());
-            listed.map_err(|_| ProviderError::Backend("it stopped before it reported".into()))
+            listed.map_err(|_| ProviderError::Backend("it stopped before reporting addresses".into()))
         };
-        let late = |_| ProviderError::Backend(format!("nothing reported within {PROVIDER_TIMEOUT:?}"));
+        let late = |_| ProviderError::Backend(format!("no addresses reported within {PROVIDER_TIMEOUT:?}"));
         let names = NameResolver::new(Arc::clone(node.peers.network()), node.me.address.clone());
         let addresses = match tokio::time::timeout(PROVIDER_TIMEOUT, started).await.map_err(late) {
             Ok(Ok(listed)) if node.role == Role::Member && !is_rejoining => {

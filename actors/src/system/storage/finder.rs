@@ -12,7 +12,7 @@ pub(crate) struct Finder;
 impl Grain for Finder {
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
         if call.name() != METHOD {
-            return Err(GrainError::new(ErrorCode::Unimplemented, format!("a finder does not know {}", call.name())));
+            return Err(GrainError::new(ErrorCode::Unimplemented, format!("unknown query method {}", call.name())));
         }
         let found = call.decode_unnamed::<QueryRequest>()?.answer(context.cluster()).await?;
         Ok(Reply::encoded("", found.encode_to_vec().into()))

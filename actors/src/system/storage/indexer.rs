@@ -160,7 +160,7 @@ impl Indexer {
             last = names.pop();
         }
         if has_states {
-            return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but no stored state is one")));
+            return Err(StorageError::Invalid(format!("the index {id} reads a {state}, but no state decodes as one")));
         }
         Ok(())
     }

@@ -41,13 +41,13 @@ const MAX_CONFLICTS: u32 = 20;
 /// The reason that a member must not use its storage backend.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StorageRefusal {
-    #[error("the storage backend cannot work: {0}")]
+    #[error("the storage backend is unusable: {0}")]
     Misconfigured(String),
     /// The owners are alive, and this member has not joined them.
     #[error("the storage backend is in use by {0}")]
     InUse(String),
     /// The member at this address hosts the same kinds on a different backend.
-    #[error("the member {0} has another storage backend")]
+    #[error("the member {0} uses a different storage backend")]
     OtherStorage(String),
 }
 

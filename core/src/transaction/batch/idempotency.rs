@@ -76,7 +76,7 @@ impl IdempotencyKey {
             Ok(answer) if answer.hash == self.hash => Verdict::Duplicate(Box::new(answer)),
             Ok(_) => Verdict::KeyReused,
             Err(error) => {
-                let problem = format!("the call has run, but its stored answer does not decode: {error}");
+                let problem = format!("the call has run, but its stored reply cannot be decoded: {error}");
                 Verdict::Duplicate(Box::new(StoredAnswer {
                     error: "INTERNAL".into(),
                     problem,

@@ -110,7 +110,7 @@ fn reject_unsupported(parameters: &Parameters) -> Result<(), String> {
     parameters.restrict("min_protocol_version", &["3.0"])?;
     parameters.restrict("max_protocol_version", &["3.0", "3.2", "latest"])?;
     let writable = parameters.restrict("target_session_attrs", &["any", "read-write", "primary"]);
-    writable.map_err(|error| format!("{error}, because grains have to be saved"))?;
+    writable.map_err(|error| format!("{error}, because the server must accept writes"))?;
     let is_other = |keyword, values: &[&str]| {
         parameters.text(keyword).is_some_and(|given| !values.iter().any(|value| given.eq_ignore_ascii_case(value)))
     };

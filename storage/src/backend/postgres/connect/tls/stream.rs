@@ -62,7 +62,7 @@ impl Handshake {
 
 /// Unwraps the verifier's reason, or lists the supported algorithms if negotiation failed.
 fn explain(error: io::Error) -> io::Error {
-    const SUPPORTED: &str = "Supported are TLS 1.2 and 1.3, within ssl_min_protocol_version and \
+    const SUPPORTED: &str = "Gristmill supports TLS 1.2 and 1.3, within ssl_min_protocol_version and \
         ssl_max_protocol_version, with ECDHE, an AEAD cipher, and a key of type RSA (2048 bits or more), ECDSA (P-256, \
         P-384) or Ed25519";
     let rejection = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
