@@ -259,7 +259,7 @@ pub enum ShutdownError {
     /// The node was fenced and had to stop its grains: see [`OnEviction::Stop`](crate::OnEviction::Stop). Restart it.
     #[error("fenced: {0}")]
     Fenced(FenceReason),
-    /// A part of the node has failed, because of a bug in this library or a panic in a storage backend.
+    /// A system actor or a background task of the node has failed, usually because of a bug in this library.
     #[error("{part} failed: {reason}")]
     PartFailed {
         /// The name of the part.

@@ -320,7 +320,7 @@ impl GrainContext {
     /// If this is called in `on_activate`, or in the `pre_start` of a hosted actor, the grain first handles the message
     /// that activated it. If that message has expired, the grain is deactivated within 10 s.
     pub fn stop(&self) {
-        // Stopping at once would pass that message to the next activation, which would stop too, and so on.
+        // Stopping immediately would pass that message to the next activation, which would stop too, and so on.
         if self.change_phase(ACTIVATING, STOP_DEFERRED) == ACTIVE {
             self.cluster.deactivate(self.activation);
         }

@@ -65,7 +65,7 @@
 //! specifies what is guaranteed when something fails.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// Of two macros with one name, `macro_use` takes the last. So `#[async_trait]` is that of ractor if its feature
+// If two macros share a name, `macro_use` takes the last. So `#[async_trait]` is ractor's macro if its feature
 // `async-trait` is enabled, and otherwise changes nothing. See `runtime::ractor_features`.
 #[allow(unused_imports, reason = "shadowed with the feature")]
 #[macro_use(async_trait)]

@@ -22,7 +22,7 @@
 //! # Machines
 //! | machine | one per | decides |
 //! | --- | --- | --- |
-//! | [`Machine`] | activation that uses the storage | commits, replies, idempotency keys, retries, deletion |
+//! | [`Machine`] | activation with persistent data | commits, replies, idempotency keys, retries, deletion |
 //! | [`Sweeper`] | slot | which grains to wake, because a wake was lost or a scheduled call is due |
 //! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, gauges |
 //!

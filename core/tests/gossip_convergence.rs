@@ -48,7 +48,7 @@ struct Network {
 }
 
 impl Network {
-    /// Of members that do not know each other yet.
+    /// Creates a network of members that do not know each other yet.
     fn new(hosts: usize, config: Config, seed: u64) -> Self {
         let mut network = Self {
             config,
@@ -223,7 +223,7 @@ fn members_with_different_views_repair_within_bounds() {
     network.knows(3, [1]);
     (0..4).for_each(|n| network.set(n, "a", 1));
     network.run(100 * ROUND);
-    // The digests of 0 and 1 never meet: each asks for everything once in five rounds.
+    // The digests of 0 and 1 never match, so each requests the full state once in five rounds.
     assert!(network.entries <= 4 * 3 * 2 * 20, "{} entries", network.entries);
 }
 

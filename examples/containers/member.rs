@@ -39,9 +39,9 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
 
     let config = ClusterConfig::builder("shop")
         .listen(variable("LISTEN", "127.0.0.1:7711"))
-        .seeds([variable("SEEDS", "")]) // without any, it forms a cluster
+        .seeds([variable("SEEDS", "")]) // without seeds, it forms its own cluster
         .secret(variable("SECRET", "")) // required for an address other than localhost
-        .health_checks(variable("HEALTH", "")) // serves GET /livez and GET /readyz
+        .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
         .kind(Ledger::kind(Ledger::default))
         .build()?;
     let (cluster, _context) = tokio::select! {
@@ -50,10 +50,10 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
     };
 
     tokio::select! {
-        _ = terminated.recv() => {} // the container is stopped
+        _ = terminated.recv() => {} // the container is being stopped
         _ = ctrl_c() => {}
-        _ = cluster.ended() => {} // by itself: the member was evicted, for example
+        _ = cluster.ended() => {} // the member stopped on its own, for example after an eviction
     }
-    // Other members take over the grains. After an eviction this is an error, so that the container is started again.
+    // Other members take over the grains. After an eviction this returns an error, so the container is restarted.
     Ok(cluster.shutdown(Shutdown::graceful(Duration::from_secs(8))).await?)
 }

@@ -11,9 +11,9 @@ pub enum StorageError {
     /// The state was saved by a newer version of the program, and this version could corrupt it.
     #[error("the state has schema {stored}, but this member knows only {known}: upgrade the member")]
     NewerSchema {
-        /// The schema number of the stored state.
+        /// The schema version of the stored state.
         stored: u32,
-        /// The schema number that the grain requested.
+        /// The schema version that the grain requested.
         known: u32,
     },
     /// The encoded state would exceed `ClusterConfigBuilder::max_state_size`. Nothing was saved. This converts to a

@@ -118,7 +118,7 @@ impl Crate {
 
     fn violations(&self) -> Vec<String> {
         let (mut edges, through_root) = self.imports();
-        // What remains when sources and sinks are removed lies on or between cycles.
+        // After sources and sinks are removed, the remaining modules lie on or between cycles.
         loop {
             let before = edges.clone();
             edges.retain(|(from, to)| before.iter().any(|it| it.1 == *from) && before.iter().any(|it| it.0 == *to));

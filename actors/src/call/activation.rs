@@ -233,7 +233,8 @@ impl Drop for ReplyTo {
     #[inline]
     fn drop(&mut self) {
         if self.0.is_some() {
-            self.take().fail(Failure::UnknownOutcome("the activation ended without a reply".into()));
+            // The rolling upgrade test matches "the grain ended" in the errors of every version.
+            self.take().fail(Failure::UnknownOutcome("the grain ended without a reply".into()));
         }
     }
 }

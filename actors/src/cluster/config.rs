@@ -249,7 +249,7 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// What this member does after it was evicted; default [`OnEviction::Stop`].
+    /// This member's reaction to its eviction; default [`OnEviction::Stop`].
     pub const fn on_eviction(mut self, what: OnEviction) -> Self {
         self.config.settings.on_eviction = what;
         self

@@ -35,7 +35,7 @@ impl Attempts<'_> {
             NotDispatched::Failed(AttemptError::Retryable(_)) | NotDispatched::Blocked => QueueReason::Blocked,
             NotDispatched::NotCached => {
                 let mut lookup = self.grain.look_up(is_call);
-                // The directory of this node usually answers at once, so a first call needs no queue.
+                // The directory of this node usually answers immediately, so a first call needs no queue.
                 match (&mut lookup).now_or_never() {
                     None => QueueReason::Lookup(lookup),
                     Some(found) => match found.is_ok().then(|| self.begin(node, now)) {

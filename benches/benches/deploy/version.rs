@@ -119,7 +119,7 @@ async fn read_back(
 /// Prints the results of the payments, and returns the number of errors. Requires that all old members and payers have
 /// stopped.
 pub(crate) async fn audit(case: &str, directory: &Path, url: &str, seed: &str) -> u64 {
-    // Reads the storage, because a call would wake a grain that the sweeper has missed.
+    // Reads the backend directly, because a call would wake a grain that the sweeper has missed.
     let (storage, began) = (PostgresStorage::connect(url).await.unwrap(), Instant::now());
     let mut waiting = usize::MAX;
     while waiting > 0 && began.elapsed() < TIMEOUT {
@@ -167,7 +167,7 @@ trait Payer {
     async fn pay(&mut self, reference: String, turn: &Turn) -> Result<u64, GrainError>;
     /// Runs [`DELAY`] after a payment, and cancels its expiry.
     async fn settle(&mut self, number: u64, turn: &Turn) -> Result<(), GrainError>;
-    /// Never runs. If it is not cancelled, the audit finds it in the storage.
+    /// Never runs. If it is not cancelled, the audit finds it in the backend.
     async fn expire(&mut self, number: u64) -> Result<(), GrainError>;
     async fn reference(&mut self, number: u64) -> Result<String, GrainError>;
     async fn count_rows(&mut self) -> Result<u64, GrainError>;

@@ -286,7 +286,7 @@ fn secret_is_not_printed() {
     assert!(!format!("{:?}", local(BOB)).contains("mellon"));
 }
 
-/// Changes one thing that an attacker in the middle could change.
+/// Alters one field, as a man-in-the-middle attacker could.
 fn tampered(frame: MessageType, which: u8) -> MessageType {
     let flip = |bytes: &Bytes| {
         let mut bytes = bytes.to_vec();

@@ -47,7 +47,7 @@ pub enum Verdict<E> {
     Duplicate(Box<StoredAnswer>),
     /// Its idempotency key was used for another message.
     KeyReused,
-    /// The storage has failed with this error.
+    /// The storage backend has failed with this error.
     Failed(E),
     /// Nothing of the call was stored, because the activation is stale or an earlier commit failed.
     Aborted,

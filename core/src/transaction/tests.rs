@@ -124,7 +124,7 @@ fn call(to: &str, sent: u64) -> StoredCall {
     StoredCall { sent, ..StoredCall::new(&grain(to), "pay", Bytes::new(), 1) }
 }
 
-/// The key of the first call in the inbox after it was rewritten so often.
+/// The key of the first call in the inbox after this number of rewrites.
 fn inbox_key(revision: usize) -> Bytes {
     (0..revision).fold(Table::Inbox.key(&grain("alice"), &[&[0; 8]]), |key, _| keys::next_revision(&key))
 }

@@ -20,7 +20,7 @@ use crate::error::StorageError;
 use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 
-/// Maps kind and identity to version, schema number and data.
+/// Maps kind and identity to version, schema version and data.
 const STATE: TableDefinition<'_, (&str, &str), (u64, u32, &[u8])> = TableDefinition::new("state");
 
 const REMINDERS: TableDefinition<'_, ReminderKey, ReminderValue> = TableDefinition::new("reminders");

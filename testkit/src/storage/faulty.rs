@@ -11,7 +11,7 @@ use gristmill::{
 /// Wraps a storage backend for fault injection: hooks fail, delay or observe its operations.
 ///
 /// Without hooks it forwards every call. Clones share the backend and the hooks, so a test can keep one and change the
-/// hooks while its cluster runs. Members also use the storage in the background, and the hooks see that, too.
+/// hooks while its cluster runs. Members also use the backend in the background, and the hooks see that, too.
 ///
 /// | fault | hook |
 /// | --- | --- |

@@ -1,4 +1,4 @@
-//! What a member shows of the whole cluster, and how much it logs.
+//! Cluster-wide events on each member, and the rate limit of warnings.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

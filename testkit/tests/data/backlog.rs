@@ -65,7 +65,7 @@ impl Cart for Items {
 #[tokio::test]
 async fn live_saves_overtake_a_backlog_on_postgres() {
     let Some(server) = Server::shared().await else { return };
-    // No pooler: the storage's own connections are the limit.
+    // No pooler: the backend's own connections are the limit.
     let storage = PostgresStorage::connect(&server.create("backlog", "").await).await.unwrap();
     storage.execute_batch("CREATE TABLE exports (one INT)").await.unwrap();
     let session = server.session("backlog").await;

@@ -27,7 +27,7 @@ mod find;
 mod folder;
 mod killed;
 #[path = "../storage/postgres.rs"]
-#[allow(dead_code)] // the tests of storages use more of it
+#[allow(dead_code)] // the storage tests use more of this module
 mod postgres;
 mod rows;
 mod tables;

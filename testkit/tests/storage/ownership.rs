@@ -1,4 +1,4 @@
-//! Storage ownership: two clusters must not share one storage.
+//! Storage ownership: two clusters must not share one backend.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,7 +108,7 @@ async fn a_member_with_another_storage_does_not_start() {
     let mut running = vec![start("one", storage.clone(), "cart").await.unwrap()];
     let error = start("two", MemoryStorage::new(), "cart").await.unwrap_err();
     assert!(matches!(&error, StartError::OtherStorage { member } if member == "one:1"), "{error}");
-    // A member that hosts other kinds may use another storage.
+    // A member that hosts other kinds may use another backend.
     running.push(start("three", MemoryStorage::new(), "article").await.unwrap());
     running.push(start("four", storage, "cart").await.unwrap());
     for cluster in running {

@@ -27,7 +27,7 @@ async fn execute(storage: &PostgresStorage, sql: Sql) -> Result<(), StorageError
     storage.commit(&commit).await
 }
 
-/// The storage has one connection to the server, so that a change would be seen.
+/// The backend has one connection to the server, so that a change would be seen.
 async fn sql_leaves_the_session_unchanged(storage: &PostgresStorage, role: &str) {
     let session = async || one_row(storage, SESSION).await.get::<String>("session").unwrap();
     storage.execute_batch(&format!("CREATE ROLE {role}; CREATE TABLE notes (text TEXT)")).await.unwrap();

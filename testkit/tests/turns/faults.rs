@@ -64,7 +64,7 @@ impl Chaos {
         Self { storage: MemoryStorage::new(), random, is_healed, defect }
     }
 
-    /// The storage for members. It is slow, fails, and sometimes applies a commit after reporting it as failed.
+    /// The members' storage backend. It is slow, fails, and sometimes applies a commit after reporting it as failed.
     pub(crate) fn faulty(&self) -> FaultyStorage {
         let (storage, before, after) = (FaultyStorage::new(self.clone()), self.clone(), self.clone());
         storage.before(move |operation| before.clone().before(operation));

@@ -16,7 +16,7 @@ const JOB_TIME: Duration = Duration::from_millis(100);
 
 #[gristmill::grain]
 trait Worker {
-    /// Sends so many jobs to the worker "bob".
+    /// Sends this number of jobs to the worker "bob".
     async fn assign(&mut self, jobs: u64, turn: &Turn) -> Result<(), GrainError>;
     /// Job 0 reads a row.
     async fn work(&mut self, job: u64) -> Result<(), GrainError>;

@@ -10,7 +10,7 @@ async fn list(fixture: &Fixture, status: DurableCallStatus) -> Vec<DurableCall> 
     fixture.context().durable_calls(status).page(usize::MAX).await.unwrap().calls
 }
 
-/// The only call with this status, once it has had so many attempts.
+/// The only call with this status, once it has had this number of attempts.
 async fn only(fixture: &Fixture, status: DurableCallStatus, attempts: u32) -> DurableCall {
     let is_found = |calls: &Vec<DurableCall>| matches!(&calls[..], [call] if call.attempts() == attempts);
     let mut calls = poll(MINUTE, async || list(fixture, status).await, is_found).await;
@@ -62,7 +62,7 @@ async fn each_status_lists_its_calls_with_details() {
 async fn pages_have_each_call_once() {
     let fixture = Fixture::start().await;
     let later = fixture.now() + DAY;
-    // More than the storage is asked for at a time.
+    // More than one page of a backend scan.
     post(&fixture, Batch::new("bob", 0..600).at(later)).await;
     post(&fixture, Batch::new("carol", 600..1_100).at(later)).await;
     post(&fixture, Batch::new("log", 0..5).unhosted()).await;

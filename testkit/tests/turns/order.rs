@@ -188,7 +188,7 @@ async fn empty(storage: &Chaos) {
     }
 }
 
-/// Reads the storage, because an activation that has outlived a partition may be stale until its next write.
+/// Reads the backend directly, because an activation that has outlived a partition may be stale until its next write.
 async fn stored_log(storage: &Chaos, name: &str) -> Vec<u64> {
     let record = storage.storage.load(&("log", name).into()).await.unwrap().unwrap();
     <Numbers as prost::Message>::decode(record.data).unwrap().all

@@ -11,7 +11,7 @@ use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use tokio::time::sleep;
 
-/// What happens to a commit instead of being stored.
+/// A fault that is injected into a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// Reported as `Unavailable`; never stored.

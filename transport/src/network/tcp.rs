@@ -97,7 +97,7 @@ fn is_connection_error(error: &io::Error) -> bool {
 
 fn bind(address: std::net::SocketAddr) -> io::Result<Tcp> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // Lets a restarted process listen at once. On Windows it would let two processes share the port.
+    // Lets a restarted process listen immediately. On Windows it would let two processes share the port.
     #[cfg(not(windows))]
     socket.set_reuseaddr(true)?;
     if address.is_ipv6() && address.ip().is_unspecified() {

@@ -1,5 +1,5 @@
 //! The contract of connections on every network: one suite, run over TCP and in memory.
-#![allow(clippy::expect_used, clippy::indexing_slicing, clippy::unwrap_used)] // helpers of tests, too
+#![allow(clippy::expect_used, clippy::indexing_slicing, clippy::unwrap_used)] // also in test helpers
 
 mod calls;
 mod faults;

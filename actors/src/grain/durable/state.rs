@@ -73,7 +73,7 @@ use crate::persistence::index_status::outdate_unknown;
 /// grain, instead of saving it without that field.
 ///
 /// `READS` is the highest schema that can be loaded. To avoid failed calls during a rolling upgrade, first deploy the
-/// new field as `State<Balance, 1, 2>` without using it, and then deploy `State<Balance, 2>`. A stored schema number
+/// new field as `State<Balance, 1, 2>` without using it, and then deploy `State<Balance, 2>`. A stored schema version
 /// never decreases.
 pub struct State<T, const SCHEMA: u32 = 1, const READS: u32 = SCHEMA> {
     value: T,
@@ -86,7 +86,7 @@ struct StateBinding {
     driver: Arc<Driver>,
     cluster: ClusterContext,
     is_saved: bool,
-    /// The schema number to save with.
+    /// The schema version to save with.
     schema: u32,
     /// The maximum size to save. If the stored state is larger than the configured limit, its size is the limit.
     limit: usize,

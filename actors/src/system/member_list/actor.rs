@@ -373,7 +373,7 @@ fn log(event: &ClusterEvent) {
 }
 
 /// Forgets a member that has left, after giving it time to close its own connections. Its last replies may arrive after
-/// the news of its departure, which travels on another lane.
+/// the notice of its departure, which travels on another lane.
 fn forget_later(node: &Arc<Node>, member: MemberId) {
     let (after, node) = (node.config.timing.membership.leave_linger, Arc::downgrade(node));
     tokio::spawn(async move {

@@ -22,7 +22,7 @@ pub(super) enum SlotState {
     Activating,
     Active,
     Draining {
-        /// Whether it had been `Active`.
+        /// Whether the grain was `Active` before it began to drain.
         started: bool,
     },
 }

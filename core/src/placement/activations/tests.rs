@@ -402,7 +402,7 @@ fn halt_stops_everything() {
     let cut_off = DeactivationReason::Unresponsive;
     assert_eq!(node.ended(1, cut_off), [announce(1, &alice(), cut_off)]);
     assert_eq!(node.does(Input::ActivationFailed(activation(3), Unresolved::ActivationFailed("cut".into()))), []);
-    // A shutdown still waits for what is left, and another halt cuts that short.
+    // A shutdown still waits for the remaining grains, and a second halt interrupts it.
     assert_eq!(node.does(Input::ShutDown(Duration::from_secs(1))), []);
     assert_eq!(node.does(Input::Halt), [stop(2)]);
     assert!(!node.events.contains(&Event::Drained(0)));

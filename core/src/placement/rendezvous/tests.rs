@@ -93,7 +93,7 @@ fn shares_are_even_from_2_to_1000_members() {
     const KEYS: u64 = 100_000;
     let keys: Vec<u64> = (0..KEYS).map(|number| key(number).stable_hash()).collect();
     let hashes: Vec<u64> = members(1_000).iter().map(|member| member_hash(member.id)).collect();
-    // Members come one by one: a key moves to the newcomer or stays, so that each count costs one score per key.
+    // Members join one by one: a key moves to the newcomer or stays, so that each count costs one score per key.
     let mut best = vec![(0_u64, 0_usize); keys.len()];
     let mut shares = vec![0_u64; hashes.len()];
     for (newcomer, hash) in hashes.iter().enumerate() {
@@ -205,7 +205,7 @@ proptest! {
     fn losses_agree_with_owners(
         before in cluster(), others in cluster(), stay in any::<bool>(), keys in any::<[u16; 16]>(),
     ) {
-        // Either two clusters of their own, or one in which some members have come or changed.
+        // Either two unrelated clusters, or one in which some members have joined or changed.
         let mut after = others;
         if stay {
             let unchanged = before.iter().filter(|member| after.iter().all(|other| other.id != member.id));

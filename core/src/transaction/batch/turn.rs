@@ -124,13 +124,13 @@ impl<S> Transaction<S> {
         self.deletes = Some(index_entries);
     }
 
-    /// The rows that it has changed.
+    /// The rows that the turn has changed.
     #[must_use]
     pub const fn rows(&self) -> &BTreeMap<Bytes, RowChange> {
         &self.rows
     }
 
-    /// Whether it deletes the grain.
+    /// Whether the turn deletes the grain.
     #[must_use]
     pub const fn is_deletion(&self) -> bool {
         self.deletes.is_some()

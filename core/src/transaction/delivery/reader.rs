@@ -131,7 +131,7 @@ impl Reader {
         self.ready.retain(|entry| entry.key != key);
     }
 
-    /// Leaves the rest of the page in the storage, with the running call if there is one.
+    /// Leaves the rest of the page in the backend, with the running call if there is one.
     pub(crate) fn abandon<W, S>(&mut self, pipeline: &mut Pipeline<W, S>) {
         if (self.is_running || !self.ready.is_empty()) && self.marked.is_some() {
             self.release(pipeline);

@@ -47,7 +47,7 @@ pub enum RowChange {
     /// Inserts a row. The commit is rejected if the key exists.
     Add(Bytes),
     /// Inserts a row whose key is extended by an 8-byte big-endian sequence number. The number is greater than that of
-    /// every row appended earlier, anywhere in the storage, and is never reused. Within one commit, later appends get
+    /// every row appended earlier, anywhere in the backend, and is never reused. Within one commit, later appends get
     /// greater numbers.
     Append(Bytes),
     /// Deletes the row. The commit is rejected if it does not exist.

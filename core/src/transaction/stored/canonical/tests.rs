@@ -46,7 +46,7 @@ enum Choice {
     Blob(Vec<u8>),
 }
 
-/// Is encoded as an entry of a map is.
+/// A message with the same encoding as a map entry.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Pair {
     #[prost(string, tag = "1")]
