@@ -4,8 +4,6 @@
 mod guide {
     #[doc = include_str!("../docs/guide/first-grain.md")]
     struct FirstGrain;
-    #[doc = include_str!("../docs/writing-a-backend.md")]
-    struct WritingABackend;
     #[doc = include_str!("../docs/guide/nodes.md")]
     struct Nodes;
     #[doc = include_str!("../docs/guide/state.md")]

@@ -45,7 +45,7 @@ impl Telemetry {
 
     /// Does the periodic work, until it is dropped.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.statistics.run_timer(&self.events.log), self.warnings.log_suppressed());
+        tokio::join!(self.statistics.run_timer(&self.events.log), self.warnings.log_periodically());
     }
 }
 

@@ -1,13 +1,14 @@
 //! The context of a storage operation, which determines its timeouts and its priority.
 //!
-//! The methods of [`GrainStorage`](crate::GrainStorage) have no parameter for the context, so it is task-local. It
-//! therefore also reaches a built-in backend that is wrapped by a custom one.
+//! The methods of [`GrainStorage`](crate::GrainStorage) have no parameter for the context, so it is implicit: that of
+//! the enclosing [`Caller::scope`], or else that of the running grain. It therefore also reaches a built-in backend
+//! that is wrapped by a custom one, or that a grain calls directly.
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod budget;
 pub(crate) mod priority;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio::time::Instant;
 
@@ -17,7 +18,9 @@ tokio::task_local! {
     static CALLER: Caller;
 }
 
-/// The context of a storage operation. The default applies to an operation that the application calls directly.
+static DEFAULT: OnceLock<fn() -> Caller> = OnceLock::new();
+
+/// The context of a storage operation. The default value applies outside of grains.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     /// The deadline of the call that is waiting for the operation.
@@ -29,6 +32,11 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Sets the function that returns the context of the running grain, which only `gristmill` knows.
+    pub fn set_default(of_running_grain: fn() -> Self) {
+        DEFAULT.get_or_init(|| of_running_grain);
+    }
+
     /// Runs an operation on behalf of this caller.
     pub fn scope<F: Future>(self, operation: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, operation)
@@ -36,6 +44,6 @@ impl Caller {
 
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(crate) fn current() -> Self {
-        CALLER.try_with(Self::clone).unwrap_or_default()
+        CALLER.try_with(Self::clone).ok().or_else(|| DEFAULT.get().map(|default| default())).unwrap_or_default()
     }
 }

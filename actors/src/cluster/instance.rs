@@ -296,6 +296,7 @@ impl Instance {
             result = result.and(stop(part, &cell).await);
         }
         self.tasks.shutdown().await;
+        self.node.telemetry.warnings.log_suppressed();
         result
     }
 
@@ -324,7 +325,8 @@ impl Drop for Instance {
         for (_, cell) in self.parts.drain(..).rev() {
             cell.stop(None);
         }
-        self.remoting.stop(None);
+        // Unlike `stop`, this lets the actor publish the connection events in its mailbox.
+        drop(self.remoting.drain());
         self.node.peers.forget_all(CLOSING);
         self.node.pids.clear();
         if let Some(parts) = self.node.parts() {

@@ -138,11 +138,14 @@ impl Peers {
         });
     }
 
-    /// Removes all peers, including those that are added later.
+    /// Removes all peers, including those that are added later, and closes their connections.
     pub(crate) fn forget_all(&self, reason: &str) {
         self.closed.store(true, Ordering::SeqCst);
         let peers: Vec<_> = self.endpoints.iter().map(|entry| *entry.key()).collect();
         peers.into_iter().for_each(|peer| self.forget(peer, reason));
+        // The acceptor closes inbound connections too, unless it has panicked.
+        let members: Vec<_> = self.open.iter().map(|entry| *entry.key()).collect();
+        members.into_iter().for_each(|member| self.disconnect(member, reason));
     }
 
     /// Sends a request to the node at `address`, on an existing control connection or a new one.

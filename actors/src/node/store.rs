@@ -32,6 +32,7 @@ macro_rules! forward {
 
 impl Store {
     pub(crate) fn new(backend: impl GrainStorage) -> Self {
+        Caller::set_default(Running::storage_caller);
         Self { backend: Arc::new(backend), caller: None }
     }
 
@@ -79,8 +80,11 @@ impl Store {
 
     /// Takes a closure because a backend may read its caller, or panic, before it returns its future.
     async fn run<'a, T>(&self, begin: impl FnOnce() -> StorageFuture<'a, T>) -> Result<T, StorageError> {
-        let caller = self.caller.as_deref().cloned().unwrap_or_else(Running::storage_caller);
-        let result = caller.scope(AssertUnwindSafe(async { begin().await }).catch_unwind()).await;
+        let operation = AssertUnwindSafe(async { begin().await }).catch_unwind();
+        let result = match self.caller.as_deref() {
+            Some(caller) => caller.clone().scope(operation).await,
+            None => operation.await,
+        };
         result.unwrap_or_else(|_| Err(StorageError::Failed("the storage backend panicked".into())))
     }
 }

@@ -1,10 +1,15 @@
 //! Supervision of long-running tasks by the actor that owns them.
 
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use ractor::ActorRef;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// An aborted task ends at its next await, unless code of the user blocks it, such as a synchronous database driver.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The background tasks of an actor. They are aborted when this is dropped.
 #[derive(Debug, Default)]
@@ -30,9 +35,9 @@ impl Tasks {
         self.0.spawn(supervised(name, task, owner.clone(), report));
     }
 
-    /// Aborts the tasks, and waits until they have been dropped.
+    /// Aborts the tasks, and waits until they have been dropped, but at most [`ABORT_TIMEOUT`].
     pub(crate) async fn shutdown(&mut self) {
-        self.0.shutdown().await;
+        drop(timeout(ABORT_TIMEOUT, self.0.shutdown()).await);
     }
 }
 

@@ -5,14 +5,14 @@
 //! reader task of their connection.
 
 mod actor;
+mod event;
 mod router;
 
 pub(crate) use self::actor::{RemotingActor, RemotingArguments};
 pub(crate) use self::router::Router;
-use gristmill_messages::MemberId;
-use gristmill_transport::{CloseReason, Peer};
 use tokio::sync::oneshot;
 
+use self::event::ConnectionEvent;
 use crate::runtime::ractor_features::local_message;
 
 /// The reason that is sent to peers when their connections are closed.
@@ -21,16 +21,7 @@ pub(crate) const CLOSING: &str = "this node is shutting down";
 /// The mailbox is bounded indirectly: each connection causes two messages, which cost far less than its handshake, and
 /// the [`Router`] throttles refusals.
 pub(crate) enum RemotingMessage {
-    Connected {
-        peer: MemberId,
-        address: String,
-    },
-    Disconnected(Peer, CloseReason),
-    /// A handshake has failed.
-    Refused {
-        from: String,
-        reason: String,
-    },
+    Connection(ConnectionEvent),
     /// Removes former peers from the table.
     Sweep,
     /// The task that accepts connections has ended.

@@ -37,13 +37,17 @@ impl Throttle {
     }
 
     /// Logs how many warnings were suppressed, once per period, until it is dropped.
-    pub(crate) async fn log_suppressed(&self) {
+    pub(crate) async fn log_periodically(&self) {
         loop {
             tokio::time::sleep(PERIOD).await;
-            let count = std::mem::take(&mut lock(&self.0).suppressed);
-            if count > 0 {
-                tracing::warn!(count, "more warnings about failed calls were suppressed");
-            }
+            self.log_suppressed();
+        }
+    }
+
+    pub(crate) fn log_suppressed(&self) {
+        let count = std::mem::take(&mut lock(&self.0).suppressed);
+        if count > 0 {
+            tracing::warn!(count, "more warnings about failed calls were suppressed");
         }
     }
 }

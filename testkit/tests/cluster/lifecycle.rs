@@ -1,13 +1,15 @@
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gristmill::{
     Cluster, ClusterActor, ClusterConfigBuilder, ClusterContext, ClusterEvent, ClusterProvider, Discovery, Member,
-    MemoryNetwork, Network, NotRunning, ProviderError, ProviderFuture, RequestError, Shutdown, ShutdownError,
-    StartError, StaticList, Timing,
+    MemoryNetwork, MemoryStorage, Network, NotRunning, ProviderError, ProviderFuture, RequestError, Shutdown,
+    ShutdownError, StartError, StaticList, Timing,
 };
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Probe, Said, Say, TestCluster, Wait};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -30,7 +32,7 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        sleep(Duration::from_millis(2)).await;
     }
 }
 
@@ -78,7 +80,7 @@ async fn a_shutdown_may_take_forever() {
     assert_eq!(cluster.shutdown(Shutdown::graceful(Duration::MAX)).await, Ok(()));
     assert_eq!(probe.deactivations(("test", "a")).len(), 1);
     let ended = async { while events.next().await.expect("an event") != ClusterEvent::Shutdown {} };
-    tokio::time::timeout(GRACE_PERIOD, ended).await.expect("no Shutdown event");
+    timeout(GRACE_PERIOD, ended).await.expect("no Shutdown event");
 }
 
 #[tokio::test]
@@ -186,7 +188,7 @@ async fn moving_grain_gets_the_full_grace_period() {
     let runs = tokio::spawn(async move { grain.request::<_, Said>(Wait {}).await });
     eventually("it runs", || probe.waiting(identity.clone()) == 1).await;
     let shutdown = tokio::spawn(async move { second.shutdown(Shutdown::graceful(Duration::from_secs(30))).await });
-    tokio::time::sleep(Duration::from_secs(25)).await;
+    sleep(Duration::from_secs(25)).await;
     probe.release(1);
     runs.await.unwrap().unwrap();
     assert_eq!(shutdown.await.unwrap(), Ok(()));
@@ -306,7 +308,7 @@ async fn an_abandoned_start_leaves_nothing_behind() {
     let idle = tasks();
     for round in 0..20 {
         let start = ClusterActor::start_member(config(&network, "a").seeds(["nowhere:1"]).build().unwrap());
-        tokio::time::timeout(Duration::from_millis(round * 2), start).await.expect_err("no seed");
+        timeout(Duration::from_millis(round * 2), start).await.expect_err("no seed");
         eventually("its tasks have ended", || tasks() <= idle).await;
         network.host("a").listen("a:7").await.expect("its port is free");
     }
@@ -345,4 +347,127 @@ async fn start_and_shutdown_emit_one_event_each() {
         assert_eq!(events.last(), Some(&ClusterEvent::Shutdown), "the last event");
         assert_eq!(cluster.member(node).count(|event| matches!(event, ClusterEvent::Started { .. })), 1);
     }
+}
+
+/// Returns a storage backend, and a reference that is alive for as long as a handle of the backend exists.
+fn tracked_storage(backend: MemoryStorage) -> (FaultyStorage, Weak<()>) {
+    let (storage, token) = (FaultyStorage::new(backend), Arc::new(()));
+    let held = Arc::downgrade(&token);
+    storage.after(move |_| {
+        let _token = &token;
+        async { Ok(()) }
+    });
+    (storage, held)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_stopped_during_a_drain_leaves_nothing_behind() {
+    let idle = tasks();
+    let ways = ["kill", "stop", "immediate shutdown", "graceful shutdown"];
+    for (way, milliseconds) in ways.into_iter().flat_map(|way| [1, 8, 20, 50, 500].map(|delay| (way, delay))) {
+        let (network, backend, probe) = (MemoryNetwork::new(), MemoryStorage::new(), Probe::new());
+        let (first, other) = start(config(&network, "a").storage(backend.clone()).kind(probe.kind("test"))).await;
+        let (storage, held) = tracked_storage(backend);
+        storage.before(async |_| {
+            sleep(Duration::from_millis(5)).await;
+            Ok(())
+        });
+        let (second, context) =
+            start(config(&network, "b").seeds(["a:7"]).storage(storage).kind(probe.kind("test"))).await;
+        for number in 0..8 {
+            let _: Said = context.request(("test", number.to_string()), Say::new("")).await.unwrap();
+        }
+        let (operator, id) = (other.operator("oncall"), context.id());
+        let drain = tokio::spawn(async move { operator.drain(id).await });
+        sleep(Duration::from_millis(milliseconds)).await;
+        match way {
+            "kill" => second.actor().kill(),
+            "stop" => second.actor().stop(None),
+            "immediate shutdown" => drop(second.shutdown(Shutdown::immediate()).await),
+            _ => drop(second.shutdown(Shutdown::graceful(GRACE_PERIOD)).await),
+        }
+        let (case, ended) = (format!("{way} after {milliseconds} ms"), second.ended().await);
+        assert!(
+            !matches!(ended, Err(ShutdownError::Stuck { .. } | ShutdownError::PartFailed { .. })),
+            "{case}: {ended:?}"
+        );
+        if ended == Err(ShutdownError::Aborted) {
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert!(network.host("b").listen("b:7").await.is_ok(), "{case}: the port is in use");
+        drop(context);
+        eventually(&format!("the backend is dropped: {case}"), || held.strong_count() == 0).await;
+        drain.abort();
+        drop(first.shutdown(Shutdown::immediate()).await);
+        drop(other);
+        eventually(&format!("all tasks have ended: {case}"), || tasks() <= idle).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_abandoned_in_storage_leaves_nothing_behind() {
+    let (network, idle) = (MemoryNetwork::new(), tasks());
+    let ((storage, held), waiting) = (tracked_storage(MemoryStorage::new()), Arc::new(tokio::sync::Notify::new()));
+    let notify = Arc::clone(&waiting);
+    storage.before(move |_| {
+        notify.notify_one();
+        std::future::pending()
+    });
+    tokio::select! {
+        started = start(config(&network, "a").storage(storage)) => panic!("{started:?}"),
+        () = waiting.notified() => {}
+    }
+    eventually("its tasks have ended", || tasks() <= idle).await;
+    assert_eq!(held.strong_count(), 0, "the backend is still in memory");
+    network.host("a").listen("a:7").await.expect("its port is free");
+}
+
+#[test]
+fn a_dropped_runtime_drops_the_storage_backend() {
+    for _ in 0..3 {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
+        let (storage, held) = tracked_storage(MemoryStorage::new());
+        let cluster = runtime.block_on(async {
+            let builder = config(&MemoryNetwork::new(), "a").storage(storage).kind(Probe::new().kind("test"));
+            let (cluster, context) = start(builder).await;
+            let _: Said = context.request(("test", "a"), Say::new("")).await.unwrap();
+            cluster
+        });
+        drop(runtime);
+        assert_eq!(futures_util::FutureExt::now_or_never(cluster.ended()), Some(Err(ShutdownError::Aborted)));
+        assert_eq!(held.strong_count(), 0, "the backend is still in memory");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_backend_does_not_fail_a_shutdown() {
+    let storage = FaultyStorage::new(MemoryStorage::new());
+    let (cluster, _context) = start(config(&MemoryNetwork::new(), "a").storage(storage.clone())).await;
+    storage.before(|_| std::future::pending());
+    sleep(Duration::from_secs(2)).await;
+    let stopped = timeout(Duration::from_secs(10), cluster.shutdown(Shutdown::graceful(Duration::from_secs(1)))).await;
+    assert_eq!(stopped, Ok(Ok(())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocking_backend_does_not_fail_a_shutdown() {
+    let storage = FaultyStorage::new(MemoryStorage::new());
+    let (cluster, _context) = start(config(&MemoryNetwork::new(), "a").storage(storage.clone())).await;
+    let (blocked, is_released) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let shared = (Arc::clone(&blocked), Arc::clone(&is_released));
+    storage.before(move |operation| {
+        if matches!(operation, StorageOperation::Scan { .. }) {
+            shared.0.fetch_add(1, Ordering::SeqCst);
+            tokio::task::block_in_place(|| {
+                while !shared.1.load(Ordering::SeqCst) {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+            });
+        }
+        async { Ok(()) }
+    });
+    eventually("the sweeper is blocked", || blocked.load(Ordering::SeqCst) > 0).await;
+    let stopped = cluster.shutdown(Shutdown::immediate()).await;
+    is_released.store(true, Ordering::SeqCst);
+    assert_eq!(stopped, Ok(()));
 }

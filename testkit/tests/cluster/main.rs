@@ -4,6 +4,7 @@
 mod addresses;
 mod api;
 mod clients;
+mod connections;
 mod downing;
 mod gossip;
 mod grains;

@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::{Address, ClusterActor, ClusterConfig, MemoryHost, MemoryNetwork, Network, ShutdownError, Timing};
+use gristmill::{
+    Address, ClusterActor, ClusterConfig, ClusterEvent, MemoryHost, MemoryNetwork, Network, ShutdownError, Timing,
+};
 use gristmill_transport::network::{BoxFuture, Listener, Stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -85,4 +87,27 @@ async fn panic_in_the_health_server_fails_the_node() {
 #[tokio::test(start_paused = true)]
 async fn panic_in_discovery_fails_the_provider() {
     assert_eq!(failed_part(SEED).await, "provider");
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_in_the_listener_closes_inbound_connections() {
+    let (network, (trigger, triggered)) = (MemoryNetwork::new(), watch::channel(""));
+    let builder = |address| ClusterConfig::builder("test").listen(address).timing(Timing::lan());
+    let config = builder(CLUSTER_ADDRESS).network(Arc::new(PanickingNetwork(network.host("a"), triggered)));
+    let (cluster, _context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    let config = builder("b:7711").network(Arc::new(network.host("b"))).seeds([CLUSTER_ADDRESS]).build().unwrap();
+    let mut events = config.events();
+    let _peer = ClusterActor::start_member(config).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    trigger.send_replace(CLUSTER_ADDRESS);
+    cluster.ended().await.unwrap_err();
+    let mut open = 0;
+    while let Ok(Some(event)) = timeout(Duration::from_millis(100), events.next()).await {
+        match event {
+            ClusterEvent::PeerConnected { .. } => open += 1,
+            ClusterEvent::PeerDisconnected { .. } => open -= 1,
+            _ => {}
+        }
+    }
+    assert_eq!(open, 0, "the peer still has connections to the failed member");
 }

@@ -6,7 +6,8 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::Duration;
 
-use gristmill::{ClusterIdentity, GrainStorage, SqliteStorage, StorageError};
+use gristmill::{ClusterIdentity, GrainError, GrainStorage, SqliteStorage, StorageError};
+use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::check_commits;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
@@ -113,4 +114,36 @@ async fn a_file_that_cannot_be_used_is_explained() {
     disk_with(&["mount", "-o", "remount,ro"]);
     explained(path.to_str().unwrap(), "this process needs to read and write the file");
     disk_with(&["umount", "-l"]);
+}
+
+#[gristmill::grain]
+trait Archive {
+    async fn put(&mut self) -> Result<(), GrainError>;
+}
+
+/// Uses its own handle of a backend.
+struct Archiver(SqliteStorage);
+
+impl Archive for Archiver {
+    async fn put(&mut self) -> Result<(), GrainError> {
+        self.0.replace(&("file", "a").into(), None, Some(record(1, b""))).await.map_err(GrainError::internal)
+    }
+}
+
+#[tokio::test]
+async fn a_backend_called_by_a_grain_inherits_its_deadline() {
+    let folder = Folder::new("direct");
+    let path = folder.0.join("state");
+    let storage = SqliteStorage::open(&path).unwrap();
+    let cluster = TestCluster::builder().kind(Archiver::kind(move || Archiver(storage.clone())));
+    let cluster = cluster.configure(|config| config.request_timeout(Duration::from_secs(60))).start().await;
+    let other = Connection::open(&path).unwrap();
+    other.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let archive = ArchiveClient::new(cluster.member(0).context(), "a");
+    let (put, ()) = tokio::join!(async { archive.put().await }, async {
+        // An operation without a caller gives up after 2 s.
+        sleep(Duration::from_secs(4)).await;
+        other.execute_batch("COMMIT").unwrap();
+    });
+    put.unwrap();
 }

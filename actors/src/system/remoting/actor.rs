@@ -3,14 +3,13 @@ use std::sync::Arc;
 
 use gristmill_core::Address;
 use gristmill_transport::network::BoxFuture;
-use gristmill_transport::{Acceptor, CloseReason, Listener, Peer, Stream};
+use gristmill_transport::{Acceptor, Listener, Stream};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::router::Router;
 use super::{CLOSING, RemotingMessage};
-use crate::node::{MemberListMessage, Node};
+use crate::node::Node;
 use crate::runtime::timer::Timer;
-use crate::telemetry::event::ClusterEvent;
 
 /// Accepts connections, publishes their events, removes former peers, and closes all connections when it stops.
 pub(crate) struct RemotingActor;
@@ -59,13 +58,7 @@ impl Actor for RemotingActor {
     ) -> Result<(), ActorProcessingErr> {
         let node = &state.node;
         match message {
-            RemotingMessage::Connected { peer, address } => {
-                node.telemetry.event(ClusterEvent::PeerConnected { peer, address });
-            }
-            RemotingMessage::Disconnected(peer, reason) => disconnected(node, &peer, &reason),
-            RemotingMessage::Refused { from, reason } => {
-                node.telemetry.event(ClusterEvent::ConnectionRefused { from, reason });
-            }
+            RemotingMessage::Connection(event) => event.apply(node),
             RemotingMessage::Sweep => {
                 let topology = Arc::clone(node.view.load().topology());
                 node.peers.forget_disconnected(|peer| topology.member(peer).is_some());
@@ -94,18 +87,6 @@ impl Actor for RemotingActor {
             acceptor.shutdown(CLOSING).await;
         }
         Ok(())
-    }
-}
-
-fn disconnected(node: &Node, peer: &Peer, reason: &CloseReason) {
-    node.telemetry.event(ClusterEvent::PeerDisconnected { peer: peer.member, reason: reason.to_string() });
-    if peer.address.is_none() {
-        return node.peers.client_disconnected(peer.member);
-    }
-    node.peers.member_disconnected(peer.member);
-    let has_other_lane = node.peers.known(peer.member).is_some_and(|endpoint| endpoint.is_connected());
-    if let Some(parts) = node.parts().filter(|_| !has_other_lane) {
-        parts.member_list.send(MemberListMessage::Disconnected(peer.member));
     }
 }
 

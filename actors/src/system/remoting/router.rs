@@ -8,9 +8,10 @@ use gristmill_transport::{
     CloseReason, Connection, Handler, IncomingRequest, Lane, Peer, Refusal, RefusalKind, Target,
 };
 use prost::Message as _;
-use ractor::ActorRef;
+use ractor::{ActorRef, MessagingErr};
 
 use super::RemotingMessage;
+use super::event::ConnectionEvent;
 use crate::call::outcome::Outcome;
 use crate::call::{ActivationHandle, Deadline, Envelope, Origin, ReplyTo};
 use crate::node::{
@@ -40,10 +41,13 @@ impl Router {
         self.actor.get_or_init(|| actor);
     }
 
-    fn report(&self, message: RemotingMessage) {
-        if let Some(actor) = self.actor.get() {
-            // Fails for connections that close after the actor has stopped.
-            drop(actor.cast(message));
+    /// The actor closes the remaining connections when it stops, so their events are applied directly.
+    fn report(&self, event: ConnectionEvent) {
+        let sent = self.actor.get().map(|actor| actor.cast(RemotingMessage::Connection(event)));
+        if let Some(Err(MessagingErr::SendErr(RemotingMessage::Connection(event)))) = sent
+            && let Some(node) = self.node.upgrade()
+        {
+            event.apply(&node);
         }
     }
 }
@@ -140,19 +144,19 @@ impl Handler for Router {
             node.peers.member_connected(connection);
         }
         let address = address.as_ref().map(ToString::to_string).unwrap_or_default();
-        self.report(RemotingMessage::Connected { peer: *member, address });
+        self.report(ConnectionEvent::Connected { peer: *member, address });
     }
 
     fn refused(&self, remote: &str, reason: &str) {
         let Some(node) = self.node.upgrade() else { return };
         node.telemetry.metrics.refused_connections.add_one();
         if self.refusals.admit() {
-            self.report(RemotingMessage::Refused { from: remote.into(), reason: reason.into() });
+            self.report(ConnectionEvent::Refused { from: remote.into(), reason: reason.into() });
         }
     }
 
     fn disconnected(&self, peer: &Peer, reason: &CloseReason) {
-        self.report(RemotingMessage::Disconnected(peer.clone(), reason.clone()));
+        self.report(ConnectionEvent::Disconnected(peer.clone(), reason.clone()));
     }
 }
 

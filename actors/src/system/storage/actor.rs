@@ -99,8 +99,7 @@ impl Actor for StorageActor {
 
     /// The state outlives the actor until the supervisor has received it.
     async fn post_stop(&self, _: ActorRef<StorageMessage>, state: &mut StorageState) -> Result<(), ActorProcessingErr> {
-        state.hosting_tasks.shutdown().await;
-        state.tasks.shutdown().await;
+        tokio::join!(state.hosting_tasks.shutdown(), state.tasks.shutdown());
         Ok(())
     }
 }
