@@ -18,7 +18,8 @@ pub mod calls {
 
 /// Service discovery: how a node finds the addresses through which it joins.
 ///
-/// Seed addresses and DNS names need no provider. For a registry, implement [`ClusterProvider`].
+/// Seed addresses and DNS names need no provider. For a registry, implement
+/// [`ClusterProvider`](crate::discovery::ClusterProvider).
 pub mod discovery {
     pub use crate::system::provider::{
         ClusterProvider, Discovery, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, StaticList,
@@ -64,14 +65,14 @@ pub mod membership {
     #[doc(inline)]
     pub use gristmill_core::{Member, MemberStatus, Timestamp};
     #[doc(inline)]
-    pub use gristmill_messages::{MemberId, TopologyHash, TopologyVersion};
+    pub use gristmill_messages::{Incarnation, MemberId, TopologyHash, TopologyVersion};
 }
 
 /// Metrics, cluster events, health checks, distributed tracing, and operator commands such as a drain.
 ///
 /// Start at [`ClusterContext::metrics`](crate::ClusterContext::metrics) and [`events`](crate::ClusterContext::events).
 /// The crate `gristmill-admin` adds a dashboard and a Prometheus endpoint, and `gristmill-opentelemetry` a
-/// [`Propagator`].
+/// [`Propagator`](crate::monitoring::Propagator).
 pub mod monitoring {
     pub use crate::call::trace::Propagator;
     pub use crate::node::context::Unhealthy;
@@ -88,7 +89,8 @@ pub mod network {
     pub use gristmill_core::Address;
     #[doc(inline)]
     pub use gristmill_transport::{
-        Certificates, MemoryHost, MemoryNetwork, Network, Secret, TcpNetwork, TransportConfig,
+        BoxFuture, Certificates, InvalidConfig as InvalidTransportConfig, Listener, MemoryHost, MemoryNetwork, Network,
+        Secret, Stream, TcpNetwork, TransportConfig,
     };
 }
 
@@ -104,7 +106,7 @@ pub mod pubsub {
 
 /// Secondary indexes, queries and pagination.
 ///
-/// Define an [`Index`], add it with [`Kind::index`](crate::Kind::index), and query it with
+/// Define an [`Index`](crate::query::Index), add it with [`Kind::index`](crate::Kind::index), and query it with
 /// [`ClusterContext::find`](crate::ClusterContext::find).
 pub mod query {
     pub use crate::node::index::Index;
@@ -118,7 +120,7 @@ pub mod query {
 ///
 /// | backend | feature | for |
 /// | --- | --- | --- |
-/// | [`MemoryStorage`] | | tests |
+/// | [`MemoryStorage`](crate::storage::MemoryStorage) | | tests |
 /// | `SqliteStorage` | `sqlite` | members on one machine |
 /// | `PostgresStorage` | `postgres` | members on many machines |
 /// | `RedbStorage` | `redb` | legacy: no transactions |
@@ -154,9 +156,9 @@ pub mod storage {
 /// ```
 pub mod timing {
     #[doc(inline)]
-    pub use gristmill_core::gossip::Config as GossipConfig;
+    pub use gristmill_core::gossip::{Config as GossipConfig, InvalidConfig as InvalidGossipConfig};
     #[doc(inline)]
-    pub use gristmill_core::membership::Config as MembershipConfig;
+    pub use gristmill_core::membership::{Config as MembershipConfig, ConfigError as InvalidMembershipConfig};
     #[doc(inline)]
-    pub use gristmill_core::request::RetryPolicy;
+    pub use gristmill_core::request::{InvalidPolicy as InvalidRetryPolicy, RetryPolicy};
 }

@@ -66,7 +66,7 @@ pub use connection::{CallError, CloseReason, Connection, PendingCall};
 pub use dial::{ConnectError, dial};
 pub use gristmill_core::session::{LocalPeer, Peer, Refusal, RefusalKind, Secret};
 pub use gristmill_messages::remote::Lane;
-pub use network::{Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwork};
+pub use network::{BoxFuture, Listener, MemoryHost, MemoryNetwork, Network, Stream, TcpNetwork};
 pub use outcome::Outcome;
 pub use request::{Request, Target};
 pub use tls::Certificates;

@@ -14,7 +14,7 @@ use std::pin::Pin;
 use gristmill_core::Address;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A boxed future.
+/// The boxed future that the methods of [`Network`] and [`Listener`] return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Listens for connections and opens them.

@@ -19,8 +19,8 @@ use gristmill::hosting::{
 use gristmill::membership::{
     Accusation as _, ClusterGossip as _, ConsensusError as _, ConsensusHandle as _, Downing as _, Evidence as _,
     Explanation as _, Fence as _, FenceReason as _, GossipError as _, GossipUpdate as _, GossipUpdates as _,
-    InvalidTopology as _, JoinError as _, Member as _, MemberId as _, MemberInfo as _, MemberStatus as _,
-    OnEviction as _, QuarantineReason as _, RefusedBecause as _, SeedFailure as _, SetRefusal as _,
+    Incarnation as _, InvalidTopology as _, JoinError as _, Member as _, MemberId as _, MemberInfo as _,
+    MemberStatus as _, OnEviction as _, QuarantineReason as _, RefusedBecause as _, SeedFailure as _, SetRefusal as _,
     SuspicionOutcome as _, Timestamp as _, Topology as _, TopologyHash as _, TopologyUpdated as _,
     TopologyVersion as _,
 };
@@ -30,8 +30,8 @@ use gristmill::monitoring::{
     TopologyApplyError as _, TopologyPart as _, Unhealthy as _,
 };
 use gristmill::network::{
-    Address as _, Certificates as _, MemoryHost as _, MemoryNetwork as _, Network as _, Secret as _, TcpNetwork as _,
-    TransportConfig as _,
+    Address as _, BoxFuture as _, Certificates as _, InvalidTransportConfig as _, Listener as _, MemoryHost as _,
+    MemoryNetwork as _, Network as _, Secret as _, Stream as _, TcpNetwork as _, TransportConfig as _,
 };
 use gristmill::pubsub::{DeliveryStatus as _, PublishReceipt as _, Subscriber as _, Subscription as _};
 use gristmill::query::{Find as _, FindError as _, Index as _, Key as _, Page as _, TupleKey as _};
@@ -43,4 +43,7 @@ use gristmill::storage::{
 };
 use gristmill::storage::{PostgresBuilder as _, PostgresStorage as _};
 use gristmill::storage::{RedbBuilder as _, RedbStorage as _};
-use gristmill::timing::{GossipConfig as _, MembershipConfig as _, RetryPolicy as _};
+use gristmill::timing::{
+    GossipConfig as _, InvalidGossipConfig as _, InvalidMembershipConfig as _, InvalidRetryPolicy as _,
+    MembershipConfig as _, RetryPolicy as _,
+};
