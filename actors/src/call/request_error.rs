@@ -15,7 +15,7 @@ pub enum RequestError {
     #[error("rejected by the grain: {0}")]
     Rejected(#[source] GrainError),
     /// The grain did not run. The call was retried until its deadline, or the failure is permanent. Retrying is safe.
-    #[error("not delivered after {attempts} attempts: {reason}")]
+    #[error("not delivered after {attempts} attempt{}: {reason}", if *.attempts == 1 { "" } else { "s" })]
     NotDelivered {
         /// The error of the last attempt.
         reason: Undelivered,

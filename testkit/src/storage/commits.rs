@@ -124,7 +124,8 @@ fn suffix(key: &[u8], prefix: &str) -> u64 {
 }
 
 async fn appended_rows_keep_their_order(storage: &dyn GrainStorage) {
-    const ORDER: &str = "appended rows must be numbered in the order of the commit, across all keys";
+    const ORDER: &str =
+        "appended rows must be numbered in the order of the commit, across all keys, as 8 big-endian bytes";
     const UNIQUE: &str =
         "the number of an appended row must exceed all earlier ones, even after a removal or a restart";
     let text = |number: usize| bytes(number.to_string());
@@ -147,7 +148,10 @@ async fn appended_rows_keep_their_order(storage: &dyn GrainStorage) {
     let many = (0..1_000).map(|number| (bytes("list/c"), Append(text(number)))).collect();
     assert_eq!(storage.commit(&Commit::new(None, many)).await, Ok(()), "a commit must hold 1,000 rows");
     let stored = rows(storage, "list/c").await;
-    assert!(values(&stored).into_iter().eq((0..1_000).map(text)), "{ORDER}");
+    assert_eq!(stored.len(), 1_000, "a commit must append all its rows");
+    for (position, (key, value)) in stored.iter().enumerate() {
+        assert_eq!(*value, text(position), "{ORDER}: row {position} of the scan has the key {key:?}");
+    }
     change_all(storage, &stored, Clear).await;
 }
 
