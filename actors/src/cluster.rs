@@ -33,7 +33,10 @@ use crate::runtime::tasks::TaskPanic;
 use crate::system::provider::ProviderError;
 use crate::telemetry::event::FenceReason;
 
-/// The root actor of a node. Spawn it with [`ClusterArguments`].
+/// The root actor of a node: start one with [`start_member`](Self::start_member) or
+/// [`start_client`](Self::start_client).
+///
+/// To spawn it as a ractor actor, for example under your own supervisor, pass it [`ClusterArguments`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClusterActor;
 

@@ -2,7 +2,8 @@ use axum::extract::{Json, Path, RawQuery, State};
 use axum::response::{Html, IntoResponse, Result, Sse, sse::Event};
 use axum::{Router, http::StatusCode, routing::get, routing::put};
 use futures_util::TryStreamExt as _;
-use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainClient, GrainError, PostgresStorage, SqliteStorage};
+use gristmill::storage::{PostgresStorage, SqliteStorage};
+use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainClient, GrainError};
 
 use crate::house::{Auction, AuctionClient, Bid, House, Lot, RUNNING, SALES};
 

@@ -1,6 +1,8 @@
 use std::time::{Duration, UNIX_EPOCH};
 
-use gristmill::{ErrorCode, GrainContext, GrainError, Index, Rows, Sql, State, Turn};
+use gristmill::query::Index;
+use gristmill::storage::Sql;
+use gristmill::{ErrorCode, GrainContext, GrainError, Rows, State, Turn};
 
 #[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Bid {

@@ -12,7 +12,7 @@
 use std::net::TcpListener;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use gristmill::{GrainStorage as _, Sql, SqliteStorage};
+use gristmill::storage::{GrainStorage as _, Sql, SqliteStorage};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

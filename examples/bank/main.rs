@@ -23,9 +23,9 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use gristmill::{
-    ClusterActor, ClusterConfig, ClusterContext, ErrorCode, Member, RequestError, Shutdown, SqliteStorage, Topology,
-};
+use gristmill::membership::{Member, Topology};
+use gristmill::storage::SqliteStorage;
+use gristmill::{ClusterActor, ClusterConfig, ClusterContext, ErrorCode, RequestError, Shutdown};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};

@@ -24,7 +24,8 @@ mod tally;
 
 use std::time::Duration;
 
-use gristmill::{ClusterActor, ClusterConfig, ClusterEvent, RequestError, Shutdown};
+use gristmill::monitoring::ClusterEvent;
+use gristmill::{ClusterActor, ClusterConfig, RequestError, Shutdown};
 
 use crate::child::{ChildProcess, end_of_stdin};
 use crate::tally::{Amount, TallyClient, Total};

@@ -15,7 +15,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use gristmill::{ClusterContext, GrainContext, GrainError, SqliteStorage, State};
+use gristmill::storage::SqliteStorage;
+use gristmill::{ClusterContext, GrainContext, GrainError, State};
 use gristmill_grpc::Gateway;
 use gristmill_testkit::ProcessCluster;
 use tokio::time::{sleep, timeout};

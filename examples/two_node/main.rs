@@ -27,7 +27,9 @@ mod greeter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::{ClusterActor, ClusterEvent, EventStream, Shutdown, TopologyUpdated};
+use gristmill::membership::TopologyUpdated;
+use gristmill::monitoring::{ClusterEvent, EventStream};
+use gristmill::{ClusterActor, Shutdown};
 
 use crate::child::{ChildProcess, end_of_stdin};
 use crate::greeter::{News, config, greet, name_at};

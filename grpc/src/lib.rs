@@ -3,7 +3,8 @@
 //! ```no_run
 //! use gristmill_grpc::{Gateway, tonic::transport::Server};
 //!
-//! # use gristmill::{ClusterContext, ProtoService};
+//! # use gristmill::ClusterContext;
+//! # use gristmill::calls::ProtoService;
 //! # async fn serve<AccountClient: ProtoService>(context: ClusterContext) -> Result<(), Box<dyn std::error::Error>> {
 //! let routes = Gateway::new(&context).service::<AccountClient>().routes()?;
 //! Server::builder().add_routes(routes).serve("127.0.0.1:50051".parse()?).await?;

@@ -1,4 +1,14 @@
-/// An error from loading or saving persistent data. The `?` operator converts it to a `GrainError`.
+/// An error from loading or saving persistent data.
+///
+/// The `?` operator converts it to a `GrainError` with the same message and this `ErrorCode`:
+///
+/// | variant | `ErrorCode` |
+/// | --- | --- |
+/// | [`Unavailable`](Self::Unavailable) | `Unavailable`: the call is retried automatically |
+/// | [`NotSaved`](Self::NotSaved), [`StaleWriter`](Self::StaleWriter) | `Aborted` |
+/// | [`Failed`](Self::Failed) | `Unknown` |
+/// | [`Constraint`](Self::Constraint) | `FailedPrecondition` |
+/// | all others | `Internal` |
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
@@ -72,17 +82,24 @@ pub enum StorageError {
     /// The grain loaded a second state. A grain has only one, so put all values into one message.
     #[error("this grain has already loaded its state: put all values into one message")]
     LoadedTwice,
-    /// The state was used before it was loaded. See `State::load`.
+    /// The state was saved or cleared without `State::load`. Reading such a state does not fail: it has the default
+    /// value.
     #[error("the state was not loaded: load it in on_activate")]
     NotLoaded,
-    /// The backend failed, with this message, before the state was loaded. A retry may succeed. When a
+    /// The backend failed, with this message, and changed nothing. A retry may succeed. When a
     /// [`GrainStorage`](crate::GrainStorage) method returns this error, it has neither loaded nor changed anything.
+    ///
+    /// A grain receives this error while it activates, so the call has not run and is retried automatically. An active
+    /// grain receives [`NotSaved`](Self::NotSaved) instead.
     #[error("the state was not loaded because the storage backend failed: {0}")]
     Unavailable(String),
-    /// The backend failed, with this message, and nothing was saved. A retry may succeed.
+    /// The backend failed, with this message, and nothing was saved. A retry may succeed. Unlike after
+    /// [`Unavailable`](Self::Unavailable), the call is not retried automatically, because the grain may have had other
+    /// effects.
     #[error("nothing was saved because the storage backend failed: {0}")]
     NotSaved(String),
-    /// The backend failed, with this message. The outcome is unknown: the changes may or may not have been saved.
+    /// The backend failed, with this message. The outcome of a write is unknown: the changes may or may not have been
+    /// saved. This variant also reports a failure to open a database or to connect to it.
     #[error("the storage backend failed: {0}")]
     Failed(String),
 }

@@ -40,6 +40,9 @@ pub type StorageFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StorageErr
 ///
 /// After a network partition, two activations of a grain may overlap and both may write. Writes therefore use
 /// optimistic concurrency: each one names the version of the record that it replaces.
+///
+/// To implement a backend, read `docs/writing-a-backend.md` in the repository, and run the contract test suite in
+/// `gristmill_testkit::storage`.
 #[doc(alias = "storage backend", alias = "persistence")]
 pub trait GrainStorage: Debug + Send + Sync + 'static {
     /// Loads the record of a grain, if it has one.

@@ -14,7 +14,8 @@ use crate::error::StorageError;
 /// `$2` and so on, in both PostgreSQL and SQLite.
 ///
 /// ```
-/// let sql = gristmill_storage::Sql::new("UPDATE accounts SET cents = $2 WHERE name = $1").bind("alice").bind(70);
+/// # use gristmill_storage::Sql;
+/// let sql = Sql::new("UPDATE accounts SET cents = $2 WHERE name = $1").bind("alice").bind(70);
 /// assert_eq!(sql.values().len(), 2);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +68,8 @@ impl Sql {
         Self { text: text.into(), values: Vec::new(), overflows: false }
     }
 
-    /// Binds the next parameter. A `u64` that does not fit in a `BIGINT` makes the statement fail.
+    /// Binds the next parameter. [`SqlValue`] lists the SQL types, and its `From` and `TryFrom` implementations the
+    /// Rust types. A `u64` that does not fit in a `BIGINT` makes the statement fail.
     pub fn bind(mut self, value: impl TryInto<SqlValue>) -> Self {
         match value.try_into() {
             Ok(value) => self.values.push(value),

@@ -32,7 +32,7 @@ thread_local! {
 /// first, once, on the test's thread, and do not pause Tokio's clock. Each method panics after a timeout of one minute.
 ///
 /// ```no_run
-/// use gristmill::SqliteStorage;
+/// use gristmill::storage::SqliteStorage;
 /// use gristmill_testkit::{Probe, ProcessCluster, Said, Say};
 ///
 /// # async fn test() {

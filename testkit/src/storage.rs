@@ -13,12 +13,12 @@
 //! order. They leave data behind. Use a multi-threaded Tokio runtime, so that concurrent writers really overlap.
 //!
 //! The suite does not test durability across crashes, the errors of an outage, SQL, or the methods that only
-//! [`copy_storage`](gristmill::copy_storage) uses. Later versions may check more of the documented contract.
+//! [`copy_storage`](gristmill::storage::copy_storage) uses. Later versions may check more of the documented contract.
 //!
 //! ```
 //! use std::sync::Arc;
 //!
-//! use gristmill::MemoryStorage;
+//! use gristmill::storage::MemoryStorage;
 //! use gristmill_testkit::storage::{check_commits, check_state};
 //!
 //! # tokio::runtime::Runtime::new().unwrap().block_on(async {

@@ -51,8 +51,8 @@ const MAX_SORTED_BYTES: usize = 500;
 /// }
 ///
 /// /// The running auctions, by end time.
-/// const RUNNING: gristmill::Index<AuctionClient, Lot, u64> =
-///     gristmill::Index::new("running", |lot| lot.is_running.then_some(lot.ends));
+/// const RUNNING: gristmill::query::Index<AuctionClient, Lot, u64> =
+///     gristmill::query::Index::new("running", |lot| lot.is_running.then_some(lot.ends));
 /// ```
 ///
 /// Register the index on each member with [`Kind::index`](crate::Kind::index). The function must depend only on the

@@ -56,7 +56,9 @@ impl ClusterContext {
     /// node must have a storage backend.
     ///
     /// ```
-    /// use gristmill::{ClusterContext, DurableCallStatus, StorageError};
+    /// use gristmill::ClusterContext;
+    /// use gristmill::durable::DurableCallStatus;
+    /// use gristmill::storage::StorageError;
     ///
     /// async fn retry_payments(cluster: &ClusterContext) -> Result<(), StorageError> {
     ///     let mut next = Some(String::new());

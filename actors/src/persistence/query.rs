@@ -32,7 +32,8 @@ impl ClusterContext {
     /// and does not activate the grains.
     ///
     /// ```
-    /// # use gristmill::{ClusterContext, FindError, Index};
+    /// # use gristmill::ClusterContext;
+    /// # use gristmill::query::{FindError, Index};
     /// # #[gristmill::grain]
     /// # trait Auction {}
     /// # const RUNNING: Index<AuctionClient, u64, u64> = Index::new("running", |ends| Some(*ends));

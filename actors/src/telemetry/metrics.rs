@@ -70,7 +70,7 @@ macro_rules! metrics {
             ///
             /// ```
             /// # use std::fmt::Write;
-            /// # let snapshot = gristmill::MetricsSnapshot::default();
+            /// # let snapshot = gristmill::monitoring::MetricsSnapshot::default();
             /// let mut text = String::new();
             /// for metric in snapshot.iter() {
             ///     let kind = format!("{:?}", metric.kind).to_lowercase();

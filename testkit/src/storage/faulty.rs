@@ -20,8 +20,12 @@ use gristmill::{
 /// | lost response: stored, but reported as failed | [`after`](Self::after) returns `StorageError::Failed` |
 /// | latency, or a hang | either hook sleeps, or never returns |
 ///
+/// A lost response is not always an error for the grain. If the outcome of a `State::save` outside a transaction is
+/// unknown, the member reads the record back, and `save` returns `Ok` if it was stored. To keep the outcome unknown,
+/// fail that load too. The commit of a transaction is not read back.
+///
 /// ```
-/// use gristmill::{GrainStorage as _, MemoryStorage, StorageError};
+/// use gristmill::storage::{GrainStorage as _, MemoryStorage, StorageError};
 /// use gristmill_testkit::TestCluster;
 /// use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 ///

@@ -23,7 +23,8 @@ use crate::persistence::index_status::outdate_unknown;
 /// any member.
 ///
 /// ```
-/// use gristmill::{ClusterActor, ClusterConfig, GrainContext, GrainError, MemoryStorage, State};
+/// use gristmill::storage::MemoryStorage;
+/// use gristmill::{ClusterActor, ClusterConfig, GrainContext, GrainError, State};
 ///
 /// #[derive(Clone, PartialEq, prost::Message)]
 /// struct Balance {

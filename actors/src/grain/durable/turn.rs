@@ -40,7 +40,8 @@ pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
 /// committed, each call that it [sent](Self::send) takes effect exactly once, despite any crashes.
 ///
 /// ```
-/// use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainContext, GrainError, MemoryStorage, State, Turn};
+/// use gristmill::storage::MemoryStorage;
+/// use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainContext, GrainError, State, Turn};
 ///
 /// #[derive(Clone, PartialEq, prost::Message)]
 /// struct Balance {

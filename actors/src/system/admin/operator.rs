@@ -26,7 +26,9 @@ const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// dropped.
 ///
 /// ```
-/// # use gristmill::{ClusterContext, MemberId, OperatorError};
+/// # use gristmill::ClusterContext;
+/// # use gristmill::membership::MemberId;
+/// # use gristmill::monitoring::OperatorError;
 /// # async fn repair(context: ClusterContext, id: MemberId) -> Result<(), OperatorError> {
 /// let operator = context.operator("oncall").reason("the disk is failing");
 /// println!("{} grains move", operator.plan_drain(id).await?.grains);
