@@ -1,8 +1,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
-use gristmill::query::Index;
-use gristmill::storage::Sql;
-use gristmill::{ErrorCode, GrainContext, GrainError, Rows, State, Turn};
+use gristmill::{ErrorCode, GrainContext, GrainError, Rows, State, Turn, query::Index, storage::Sql};
 
 #[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Bid {
