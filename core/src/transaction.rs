@@ -52,6 +52,8 @@ pub use self::retry::MAX_DEATHS;
 pub use self::slot::sweeper::{Request, Response, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
-pub use self::stored::commit::{NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
+pub use self::stored::commit::{
+    Appended, IndexScan, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write,
+};
 pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
 pub use self::stored::keys;

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::pin::Pin;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use futures_util::future::try_join_all;
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 
 use crate::commit::{Commit, Order, Record};
@@ -196,5 +198,28 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     ) -> StorageFuture<'a, Vec<ClusterIdentity>> {
         let _ = (after, limit);
         Box::pin(ready(Err(StorageError::NoList)))
+    }
+
+    // The remaining methods are optimisations of the built-in backends, and not a stable API. Their defaults are always
+    // correct, so a backend that wraps another one need not forward them.
+
+    /// Like [`commit`](Self::commit), but returns the position of each appended row, in order, or none of them.
+    #[doc(hidden)]
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        Box::pin(self.commit(commit).map_ok(|()| Vec::new()))
+    }
+
+    /// Reads rows through a secondary index. Returns `None` if the backend does not have it.
+    #[doc(hidden)]
+    fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
+        let _ = scan;
+        Box::pin(ready(Ok(None)))
+    }
+
+    /// Returns `Some` while an old snapshot keeps deleted rows in the database, so that they slow down scans. Every row
+    /// that has been or will be appended with at most this sequence number is visible to scans that begin afterwards.
+    #[doc(hidden)]
+    fn append_horizon(&self) -> Option<u64> {
+        None
     }
 }

@@ -1,6 +1,7 @@
 //! The changes that a storage backend commits.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -77,6 +78,45 @@ pub struct Write<S> {
     pub rows: Vec<(Bytes, RowChange)>,
     /// Executed last, in order.
     pub statements: Vec<S>,
+}
+
+/// The position that a commit has given to a [`RowChange::Append`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Appended {
+    /// The sequence number at the end of the key.
+    pub number: u64,
+    /// The prefix has no row left from a commit that had finished before this one began. A backend that has not checked
+    /// this reports `false`.
+    pub is_first: bool,
+}
+
+/// A read of rows through a secondary index, which a storage backend may lack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IndexScan {
+    /// The answers of a slot by age, oldest first. The backend may round all times down to a multiple of
+    /// [`TIME_STEP`](Self::TIME_STEP), and cut each value off after its first field, the time.
+    Answers {
+        /// The slot.
+        slot: u8,
+        /// The times of the answers.
+        times: Range<u64>,
+        /// The maximum number of rows.
+        limit: usize,
+    },
+    /// The calls in the inboxes of a slot, by sequence number. Calls that were rewritten may be missing.
+    Inbox {
+        /// The slot.
+        slot: u8,
+        /// Only greater numbers are read.
+        after: u64,
+        /// The maximum number of rows.
+        limit: usize,
+    },
+}
+
+impl IndexScan {
+    /// The resolution of the times of [`Answers`](Self::Answers), in milliseconds.
+    pub const TIME_STEP: u64 = 1 << 14;
 }
 
 /// The state after a turn. The commit assigns its version.
