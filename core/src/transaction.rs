@@ -41,7 +41,7 @@ mod stored;
 mod tests;
 
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
-pub use self::batch::pipeline::{MAX_BYTES, MAX_TURNS};
+pub use self::batch::pipeline::{MAX_BYTES, MAX_ROWS, MAX_TURNS};
 pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
 pub use self::changes::{DurableCallStatus, Entry};
 pub use self::delivery::reader::MAX_WINDOW;

@@ -222,4 +222,10 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     fn append_horizon(&self) -> Option<u64> {
         None
     }
+
+    /// Tells the backend how many members share its database. A member calls this every few seconds.
+    #[doc(hidden)]
+    fn set_cluster_size(&self, members: usize) {
+        let _ = members;
+    }
 }

@@ -68,6 +68,7 @@ impl ClusterConfig {
                     metrics: true,
                     storage: None,
                     max_state_size: DEFAULT_MAX_STATE_SIZE,
+                    idempotency_retention: Duration::from_secs(24 * 60 * 60),
                     indexes: Vec::new(),
                 },
                 listen: "127.0.0.1:0".into(),
@@ -291,6 +292,16 @@ impl ClusterConfigBuilder {
         self
     }
 
+    /// How long the reply to a call with an idempotency key is kept; default one day. Use the same value on all members.
+    ///
+    /// A duplicate that arrives later runs again, so the retention must exceed the longest time for which any client
+    /// retries. Each stored reply takes about 250 bytes plus its message. A change also applies to existing replies.
+    #[doc(alias = "ttl", alias = "expiry")]
+    pub const fn idempotency_retention(mut self, retention: Duration) -> Self {
+        self.config.settings.idempotency_retention = retention;
+        self
+    }
+
     /// The number of events by which a subscriber may lag before it loses the oldest; default 1,024.
     pub const fn event_buffer(mut self, events: NonZeroUsize) -> Self {
         self.event_buffer = events.get();
@@ -384,6 +395,8 @@ impl ClusterConfigBuilder {
             }
         }
         check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
+        let retains = !config.settings.idempotency_retention.is_zero();
+        check("idempotency_retention", "0", retains, "it must be more than zero")?;
         check("request_timeout", "0", !request_timeout.is_zero(), "it must be more than zero")?;
         let intervals = [timing.sweep, timing.rediscovery];
         check("timing", "0", !intervals.contains(&Duration::ZERO), "sweep and rediscovery must be more than zero")?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
-use gristmill_core::transaction::Rows;
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
@@ -45,11 +45,21 @@ impl Store {
         self.backend.runs_sql()
     }
 
+    pub(crate) fn append_horizon(&self) -> Option<u64> {
+        self.backend.append_horizon()
+    }
+
+    pub(crate) fn set_cluster_size(&self, members: usize) {
+        self.backend.set_cluster_size(members);
+    }
+
     forward! {
         fn load(grain: &ClusterIdentity) -> Option<Record>;
         fn load_many(kind: &str, names: &[String]) -> Vec<Option<Record>>;
         fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
         fn commit(commit: &Commit) -> ();
+        fn commit_and_locate(commit: &Commit) -> Vec<Appended>;
+        fn scan_index(scan: &IndexScan) -> Option<Rows>;
         fn scan(keys: Range<&[u8]>, order: Order, limit: usize) -> Rows;
         fn count_rows(keys: Range<&[u8]>) -> u64;
         fn names(kind: &str, after: Option<&str>, order: Order, limit: usize) -> Vec<String>;

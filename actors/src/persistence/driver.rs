@@ -76,8 +76,8 @@ struct Continuation {
     io: Option<Io>,
     durable: Option<Box<StoredCall>>,
     keyed: Option<CommitWaiter>,
-    /// The key ranges of the stored replies to look up.
-    lookup: Vec<Range<Bytes>>,
+    /// The key ranges of the stored replies to look up, and the limit for each.
+    lookup: (Vec<Range<Bytes>>, usize),
     pauses: bool,
 }
 
@@ -198,7 +198,9 @@ impl Driver {
             topology.member(id).is_some() || topology.leaving().iter().any(|member| member.id == id)
         };
         let mut out = transaction::Out::new();
-        inner.machine.handle(Environment { now: wall_clock(), is_alive: &is_alive }, input, &mut out);
+        let environment =
+            Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
+        inner.machine.handle(environment, input, &mut out);
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
         let effects: Vec<_> = out.drain_effects().collect();
         inner.must_reload |= effects.iter().any(|effect| matches!(effect, Effect::Reload));
@@ -210,8 +212,8 @@ impl Driver {
             let io = match effect {
                 Effect::Flush => Some(Io::Flush),
                 Effect::Commit(write) => Some(Io::Commit(write)),
-                Effect::Scan(Scan::Answers, ranges, _) => {
-                    next.lookup = ranges;
+                Effect::Scan(Scan::Answers, ranges, limit) => {
+                    next.lookup = (ranges, limit);
                     None
                 }
                 Effect::Scan(purpose, ranges, limit) => Some(Io::Scan(purpose, ranges, limit)),
@@ -240,9 +242,9 @@ impl Driver {
                     caller.answer(verdict);
                     None
                 }
-                Effect::WakeGrain(grain) => {
+                Effect::WakeGrain(grain, due) => {
                     let cluster = self.cluster.clone();
-                    self.cluster.instance().runtime.spawn(async move { wake(cluster, grain, &Due::default()).await });
+                    self.cluster.instance().runtime.spawn(async move { wake(cluster, grain, &due).await });
                     None
                 }
                 Effect::Deactivate => {

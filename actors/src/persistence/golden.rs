@@ -141,9 +141,11 @@ fn keyed_call_encoding_never_changes() {
 
 #[test]
 fn wake_encoding_never_changes() {
-    let due = Due { calls: vec![DueCall { time: 300, id: Bytes::from_static(ID) }] };
+    let due = Due { calls: vec![DueCall { time: 300, id: Bytes::from_static(ID) }], ..Due::default() };
     assert_encoding(&due, &[b"\x0a\x15", b"\x08\xac\x02", b"\x12\x100123456789abcdef"]);
     assert_encoding(&Due::default(), &[]);
+    let carried = Due { number: 300, call: MESSAGE.into(), ..Due::default() };
+    assert_encoding(&carried, &[b"\x10\xac\x02", b"\x1a\x02\x08\x1e"]);
     assert_eq!(WAKE, "+wake");
 }
 

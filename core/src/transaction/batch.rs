@@ -2,5 +2,6 @@
 
 pub(super) mod deletion;
 pub(super) mod idempotency;
+pub(super) mod key_filter;
 pub(super) mod pipeline;
 pub(super) mod turn;

@@ -10,15 +10,19 @@ use alloc::collections::btree_map::Entry as MapEntry;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::iter::repeat;
 use core::mem::take;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::stored::commit::{RowChange, Rows};
-use super::stored::format::{StoredCall, encoded};
+use super::stored::commit::{Appended, RowChange, Rows};
+use super::stored::format::{Due, StoredCall, encoded};
 use super::stored::keys::{self, Table};
+
+/// A wake carries no larger call, so that it is never too large to send.
+const MAX_CARRIED_BYTES: usize = 8 * 1024;
 
 /// A call in an inbox, in a schedule or among the dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,7 +165,12 @@ impl Row {
 
 impl Changes {
     pub(super) fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.appended.is_empty() && self.schedule.is_empty()
+        self.len() == 0
+    }
+
+    /// The number of rows and scheduled calls.
+    pub(super) fn len(&self) -> usize {
+        self.rows.len() + self.appended.len() + self.schedule.len()
     }
 
     pub(super) fn put(&mut self, key: Bytes, change: RowChange) {
@@ -225,12 +234,22 @@ impl Changes {
         call
     }
 
-    /// The distinct targets of the appended calls.
-    pub(super) fn targets(&self) -> Vec<ClusterIdentity> {
-        let mut inboxes: Vec<_> = self.appended.iter().map(|(inbox, _)| inbox).collect();
-        inboxes.sort_unstable();
-        inboxes.dedup();
-        inboxes.into_iter().filter_map(|inbox| Some(keys::parse(inbox)?.0)).collect()
+    /// One wake for each target of the appended calls. `positions` is what their commit has returned.
+    pub(super) fn wakes(&self, positions: &[Appended]) -> Vec<(ClusterIdentity, Due)> {
+        let positions = positions.iter().map(Some).chain(repeat(None));
+        let mut calls: Vec<_> = self.appended.iter().zip(positions).collect();
+        calls.sort_unstable_by_key(|((inbox, _), _)| inbox);
+        let wake = |calls: &[(&(Bytes, Bytes), Option<&Appended>)]| {
+            let due = match calls {
+                [((_, call), Some(Appended { number, is_first: true }))] if call.len() <= MAX_CARRIED_BYTES => {
+                    Due { number: *number, call: call.clone(), ..Due::default() }
+                }
+                _ => Due::default(),
+            };
+            let ((inbox, _), _) = calls.first()?;
+            Some((keys::parse(inbox)?.0, due))
+        };
+        calls.chunk_by(|((one, _), _), ((other, _), _)| one == other).filter_map(wake).collect()
     }
 
     /// The row changes to commit. No part of the schedule may be [`Stored::Unknown`].

@@ -14,7 +14,7 @@ use gristmill_messages::{ClusterIdentity, MemberId};
 use super::batch::idempotency::IdempotencyKey;
 use super::batch::turn::Transaction;
 use super::outcome::{CallEvent, Outcome, Verdict};
-use super::stored::commit::{NewData, RowChange, Rows, Write};
+use super::stored::commit::{Appended, NewData, RowChange, Rows, Write};
 use super::stored::format::{Due, StoredCall};
 
 /// The external state that a machine may read while it handles an input.
@@ -24,6 +24,9 @@ pub struct Environment<'a> {
     pub now: u64,
     /// Whether another member is in the topology.
     pub is_alive: &'a dyn Fn(MemberId) -> bool,
+    /// `Some` while an old snapshot keeps deleted rows in the backend. Every row that has been or will be appended with
+    /// at most this sequence number is visible to scans that begin afterwards.
+    pub horizon: &'a dyn Fn() -> Option<u64>,
 }
 
 /// An input to the machine of an activation.
@@ -47,8 +50,8 @@ pub enum Input<C, S, E> {
     Save(C, NewData, Vec<(Bytes, RowChange)>),
     /// The answer to [`Effect::Flush`].
     Flush,
-    /// The answer to [`Effect::Commit`].
-    Committed(Result<(), CommitError<E>>),
+    /// The answer to [`Effect::Commit`], with the positions of the appended rows if the backend reports them.
+    Committed(Result<Vec<Appended>, CommitError<E>>),
     /// The answer to [`Effect::Scan`].
     Scanned(Scan, Result<Rows, E>),
     /// The version of the grain's record, if it has one.
@@ -120,8 +123,8 @@ pub enum Effect<C, S, E> {
     Reply(C, Verdict<E>),
     /// Delivers [`Input::Timer`] after this many milliseconds.
     SetTimer(u64),
-    /// Notifies a grain to scan its inbox. The message may be lost.
-    WakeGrain(ClusterIdentity),
+    /// Notifies a grain of calls in its inbox. The message may be lost.
+    WakeGrain(ClusterIdentity, Due),
     /// Before the next turn, waits until the machine is [settled](super::Machine::is_settled) and creates the grain
     /// again: its memory has changes that were rolled back.
     Reload,

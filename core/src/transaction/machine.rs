@@ -20,7 +20,7 @@ use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
 use super::stored::commit::{RowChange, Rows};
-use super::stored::format::Sequence;
+use super::stored::format::{Due, Sequence};
 use super::stored::version::Version;
 use crate::outbox::Outbox;
 
@@ -51,7 +51,10 @@ pub struct Machine<C, S, E> {
     has_saved: bool,
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
-    lookups: AnswerLookups,
+    /// None until the first lookup.
+    lookups: Option<Box<AnswerLookups>>,
+    /// The time of the first input.
+    activated: Option<u64>,
     /// None unless a check of the version is in flight.
     checks: Option<Box<Checks<C, E>>>,
     /// The sequence of the next call that the grain schedules.
@@ -102,7 +105,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             running: None,
             has_saved: false,
             is_void: false,
-            lookups: AnswerLookups::default(),
+            lookups: None,
+            activated: None,
             checks: None,
             sequence: Sequence { epoch: epoch.get(), number: 1 },
             calls: None,
@@ -112,31 +116,23 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Processes one input.
     pub fn handle(&mut self, environment: Environment<'_>, input: Input<C, S, E>, out: &mut Out<C, S, E>) {
         let now = environment.now;
+        self.activated.get_or_insert(now);
         match input {
-            Input::Wake(due) if self.is_open() => {
-                let calls = self.calls.get_or_insert_default();
-                // The sweeper sends a separate wake for the inbox.
-                calls.inbox.has_more |= due.calls.is_empty();
-                calls.schedule.wake(&self.grain, due.calls);
-            }
-            Input::Wake(_) => {}
+            Input::Wake(due) => self.wake(due, environment),
             Input::Timer => self.calls.iter_mut().for_each(|calls| calls.schedule.timer_expired()),
             Input::Ticket => self.take_ticket(now, out),
-            Input::LookUp(keys) => {
-                let unanswered = keys.into_iter().filter(|key| self.pipeline.row(&key.row).is_none());
-                out.effect(Effect::Scan(Scan::Answers, self.lookups.begin(unanswered), 1));
-            }
+            Input::LookUp(keys) => self.look_up(keys, out),
             Input::KeyedCall(key, caller) => self.begin_keyed(key, caller, out),
             Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
             Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
             Input::Flush => self.prepare(out),
-            Input::Committed(result) => self.committed(result, now, out),
+            Input::Committed(result) => self.committed(result, environment, out),
             Input::Scanned(scan, result) => self.scanned(scan, result, environment, out),
-            Input::Loaded(load, result) => self.loaded(load, result, now, out),
+            Input::Loaded(load, result) => self.loaded(load, result, environment, out),
             Input::Close => self.status = self.status.max(Status::Closed),
             Input::Abort => (self.status, self.calls) = (self.status.max(Status::Closed), None),
         }
-        self.advance(now, out);
+        self.advance(environment, out);
     }
 
     /// Whether turns may begin.
@@ -185,7 +181,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     /// Whether [`Input::LookUp`] has to come before [`Input::KeyedCall`].
     #[must_use]
     pub fn needs_lookup(&self, key: &IdempotencyKey) -> bool {
-        self.is_open() && self.pipeline.row(&key.row).is_none() && !self.lookups.has(key)
+        self.is_open() && self.may_be_stored(key) && !self.lookups.as_ref().is_some_and(|lookups| lookups.has(key))
     }
 
     /// The fast path of [`Input::TurnEnded`] for a turn without a transaction. True if the reply can leave now, and no
@@ -218,16 +214,29 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.pipeline.waiters().chain(duplicates).map(|(caller, _)| caller)
     }
 
+    fn wake(&mut self, due: Due, environment: Environment<'_>) {
+        if !self.is_open() {
+            return;
+        }
+        let (calls, activated) = (self.calls.get_or_insert_default(), self.activated.unwrap_or(environment.now));
+        // The sweeper sends a separate wake for the inbox.
+        if due.calls.is_empty() {
+            calls.inbox.wake(&self.grain, due, (self.member, activated), environment, &mut self.pipeline);
+        } else {
+            calls.schedule.wake(&self.grain, due.calls);
+        }
+    }
+
     /// Starts all work that is ready.
-    fn advance(&mut self, now: u64, out: &mut Out<C, S, E>) {
+    fn advance(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         self.discard_batches(out);
         if self.is_open() {
-            self.read_calls(now, out);
+            self.read_calls(environment, out);
         } else if self.is_settled()
             && let Some(mut calls) = self.calls.take()
         {
             if self.status == Status::Closed && calls.inbox.is_unfinished(&self.pipeline) {
-                out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain)));
+                out.effect(Effect::WakeGrain(ClusterIdentity::clone(&self.grain), Due::default()));
             }
             for reader in [&mut calls.inbox.reader, &mut calls.schedule.reader] {
                 if !reader.is_done(&self.pipeline) {
@@ -241,12 +250,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn read_calls(&mut self, now: u64, out: &mut Out<C, S, E>) {
+    fn read_calls(&mut self, environment: Environment<'_>, out: &mut Out<C, S, E>) {
         let Some(calls) = &mut self.calls else { return };
-        if let Some((range, limit)) = calls.inbox.scan(&self.grain, &self.pipeline) {
+        if let Some((range, limit)) = calls.inbox.scan(&self.grain, environment, &self.pipeline) {
             out.effect(Effect::Scan(Scan::Inbox, vec![range], limit));
         }
-        if let Some((ranges, limit)) = calls.schedule.scan(&self.grain, self.sequence, now, &self.pipeline) {
+        if let Some((ranges, limit)) = calls.schedule.scan(&self.grain, self.sequence, environment.now, &self.pipeline)
+        {
             out.effect(Effect::Scan(Scan::Schedule, ranges, limit));
         }
         let has_next = calls.inbox.reader.has_next() || calls.schedule.reader.has_next();
@@ -259,7 +269,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let calls = self.calls.as_deref_mut().filter(|_| self.status == Status::Open);
         match (scan, result, calls) {
             (Scan::Commit, result, _) => self.prepared(result, environment.now, out),
-            (Scan::Answers, Ok(rows), _) => self.lookups.scanned(rows),
+            (Scan::Answers, Ok(rows), _) => self.lookups.get_or_insert_default().scanned(rows),
             (Scan::Inbox, Ok(rows), Some(calls)) => {
                 calls.inbox.scanned(rows, self.member, environment, &mut self.pipeline)
             }
@@ -279,12 +289,18 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn loaded(&mut self, load: Load, result: Result<Option<u64>, E>, now: u64, out: &mut Out<C, S, E>) {
+    fn loaded(
+        &mut self,
+        load: Load,
+        result: Result<Option<u64>, E>,
+        environment: Environment<'_>,
+        out: &mut Out<C, S, E>,
+    ) {
         let commits = match load {
-            Load::Resolve => return self.resolved(result.ok(), now, out),
+            Load::Resolve => return self.resolved(result.ok(), environment, out),
             Load::Grain(commits) | Load::Check(commits) => commits,
         };
-        let is_stale = result.as_ref().is_ok_and(|found| !self.version.loaded(commits, *found, now));
+        let is_stale = result.as_ref().is_ok_and(|found| !self.version.loaded(commits, *found, environment.now));
         if is_stale {
             out.event(Event::FoundStale);
             self.is_void = true;

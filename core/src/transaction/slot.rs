@@ -1,4 +1,6 @@
 //! The background work for a slot of grains, which needs no activation.
 
+mod expiry;
 pub(super) mod sweeper;
+mod tracking;
 pub(super) mod upkeep;

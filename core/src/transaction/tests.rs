@@ -1,3 +1,5 @@
+mod shortcuts;
+
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -25,18 +27,19 @@ const MEMBER: MemberId = MemberId::new(1);
 /// The version of the record when the grain activates.
 const LOADED: u64 = 7;
 
-struct Activation(Machine<Text, Text, Text>);
+/// A machine, and the horizon of its backend.
+struct Activation(Machine<Text, Text, Text>, Option<u64>);
 
 impl Activation {
     fn loaded() -> Self {
-        let mut this = Self(Machine::new(Arc::new(grain("alice")), MEMBER, ActivationEpoch::new(1), 0));
+        let mut this = Self(Machine::new(Arc::new(grain("alice")), MEMBER, ActivationEpoch::new(1), 0), None);
         assert_eq!(this.load(LOADED), []);
         this
     }
 
     fn step(&mut self, input: Input<Text, Text, Text>) -> Effects {
         let mut out = Outbox::new();
-        self.0.handle(Environment { now: NOW, is_alive: &|_| false }, input, &mut out);
+        self.0.handle(Environment { now: NOW, is_alive: &|_| false, horizon: &|| self.1 }, input, &mut out);
         out.drain_effects().collect()
     }
 
@@ -64,7 +67,7 @@ impl Activation {
     }
 
     fn stored(&mut self) -> Effects {
-        self.step(Input::Committed(Ok(())))
+        self.step(Input::Committed(Ok(vec![])))
     }
 
     fn not_confirmed(&mut self, error: CommitError<Text>) -> Effects {
@@ -161,7 +164,7 @@ fn commit_without_state_gives_a_new_version() {
     for (old, number) in [(LOADED, 1), (version(1), 2)] {
         assert_eq!(alice.turn("a", |turn| _ = turn.push(Outgoing::Send(call.clone()))), [Flush]);
         assert_eq!(alice.flush(), [Commit(changes(old, number, sent.clone()))]);
-        assert_eq!(alice.stored(), [Reply("a", Confirmed), WakeGrain(grain("bob"))]);
+        assert_eq!(alice.stored(), [Reply("a", Confirmed), WakeGrain(grain("bob"), Due::default())]);
     }
 }
 
@@ -285,7 +288,7 @@ fn marker_of_a_lost_member_counts_as_a_crash() {
 /// Runs one tick over sorted rows. Returns the number of rows that it has read, and the grains that it has woken.
 fn tick(sweeper: &mut Sweeper, rows: &[(Bytes, Bytes)]) -> (usize, Vec<ClusterIdentity>) {
     let (mut read, mut woken, mut out) = (0, Vec::new(), Outbox::new());
-    let mut next = Some(Response::Tick);
+    let mut next = Some(Response::Tick(None));
     while let Some(response) = next.take() {
         sweeper.handle(NOW, response, &mut out);
         for request in out.drain_effects() {

@@ -3,6 +3,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use gristmill_core::transaction::Appended;
 use gristmill_messages::ClusterIdentity;
 
 use crate::commit::{Commit, NewState, Order, Record, RowChange, StateChange};
@@ -38,7 +39,8 @@ impl MemoryData {
             })
     }
 
-    fn apply(&mut self, Commit { state, rows, .. }: &Commit) {
+    fn apply(&mut self, Commit { state, rows, .. }: &Commit) -> Vec<Appended> {
+        let mut appended = Vec::new();
         if let Some(StateChange { grain, new, .. }) = state {
             match new {
                 NewState::Record(record) => drop(self.records.insert(grain.clone(), record.clone())),
@@ -55,11 +57,14 @@ impl MemoryData {
                 RowChange::Add(value) | RowChange::Set(value) => drop(self.rows.insert(key.clone(), value.clone())),
                 RowChange::Append(value) => {
                     self.appended += 1;
+                    let first = self.rows.range(key.clone()..).next().filter(|(first, _)| first.starts_with(key));
+                    appended.push(Appended { number: self.appended, is_first: first.is_none() });
                     self.rows.insert([&**key, &self.appended.to_be_bytes()].concat().into(), value.clone());
                 }
                 RowChange::Remove | RowChange::Clear => drop(self.rows.remove(key)),
             }
         }
+        appended
     }
 }
 
@@ -118,13 +123,16 @@ impl GrainStorage for MemoryStorage {
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        Box::pin(async move { self.commit_and_locate(commit).await.map(drop) })
+    }
+
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
         Box::pin(async move {
             let mut data = lock(&self.0);
             if !data.meets_preconditions(commit) {
                 return Err(StorageError::StaleWriter);
             }
-            data.apply(commit);
-            Ok(())
+            Ok(data.apply(commit))
         })
     }
 

@@ -4,8 +4,8 @@
 //! without idempotency keys. Turns send, schedule and cancel durable calls, run SQL, fail, and delete their grain. Each
 //! history draws its own mix of faults: crashes between any two effects, graceful restarts, commits that fail, are not
 //! confirmed or are applied long after they were abandoned, full disks, lost wakes, overlapping activations, clock
-//! skew, poison messages, retries by an operator, and rows left by version 0.1.1. Then the faults stop, and all pending
-//! work must drain.
+//! skew, poison messages, retries by an operator, old snapshots, and rows left by version 0.1.1. Appended rows become
+//! visible out of order. Then the faults stop, and all pending work must drain.
 //!
 //! | rule | invariant |
 //! | --- | --- |
@@ -16,6 +16,7 @@
 //! | T5 | a read sees every write that was acknowledged before it began, unless activations overlap |
 //! | T6 | each stored turn ran on the state that the previous stored turn produced |
 //! | T7 | eventually all calls are handled, reads are up to date, and only dead letter rows remain |
+//! | T8 | a commit conflicts only if someone else has written for its grain since the activation began |
 //! | S1 | a scheduled call that was cancelled or replaced is never delivered |
 //! | S2 | a scheduled call is never delivered early |
 //! | S3 | scheduled calls are delivered in order of due time, and at equal times in the order of scheduling |

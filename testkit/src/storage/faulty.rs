@@ -7,6 +7,7 @@ use gristmill::{
     ClusterIdentity, Commit, GrainStorage, NewState, Order, Record, Reminder, Sql, SqlRow, StateChange, StorageError,
     StorageFuture,
 };
+use gristmill_core::transaction::{Appended, IndexScan};
 
 /// Wraps a storage backend for fault injection: hooks fail, delay or observe its operations.
 ///
@@ -183,6 +184,22 @@ impl GrainStorage for FaultyStorage {
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
         self.run(StorageOperation::Commit(commit.clone()), |backend| backend.commit(commit))
+    }
+
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        self.run(StorageOperation::Commit(commit.clone()), |backend| backend.commit_and_locate(commit))
+    }
+
+    fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Vec<(Bytes, Bytes)>>> {
+        self.run(StorageOperation::Other { method: "scan_index" }, |backend| backend.scan_index(scan))
+    }
+
+    fn append_horizon(&self) -> Option<u64> {
+        self.backend.append_horizon()
+    }
+
+    fn set_cluster_size(&self, members: usize) {
+        self.backend.set_cluster_size(members);
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {

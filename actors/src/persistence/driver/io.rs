@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use gristmill_core::transaction::{CommitError, Load, NewState, Scan, StateChange, Write};
+use gristmill_core::transaction::{Appended, CommitError, Load, NewState, Scan, StateChange, Write};
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::sleep;
@@ -69,17 +69,19 @@ impl Driver {
     async fn commit(
         &self,
         Write { state, rows, statements: sql }: Write<Sql>,
-    ) -> Result<(), CommitError<StorageError>> {
+    ) -> Result<Vec<Appended>, CommitError<StorageError>> {
         let (mut commit, is_save) = (Commit::new(state, rows), self.lock().machine.is_saving());
         commit.sql = sql;
         let storage = self.storage.on_behalf_of(self.caller_of_commit());
         // A backend without transactions supports only `replace`.
         let stored = match commit.state.as_ref().filter(|_| is_save && commit.rows.is_empty()) {
             Some(StateChange { grain, old, new: NewState::Record(new) }) => {
-                storage.replace(grain, *old, Some(new.clone())).await
+                storage.replace(grain, *old, Some(new.clone())).await.map(|()| Vec::new())
             }
-            Some(StateChange { grain, old, new: NewState::Nothing }) => storage.replace(grain, *old, None).await,
-            _ => storage.commit(&commit).await,
+            Some(StateChange { grain, old, new: NewState::Nothing }) => {
+                storage.replace(grain, *old, None).await.map(|()| Vec::new())
+            }
+            _ => storage.commit_and_locate(&commit).await,
         };
         stored.map_err(|error| match error {
             StorageError::StaleWriter => CommitError::Conflict(error),

@@ -121,8 +121,8 @@ impl Driver {
 
     /// Looks up the stored replies for these keys.
     pub(crate) async fn look_up(self: &Arc<Self>, keys: Vec<IdempotencyKey>) -> Result<(), StorageError> {
-        let ranges = self.submit(self.lock(), Input::LookUp(keys)).lookup;
-        let rows = self.storage.first_rows_of_each(ranges, 1).await.map_err(read_error);
+        let (ranges, limit) = self.submit(self.lock(), Input::LookUp(keys)).lookup;
+        let rows = self.storage.first_rows_of_each(ranges, limit).await.map_err(read_error);
         let result = rows.as_ref().map(drop).map_err(Clone::clone);
         self.submit(self.lock(), Input::Scanned(Scan::Answers, rows));
         result

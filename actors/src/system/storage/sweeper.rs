@@ -8,6 +8,7 @@ use std::time::Duration;
 use gristmill_core::Outbox;
 use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::internal::milliseconds;
 use gristmill_storage::{Commit, StorageError};
 use rand::RngExt as _;
 use tokio::sync::watch;
@@ -47,7 +48,8 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
         metrics.durable_calls_refused.set(sum(|census| census.refused));
         oldest_counted.send_replace(slots.values().filter_map(|slot| slot.census().oldest).min());
     });
-    tokio::join!(wakes, calls, runner().run(upkeep(Job::Answers), Upkeep::handle, |_| {}));
+    let retention = milliseconds(cluster.instance().config.idempotency_retention);
+    tokio::join!(wakes, calls, runner().run(upkeep(Job::Answers { retention }), Upkeep::handle, |_| {}));
 }
 
 /// Runs state machines sequentially, so that it needs only one database connection.
@@ -88,7 +90,7 @@ impl<'a> SlotRunner<'a> {
 
     /// Returns `None` if the storage backend does not support transactions.
     async fn tick<M>(&mut self, machine: &mut M, handle: MachineHandler<M>) -> Option<()> {
-        let (mut responses, mut out) = (VecDeque::from([Response::Tick]), Outbox::new());
+        let (mut responses, mut out) = (VecDeque::from([Response::Tick(self.storage.append_horizon())]), Outbox::new());
         while let Some(response) = responses.pop_front() {
             handle(machine, wall_clock(), response, &mut out);
             out.drain_events().for_each(|event| report(self.cluster.instance(), event));
@@ -100,6 +102,10 @@ impl<'a> SlotRunner<'a> {
                     }
                     Request::Scan(ranges, limit) => {
                         self.storage.first_rows_of_each(ranges, limit).await.map(Response::Scanned)
+                    }
+                    Request::ScanIndex(scan) => {
+                        let rows = self.storage.scan_index(&scan).await;
+                        rows.map(|rows| rows.map_or(Response::NoIndex, Response::Scanned))
                     }
                     Request::Load(record) => self.storage.load(&record).await.map(Response::Loaded),
                     Request::Commit(Write { state, rows, .. }) => {

@@ -1,8 +1,8 @@
 //! Calls with an idempotency key. The commit of such a call stores its answer, which is returned to duplicates.
 //!
 //! A keyed call keeps its position in the mailbox during the lookup of its answer, so that no later call overtakes it.
-//! One lookup covers all keyed calls in the mailbox. The lookup is only an optimisation: the commit fails if the key
-//! already has an answer.
+//! One lookup covers all keyed calls in the mailbox, and a [`KeyFilter`] saves it for most new keys. Both are only
+//! optimisations: the commit fails if the key already has an answer.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message as _;
 
+use super::key_filter::KeyFilter;
 use crate::transaction::outcome::{Outcome, Rejection, Verdict};
 use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::{StoredAnswer, encoded, hash_128};
@@ -31,13 +32,16 @@ pub struct IdempotencyKey {
     hash: u64,
 }
 
-/// The results of the last lookup that no call has used yet.
+/// What an activation knows about the stored answers of its grain.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerLookups {
-    /// The number of calls that have each key.
+    /// The number of calls that have each key, during a lookup.
     asked: BTreeMap<Bytes, usize>,
-    /// The answer, and the number of calls that may still use this result.
+    /// The results of the last lookup: the answer, and the number of calls that may still use it.
     found: BTreeMap<Bytes, (Option<Bytes>, usize)>,
+    /// The page that the lookup reads for the filter, and whether it reads nothing else.
+    page: Option<(Range<Bytes>, bool)>,
+    filter: Option<KeyFilter>,
 }
 
 impl IdempotencyKey {
@@ -92,16 +96,41 @@ impl AnswerLookups {
         self.found.contains_key(&key.row)
     }
 
-    /// Forgets the last results, and returns the ranges to scan.
-    pub(crate) fn begin(&mut self, keys: impl Iterator<Item = IdempotencyKey>) -> Vec<Range<Bytes>> {
-        *self = Self::default();
-        keys.for_each(|key| *self.asked.entry(key.row).or_default() += 1);
-        self.asked.keys().cloned().map(keys::only).collect()
+    /// Whether the filter shows that the key has no answer.
+    pub(crate) fn excludes(&self, key: &IdempotencyKey) -> bool {
+        self.filter.as_ref().is_some_and(|filter| filter.excludes(&key.row))
+    }
+
+    /// Records that a turn has added an answer.
+    pub(crate) fn answered(&mut self, key: &IdempotencyKey) {
+        self.filter.iter_mut().for_each(|filter| filter.insert(&key.row));
+    }
+
+    /// Forgets the last results, and returns the ranges to scan. `grain` is given if the filter may be filled, with the
+    /// answers that are not known to be stored.
+    pub(crate) fn begin<'a>(
+        &mut self,
+        keys: Vec<IdempotencyKey>,
+        grain: Option<(&ClusterIdentity, impl Iterator<Item = &'a Bytes>)>,
+    ) -> Vec<Range<Bytes>> {
+        (self.asked, self.found) = (BTreeMap::new(), BTreeMap::new());
+        keys.into_iter().for_each(|key| *self.asked.entry(key.row).or_default() += 1);
+        // Most grains have few answers, so the first page usually settles all keys.
+        let is_first = self.filter.is_none();
+        let page = grain
+            .and_then(|(grain, unstored)| self.filter.get_or_insert_with(KeyFilter::new).next_page(grain, unstored));
+        self.page = page.clone().map(|page| (page, is_first));
+        let keys = self.asked.keys().filter(|_| page.is_none() || !is_first).cloned().map(keys::only);
+        keys.chain(page.clone()).collect()
     }
 
     pub(crate) fn scanned(&mut self, rows: Rows) {
-        let mut answers = BTreeMap::from_iter(rows);
-        for (row, calls) in take(&mut self.asked) {
+        let (mut answers, mut asked) = (BTreeMap::from_iter(rows), take(&mut self.asked));
+        if let (Some((page, is_alone)), Some(filter)) = (self.page.take(), &mut self.filter) {
+            let covered = filter.scanned(page, &answers);
+            asked.retain(|row, _| !is_alone || covered.contains(row));
+        }
+        for (row, calls) in asked {
             let answer = answers.remove(&row);
             self.found.insert(row, (answer, calls));
         }

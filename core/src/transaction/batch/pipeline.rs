@@ -21,6 +21,9 @@ pub const MAX_TURNS: usize = 10_000;
 /// The size of a batch at which the next turn waits. The turn that fills the batch may exceed it.
 pub const MAX_BYTES: usize = 16 * 1024 * 1024;
 
+/// The same limit for the number of row changes, which determines how long a commit of small rows takes.
+pub const MAX_ROWS: usize = 10_000;
+
 /// `W` waits for a batch, and `S` is an SQL statement.
 #[derive(Debug)]
 pub(crate) struct Pipeline<W, S> {
@@ -92,7 +95,8 @@ impl<W, S> Pipeline<W, S> {
     /// Whether the pipeline is full, so that the grain has to wait (backpressure).
     pub(crate) fn is_full(&self) -> bool {
         let turns: usize = self.batches.iter().map(|batch| batch.waiters.len()).sum();
-        turns >= MAX_TURNS || self.batches.back().is_some_and(|last| last.changes.bytes >= MAX_BYTES)
+        let is_large = |last: &Batch<W, S>| last.changes.bytes >= MAX_BYTES || last.changes.len() >= MAX_ROWS;
+        turns >= MAX_TURNS || self.batches.back().is_some_and(is_large)
     }
 
     /// Whether the batch with this number is stored.

@@ -1,5 +1,13 @@
-//! Reads the inbox of a grain. A scan always starts at its beginning, since rows may become visible out of order.
+//! Reads the inbox of a grain.
+//!
+//! Rows may become visible out of order, so a scan starts at the beginning of the inbox. While an old snapshot makes
+//! that expensive, it skips the numbers that an earlier scan has found empty and that are behind the backend's horizon.
+//!
+//! A wake carries its call if the sender's commit found the inbox empty, so that no earlier call of that sender is
+//! left. The grain then runs it without a scan, unless it may have been handled already. A mistake in that is safe,
+//! since the commit fails if the row is gone, but it would cost the activation.
 
+use alloc::vec;
 use alloc::vec::Vec;
 use core::mem::take;
 use core::ops::Range;
@@ -7,35 +15,76 @@ use core::ops::Range;
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, MemberId};
 
-use super::reader::Reader;
+use super::reader::{Reader, SUSPECT_AGE};
 use crate::transaction::batch::pipeline::Pipeline;
-use crate::transaction::changes::Row;
+use crate::transaction::changes::{Entry, Row};
 use crate::transaction::interface::Environment;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::stored::commit::{RowChange, Rows};
-use crate::transaction::stored::keys::Table;
+use crate::transaction::stored::format::Due;
+use crate::transaction::stored::keys::{self, Table};
 
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     pub(crate) reader: Reader,
     /// There may be calls that have not been read.
     pub(crate) has_more: bool,
-    is_scanning: bool,
+    /// Set during a scan: the highest `floor` that its result can prove.
+    scanning: Option<u64>,
+    /// No row has a lower sequence number, now or later.
+    floor: u64,
+    /// The highest sequence number that this activation has read.
+    highest: u64,
 }
 
 impl Inbox {
+    /// Handles a wake. `activated` is the time from which no other activation should have run calls.
+    pub(crate) fn wake<W, S>(
+        &mut self,
+        grain: &ClusterIdentity,
+        Due { number, call, .. }: Due,
+        (member, activated): (MemberId, u64),
+        environment: Environment<'_>,
+        pipeline: &mut Pipeline<W, S>,
+    ) {
+        if call.is_empty() && number > 0 {
+            // The sweeper has seen this row. A database that has crashed may reuse numbers that it never committed.
+            self.floor = self.floor.min(number);
+            self.scanning = self.scanning.map(|floor| floor.min(number));
+        }
+        let is_idle = !self.has_more && self.scanning.is_none() && self.reader.is_done(pipeline);
+        let carried = (is_idle && number > self.highest && !call.is_empty())
+            .then(|| Entry::all(vec![(Table::Inbox.key(grain, &[&number.to_be_bytes()]), call)]).next());
+        let is_new =
+            |entry: &Entry| entry.call.sent >= activated && environment.now.abs_diff(entry.call.sent) <= SUSPECT_AGE;
+        match carried.flatten().filter(is_new) {
+            Some(entry) => {
+                self.highest = number;
+                self.reader.admit(vec![entry], member, environment, pipeline);
+            }
+            None => self.has_more = true,
+        }
+    }
+
     /// The next scan, with its limit.
     pub(crate) fn scan<W, S>(
         &mut self,
         grain: &ClusterIdentity,
+        environment: Environment<'_>,
         pipeline: &Pipeline<W, S>,
     ) -> Option<(Range<Bytes>, usize)> {
-        if self.is_scanning || !self.reader.is_done(pipeline) {
+        if self.scanning.is_some() || !self.reader.is_done(pipeline) || !take(&mut self.has_more) {
             return None;
         }
-        self.is_scanning = take(&mut self.has_more);
+        let (mut range, horizon) = (Table::Inbox.of_grain(grain), (environment.horizon)());
+        if horizon.is_none() {
+            self.floor = 0;
+        } else if self.floor > 0 {
+            range.start = Table::Inbox.key(grain, &[&self.floor.to_be_bytes()]);
+        }
+        self.scanning = Some(horizon.map_or(0, |horizon| horizon.saturating_add(1)));
         // One more row shows whether others follow, or is the marker of the last call.
-        self.is_scanning.then(|| (Table::Inbox.of_grain(grain), self.reader.window() + 1))
+        Some((range, self.reader.window() + 1))
     }
 
     pub(crate) fn scanned<W, S>(
@@ -45,7 +94,9 @@ impl Inbox {
         environment: Environment<'_>,
         pipeline: &mut Pipeline<W, S>,
     ) {
-        self.is_scanning = false;
+        let numbers = || rows.iter().filter_map(|(key, _)| Some(keys::parse_inbox(key)?.1));
+        self.floor = numbers().fold(self.scanning.take().unwrap_or_default(), u64::min).max(self.floor);
+        self.highest = numbers().fold(self.highest, u64::max);
         let is_full = rows.len() > self.reader.window();
         rows.pop_if(|(_, value)| is_full && !value.is_empty());
         let mut page = Vec::new();
@@ -66,11 +117,11 @@ impl Inbox {
     }
 
     pub(crate) const fn scan_failed(&mut self) {
-        self.is_scanning = false;
+        self.scanning = None;
     }
 
     /// Whether the activation has made progress, and has left calls for the next one.
     pub(crate) fn is_unfinished<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
-        self.reader.has_run && (self.has_more || self.is_scanning || !self.reader.is_done(pipeline))
+        self.reader.has_run && (self.has_more || self.scanning.is_some() || !self.reader.is_done(pipeline))
     }
 }

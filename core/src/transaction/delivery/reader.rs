@@ -26,7 +26,7 @@ use crate::transaction::stored::format::StoredCall;
 pub const MAX_WINDOW: usize = 128;
 
 /// The first call of an activation is suspect if it has waited this long, because it may have crashed the last process.
-const SUSPECT_AGE: u64 = 1_000;
+pub(super) const SUSPECT_AGE: u64 = 1_000;
 
 const DEATH: &str = "its process has ended while it was handled";
 
@@ -154,7 +154,7 @@ impl Reader {
         &mut self,
         entry: &Entry,
         member: MemberId,
-        Environment { now, is_alive }: Environment<'_>,
+        Environment { now, is_alive, .. }: Environment<'_>,
         pipeline: &mut Pipeline<W, S>,
     ) -> bool {
         let mut call = entry.call.clone();

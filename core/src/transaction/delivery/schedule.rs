@@ -100,10 +100,8 @@ impl Schedule {
     }
 
     pub(crate) fn wake(&mut self, grain: &ClusterIdentity, due: Vec<DueCall>) {
-        if !due.is_empty() {
-            self.is_woken = true;
-            self.hints = due.into_iter().map(|call| (call.time, Table::Schedule.key(grain, &[&call.id]))).collect();
-        }
+        self.is_woken = true;
+        self.hints = due.into_iter().map(|call| (call.time, Table::Schedule.key(grain, &[&call.id]))).collect();
     }
 
     /// The next scan, with its limit. `next` is the sequence of the next call that the grain schedules.

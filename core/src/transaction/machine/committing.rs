@@ -11,9 +11,9 @@ use crate::transaction::batch::deletion;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, BatchPhase};
 use crate::transaction::changes::{Entry, Stored};
 use crate::transaction::delivery::schedule;
-use crate::transaction::interface::{CommitError, Effect, Event, Load, Scan};
+use crate::transaction::interface::{CommitError, Effect, Environment, Event, Load, Scan};
 use crate::transaction::outcome::{CallEvent, Verdict};
-use crate::transaction::stored::commit::{RowChange, Rows, Write};
+use crate::transaction::stored::commit::{Appended, RowChange, Rows, Write};
 use crate::transaction::stored::keys;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
@@ -52,10 +52,15 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.prepare(out);
     }
 
-    pub(super) fn committed(&mut self, result: Result<(), CommitError<E>>, now: u64, out: &mut Out<C, S, E>) {
+    pub(super) fn committed(
+        &mut self,
+        result: Result<Vec<Appended>, CommitError<E>>,
+        environment: Environment<'_>,
+        out: &mut Out<C, S, E>,
+    ) {
         let Some(batch) = self.pipeline.first() else { return };
         match (result, &mut batch.kind) {
-            (Ok(()), _) => self.confirm(now, out),
+            (Ok(appended), _) => self.confirm(&appended, environment, out),
             (Err(CommitError::Unknown(error)), BatchKind::Save) => {
                 self.unresolved = Some(Box::new(error));
                 out.effect(Effect::Load(Load::Resolve));
@@ -66,7 +71,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 self.version.revert();
                 self.pipeline.finish(false);
                 // No turn has run on top of this one. Treat it as if its method had returned this error.
-                self.record(cause, outcome, None, now);
+                self.record(cause, outcome, None, environment.now);
                 if let Some(calls) = &mut self.calls {
                     // Calls that it has cancelled are still due.
                     calls.schedule.abandon(&mut self.pipeline);
@@ -90,11 +95,16 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     /// Handles the version loaded after a save with an unknown outcome; `None` if that load failed too.
-    pub(super) fn resolved(&mut self, found: Option<Option<u64>>, now: u64, out: &mut Out<C, S, E>) {
+    pub(super) fn resolved(
+        &mut self,
+        found: Option<Option<u64>>,
+        environment: Environment<'_>,
+        out: &mut Out<C, S, E>,
+    ) {
         let Some(error) = self.unresolved.take() else { return };
         match found {
-            Some(found) if self.version.is_pending(found) => self.confirm(now, out),
-            Some(found) if self.version.give_up(found, now) => self.reject_batch(*error, out),
+            Some(found) if self.version.is_pending(found) => self.confirm(&[], environment, out),
+            Some(found) if self.version.give_up(found, environment.now) => self.reject_batch(*error, out),
             _ => {
                 self.is_void = true;
                 self.fail(*error, out);
@@ -114,7 +124,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         }
     }
 
-    fn confirm(&mut self, now: u64, out: &mut Out<C, S, E>) {
+    fn confirm(&mut self, appended: &[Appended], environment: Environment<'_>, out: &mut Out<C, S, E>) {
         self.version.confirm();
         let Some(batch) = self.pipeline.finish(true) else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
@@ -126,18 +136,18 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         if batch.has_turn
             && self.is_open()
             && let Some(first) = scheduled.filter(|call| call.running_on.is_empty()).map(|call| call.next).min()
-            && let Some(delay) = schedule::timer_for(first, now)
+            && let Some(delay) = schedule::timer_for(first, environment.now)
             && self.calls.get_or_insert_default().schedule.set_timer()
         {
             out.effect(Effect::SetTimer(delay));
         }
         batch.events.into_iter().for_each(|event| out.event(Event::Call(event)));
         batch.waiters.into_iter().for_each(|(caller, verdict)| out.effect(Effect::Reply(caller, verdict)));
-        for target in batch.changes.targets() {
+        for (target, due) in batch.changes.wakes(appended) {
             if target == *self.grain && self.is_open() {
-                self.calls.get_or_insert_default().inbox.has_more = true;
+                self.wake(due, environment);
             } else {
-                out.effect(Effect::WakeGrain(target));
+                out.effect(Effect::WakeGrain(target, due));
             }
         }
     }

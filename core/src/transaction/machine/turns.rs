@@ -10,10 +10,11 @@ use bytes::Bytes;
 use super::{Machine, Out, Waiter};
 use crate::transaction::batch::deletion::Deletion;
 use crate::transaction::batch::idempotency::IdempotencyKey;
+use crate::transaction::batch::key_filter;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::{Entry, Stored};
-use crate::transaction::interface::Effect;
+use crate::transaction::interface::{Effect, Scan};
 use crate::transaction::outcome::{Outcome, Verdict};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewData, RowChange};
@@ -39,13 +40,29 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.running = Some(Box::new(Cause::Durable(Box::new(entry))));
     }
 
+    /// Whether only the backend can tell if the key has an answer.
+    pub(super) fn may_be_stored(&self, key: &IdempotencyKey) -> bool {
+        let is_new = self.version.is_fenced() && self.lookups.as_ref().is_some_and(|lookups| lookups.excludes(key));
+        !is_new && self.pipeline.row(&key.row).is_none()
+    }
+
+    pub(super) fn look_up(&mut self, mut keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
+        keys.retain(|key| self.may_be_stored(key));
+        let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
+        // A page is valid for as long as the version that was read before it.
+        let grain = self.version.is_known().then(|| (&*self.grain, unstored.filter(|row| Table::Answers.has(row))));
+        let ranges = self.lookups.get_or_insert_default().begin(keys, grain);
+        out.effect(Effect::Scan(Scan::Answers, ranges, key_filter::PAGE));
+    }
+
     pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {
         let is_open = self.is_open();
         if let Some(RowChange::Add(answer)) = self.pipeline.row(&key.row) {
             let verdict = key.verdict(answer.clone());
             return self.reply_after_turns((caller, verdict), out);
         }
-        match self.lookups.take(&key).filter(|_| is_open) {
+        let found = self.lookups.as_mut().and_then(|lookups| lookups.take(&key));
+        match found.or_else(|| (!self.may_be_stored(&key)).then_some(None)).filter(|_| is_open) {
             Some(None) => {
                 self.running = Some(Box::new(Cause::Keyed(key)));
                 out.effect(Effect::RunKeyed(caller));
@@ -118,6 +135,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 // A stored answer would retain the name of the deleted grain.
                 if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
                     batch.changes.put(key.row.clone(), RowChange::Add(answer));
+                    self.lookups.iter_mut().for_each(|lookups| lookups.answered(key));
                 }
             }
             None if transaction.is_none() => return,

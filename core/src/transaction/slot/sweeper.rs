@@ -3,7 +3,9 @@
 //! The sweeper modifies no calls, so two sweepers of one slot are harmless. Its work per tick is bounded regardless of
 //! the backlog: one cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A
 //! third cursor reads each `D` row once when it becomes due, so that a backlog does not delay newly due calls.
+//! While the backend has an old snapshot, the first two start from what [`Tracking`] remembers.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,9 +16,10 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
+use super::tracking::{MAX_INBOXES, Tracking};
 use crate::outbox::Outbox;
 use crate::transaction::outcome::CallEvent;
-use crate::transaction::stored::commit::{Record, RowChange, Rows, Write};
+use crate::transaction::stored::commit::{IndexScan, Record, RowChange, Rows, Write};
 use crate::transaction::stored::format::{Due, DueCall, StoredCall};
 use crate::transaction::stored::keys::{self, Table};
 
@@ -41,6 +44,8 @@ const WAKE_TIMEOUT: u64 = 500;
 pub enum Request {
     /// Reads the first rows of each range, up to a limit for each.
     Scan(Vec<Range<Bytes>>, usize),
+    /// Reads rows through an index.
+    ScanIndex(IndexScan),
     /// Reads a record.
     Load(ClusterIdentity),
     /// Stores all changes atomically.
@@ -52,10 +57,13 @@ pub enum Request {
 /// The input of a [`Sweeper`] or an [`Upkeep`](crate::transaction::Upkeep).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Response {
-    /// Arrives about once per second, while no request is in flight.
-    Tick,
+    /// Arrives about once per second, while no request is in flight, with the backend's
+    /// [horizon](crate::transaction::Environment::horizon).
+    Tick(Option<u64>),
     /// The rows of a scan.
     Scanned(Rows),
+    /// The backend does not have the index.
+    NoIndex,
     /// The record of a load.
     Loaded(Option<Record>),
     /// The commit is stored.
@@ -80,13 +88,17 @@ pub struct Sweeper {
     oldest: Option<u64>,
     /// `D` rows that belong to no grain.
     orphans: Vec<(Bytes, RowChange)>,
+    /// `Some` while the backend has an old snapshot.
+    tracking: Option<Box<Tracking>>,
 }
 
 #[derive(Debug)]
 enum SweepStep {
     Idle,
     Inboxes { limit: usize, visited: usize },
-    Overdue { end: Bytes },
+    Appended,
+    KnownInboxes,
+    Overdue { until: u64, is_first_page: bool },
     New { end: Bytes, pages: usize },
 }
 
@@ -95,7 +107,8 @@ impl Sweeper {
     #[must_use]
     pub fn new(slot: u8) -> Self {
         let seen = Table::Due.of_slot(slot).start;
-        Self { slot, step: SweepStep::Idle, inboxes: None, overdue: None, seen, oldest: None, orphans: Vec::new() }
+        let (step, orphans) = (SweepStep::Idle, Vec::new());
+        Self { slot, step, inboxes: None, overdue: None, seen, oldest: None, orphans, tracking: None }
     }
 
     /// The time since which the oldest call seen in the last tick has been waiting.
@@ -107,9 +120,14 @@ impl Sweeper {
     /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
         match (response, core::mem::replace(&mut self.step, SweepStep::Idle)) {
-            (Response::Tick, _) => {
+            (Response::Tick(horizon), _) => {
                 self.oldest = None;
-                self.scan_inboxes(FIRST_INBOX_PAGE, 0, out);
+                self.tracking.take_if(|_| horizon.is_none());
+                let track =
+                    |horizon| self.tracking.get_or_insert_with(|| Box::new(Tracking::new(now))).tick(now, horizon);
+                let Some(after) = horizon.and_then(track) else { return self.scan_inboxes(FIRST_INBOX_PAGE, 0, out) };
+                out.effect(Request::ScanIndex(IndexScan::Inbox { slot: self.slot, after, limit: MAX_INBOXES }));
+                self.step = SweepStep::Appended;
             }
             (Response::Scanned(rows), SweepStep::Inboxes { limit, visited }) => {
                 let is_last = rows.len() < limit;
@@ -117,15 +135,36 @@ impl Sweeper {
                 if !is_last && visited + grains < PAGE {
                     return self.scan_inboxes((2 * grains).min(PAGE), visited + grains, out);
                 }
-                self.inboxes.take_if(|_| is_last);
-                let Range { start, end } = keys::due_until(self.slot, now);
-                // The clock may have been set back.
-                self.seen = self.seen.clone().min(end.clone());
-                let start = self.overdue.take().filter(|cursor| *cursor < end).unwrap_or(start);
-                out.effect(Request::Scan(vec![start..end.clone()], PAGE));
-                self.step = SweepStep::Overdue { end };
+                if is_last {
+                    self.inboxes = None;
+                    self.tracking.iter_mut().for_each(|tracking| tracking.end_pass());
+                }
+                self.scan_overdue(now, out);
             }
-            (Response::Scanned(rows), SweepStep::Overdue { end }) => {
+            (Response::NoIndex, _) => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
+            (Response::Scanned(rows), SweepStep::Appended) => {
+                match self.tracking.as_mut().and_then(|tracking| tracking.appended(&rows)) {
+                    None => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
+                    Some(inboxes) if inboxes.is_empty() => self.scan_overdue(now, out),
+                    Some(inboxes) => {
+                        out.effect(Request::Scan(inboxes, 1));
+                        self.step = SweepStep::KnownInboxes;
+                    }
+                }
+            }
+            (Response::Scanned(rows), SweepStep::KnownInboxes) => {
+                self.tracking.iter_mut().for_each(|tracking| tracking.checked(&rows));
+                for (key, value) in rows {
+                    keys::parse(&key).into_iter().for_each(|(grain, _)| self.wake_inbox(grain, &key, &value, now, out));
+                }
+                self.scan_overdue(now, out);
+            }
+            (Response::Scanned(rows), SweepStep::Overdue { until, is_first_page }) => {
+                let end = keys::due_until(self.slot, until).end;
+                self.tracking
+                    .iter_mut()
+                    .filter(|_| is_first_page)
+                    .for_each(|tracking| tracking.found_due(&rows, until));
                 self.overdue = rows.get(PAGE - 1).map(behind_grain);
                 self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
                 self.wake_due(rows, out);
@@ -143,8 +182,21 @@ impl Sweeper {
 
     fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut SlotOut) {
         let Range { start, end } = Table::Inbox.of_slot(self.slot);
+        self.tracking.iter_mut().filter(|_| self.inboxes.is_none()).for_each(|tracking| tracking.begin_pass());
         out.effect(Request::Scan(vec![self.inboxes.clone().unwrap_or(start)..end], limit));
         self.step = SweepStep::Inboxes { limit, visited };
+    }
+
+    fn scan_overdue(&mut self, now: u64, out: &mut SlotOut) {
+        let Range { mut start, end } = keys::due_until(self.slot, now);
+        // The clock may have been set back.
+        self.seen = self.seen.clone().min(end.clone());
+        if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.due_from > 0) {
+            start = keys::due(&start, tracking.due_from.min(now));
+        }
+        let cursor = self.overdue.take().filter(|cursor| *cursor < end);
+        self.step = SweepStep::Overdue { until: now, is_first_page: cursor.is_none() };
+        out.effect(Request::Scan(vec![cursor.unwrap_or(start)..end], PAGE));
     }
 
     fn scan_new(&mut self, end: Bytes, pages: usize, out: &mut SlotOut) {
@@ -170,14 +222,21 @@ impl Sweeper {
             };
             self.inboxes = key.get(..key.len() - rest.len()).map(keys::behind);
             grains += 1;
-            let since = StoredCall::decode(value).ok().map(|call| call.waits_since()).filter(|since| *since > 0);
-            self.oldest = self.oldest.into_iter().chain(since).min();
-            // A time in the future comes from a clock that is ahead, and delays nothing.
-            if since.is_none_or(|since| since > now || now - since >= WAKE_TIMEOUT) {
-                out.effect(Request::Wake(grain, Due::default()));
-            }
+            self.tracking.iter_mut().for_each(|tracking| tracking.found(&key));
+            self.wake_inbox(grain, &key, &value, now, out);
         }
         grains
+    }
+
+    /// Wakes a grain unless the first row of its inbox is recent.
+    fn wake_inbox(&mut self, grain: ClusterIdentity, key: &[u8], value: &Bytes, now: u64, out: &mut SlotOut) {
+        let since = StoredCall::decode(value.clone()).ok().map(|call| call.waits_since()).filter(|since| *since > 0);
+        self.oldest = self.oldest.into_iter().chain(since).min();
+        // A time in the future comes from a clock that is ahead, and delays nothing.
+        if since.is_none_or(|since| since > now || now - since >= WAKE_TIMEOUT) {
+            let number = keys::parse_inbox(key).map_or(0, |(_, number)| number);
+            out.effect(Request::Wake(grain, Due { number, ..Due::default() }));
+        }
     }
 
     fn wake_due(&mut self, rows: Rows, out: &mut SlotOut) {

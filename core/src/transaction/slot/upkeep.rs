@@ -14,12 +14,14 @@ use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
 
+use super::expiry::{Expiry, answered};
 use super::sweeper::{Request, Response, SlotOut};
+use super::tracking;
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
-use crate::transaction::stored::format::{StoredAnswer, encoded};
+use crate::transaction::stored::format::encoded;
 use crate::transaction::stored::keys::{self, Table};
 
 const PAGE: usize = 500;
@@ -27,16 +29,16 @@ const PAGE: usize = 500;
 /// A pass that has taken less than this is cheap to repeat, and stores its cursor only together with other changes.
 const LONG_PASS: u64 = 5_000;
 
-/// How long the answer to a call with an idempotency key is kept.
-const ANSWER_RETENTION: u64 = 24 * 60 * 60 * 1_000;
-
 /// A maintenance job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
-    /// Every 30 minutes: removes the answers that are older than a day.
-    Answers,
+    /// Removes expired answers. If the backend has no index of their times, reads them all every 30 minutes.
+    Answers {
+        /// How long an answer is kept.
+        retention: u64,
+    },
     /// Every 10 s, a page in each tick: counts the calls, sends the fallbacks of those that have waited for a day,
-    /// removes orphaned markers, and restores missing `D` rows.
+    /// removes orphaned markers, and restores missing `D` rows. Much less often while the backend has an old snapshot.
     Calls,
 }
 
@@ -70,6 +72,9 @@ pub struct Upkeep {
     has_stored_cursor: bool,
     progress: Checkpoint,
     step: UpkeepStep,
+    expiry: Expiry,
+    /// Since when the backend has had an old snapshot.
+    snapshot: Option<u64>,
 }
 
 /// The data of the record.
@@ -95,6 +100,8 @@ enum UpkeepStep {
     Idle,
     Loading,
     Scanning,
+    /// Reads the index of the answers.
+    Expiring,
     /// Reads the `D` rows of overdue calls.
     Checking(Box<Page>),
     /// Reads those calls again whose `D` row is missing, since they may have run meanwhile.
@@ -107,6 +114,8 @@ enum UpkeepStep {
 struct Page {
     progress: Checkpoint,
     is_full: bool,
+    /// For a page of the index, where the next one begins.
+    expired_until: Option<u64>,
     overdue: Vec<Entry>,
     changes: Changes,
     events: Vec<CallEvent>,
@@ -115,14 +124,14 @@ struct Page {
 impl Job {
     const fn tables(self) -> &'static [Table] {
         match self {
-            Self::Answers => &[Table::Answers],
+            Self::Answers { .. } => &[Table::Answers],
             Self::Calls => &[Table::Inbox, Table::DeadLetters, Table::Schedule],
         }
     }
 
-    const fn interval(self) -> u64 {
+    fn interval(self) -> u64 {
         match self {
-            Self::Answers => 30 * 60 * 1_000,
+            Self::Answers { retention } => retention.clamp(10 * 1_000, 30 * 60 * 1_000),
             Self::Calls => 10 * 1_000,
         }
     }
@@ -132,8 +141,8 @@ impl Upkeep {
     /// The versions of its record are derived from `random`.
     #[must_use]
     pub fn new(job: Job, slot: u8, random: u64) -> Self {
-        let progress = Checkpoint::default();
-        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step: UpkeepStep::Idle }
+        let (progress, step, expiry) = (Checkpoint::default(), UpkeepStep::Idle, Expiry::default());
+        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step, expiry, snapshot: None }
     }
 
     /// The counts of the last pass, or those of the current pass where they are higher.
@@ -145,18 +154,23 @@ impl Upkeep {
             failing: counted.failing.max(counting.failing),
             scheduled: counted.scheduled.max(counting.scheduled),
             refused: counted.refused.max(counting.refused),
-            oldest: counted.oldest.into_iter().chain(counting.oldest).min(),
+            // With an old snapshot the last pass may be long ago, and its calls would seem to be still waiting.
+            oldest: counted.oldest.filter(|_| self.snapshot.is_none()).into_iter().chain(counting.oldest).min(),
         }
     }
 
     /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
+        if let Response::Tick(horizon) = response {
+            self.snapshot = horizon.map(|_| self.snapshot.unwrap_or(now));
+        }
         match (response, replace(&mut self.step, UpkeepStep::Idle)) {
-            (Response::Tick, _) if self.version.is_none() => {
+            (Response::Tick(_), _) if self.version.is_none() => {
                 out.effect(Request::Load(self.record()));
                 self.step = UpkeepStep::Loading;
             }
-            (Response::Tick, _) => self.scan(now, out),
+            (Response::Tick(_), _) => self.begin(now, out),
+            (Response::NoIndex, _) => self.scan(now, out),
             (Response::Loaded(record), UpkeepStep::Loading) => {
                 self.version = Some(record.as_ref().map(|record| record.version));
                 let stored = record.and_then(|record| Checkpoint::decode(record.data).ok()).unwrap_or_default();
@@ -165,7 +179,14 @@ impl Upkeep {
                 if self.has_stored_cursor || stored.started >= self.progress.started {
                     self.progress = stored;
                 }
-                self.scan(now, out);
+                self.begin(now, out);
+            }
+            (Response::Scanned(rows), UpkeepStep::Expiring) => {
+                let progress = Checkpoint { cursor: Bytes::new(), ..self.progress.clone() };
+                let mut page = Page::new(progress, false);
+                page.expired_until = Some(self.expiry.next(&rows, rows.len() >= PAGE));
+                page.add(self.job, rows, now);
+                self.commit(page, now, out);
             }
             (Response::Scanned(rows), UpkeepStep::Scanning) => {
                 let page = self.read(rows, now);
@@ -194,10 +215,7 @@ impl Upkeep {
             }
             (Response::Committed, UpkeepStep::Committing(mut page, version)) => {
                 (self.version, self.has_stored_cursor) = (Some(Some(version)), !page.progress.cursor.is_empty());
-                page.changes
-                    .targets()
-                    .into_iter()
-                    .for_each(|grain| out.effect(Request::Wake(grain, Default::default())));
+                page.changes.wakes(&[]).into_iter().for_each(|(grain, due)| out.effect(Request::Wake(grain, due)));
                 take(&mut page.events).into_iter().for_each(|event| out.event(event));
                 self.finish(*page, now, out);
             }
@@ -208,7 +226,7 @@ impl Upkeep {
 
     fn record(&self) -> ClusterIdentity {
         let job = match self.job {
-            Job::Answers => "answers",
+            Job::Answers { .. } => "answers",
             Job::Calls => "calls",
         };
         ClusterIdentity::new("gristmill", format!("upkeep/{job}/{}", self.slot))
@@ -220,13 +238,22 @@ impl Upkeep {
         (tables.next(), tables.next())
     }
 
+    fn begin(&mut self, now: u64, out: &mut SlotOut) {
+        let Job::Answers { retention } = self.job else { return self.scan(now, out) };
+        if let Some(scan) = self.expiry.scan(self.slot, retention, now, PAGE) {
+            out.effect(Request::ScanIndex(scan));
+            self.step = UpkeepStep::Expiring;
+        }
+    }
+
     fn scan(&mut self, now: u64, out: &mut SlotOut) {
         if self.tables().0.is_none() {
             let Some(first) = self.job.tables().first() else { return };
-            if now.abs_diff(self.progress.started) < self.job.interval() {
+            let Checkpoint { started, counted, .. } = self.progress;
+            let pause = self.snapshot.map_or(0, |since| tracking::pause(since, started));
+            if now.abs_diff(started) < self.job.interval().max(pause) {
                 return;
             }
-            let Checkpoint { started, counted, .. } = self.progress;
             let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());
             self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
         }
@@ -244,12 +271,8 @@ impl Upkeep {
             (None, Some(next)) => next.of_slot(self.slot).start,
             (None, None) => Bytes::new(),
         };
-        let mut page =
-            Box::new(Page { progress, is_full, overdue: Vec::new(), changes: Changes::default(), events: Vec::new() });
-        match self.job {
-            Job::Answers => page.remove_answers(rows, now),
-            Job::Calls => Row::all(rows).for_each(|row| page.inspect(row, now)),
-        }
+        let mut page = Page::new(progress, is_full);
+        page.add(self.job, rows, now);
         if page.progress.cursor.is_empty() {
             page.progress.counted = take(&mut page.progress.counting);
         }
@@ -287,16 +310,25 @@ impl Upkeep {
     fn finish(&mut self, page: Page, now: u64, out: &mut SlotOut) {
         self.progress = page.progress;
         // Answers have to be removed as fast as they are added.
-        if !self.progress.cursor.is_empty() && (!page.is_full || self.job == Job::Answers) {
+        if let Some(time) = page.expired_until {
+            self.expiry.from = time;
+            self.begin(now, out);
+        } else if !self.progress.cursor.is_empty() && (!page.is_full || self.job != Job::Calls) {
             self.scan(now, out);
         }
     }
 }
 
 impl Page {
-    fn remove_answers(&mut self, rows: Rows, now: u64) {
+    fn new(progress: Checkpoint, is_full: bool) -> Box<Self> {
+        let (overdue, changes, events) = Default::default();
+        Box::new(Self { progress, is_full, expired_until: None, overdue, changes, events })
+    }
+
+    fn add(&mut self, job: Job, rows: Rows, now: u64) {
+        let Job::Answers { retention } = job else { return Row::all(rows).for_each(|row| self.inspect(row, now)) };
         for (key, value) in rows {
-            if StoredAnswer::decode(value).is_ok_and(|answer| now.saturating_sub(answer.answered) > ANSWER_RETENTION) {
+            if answered(&value).is_some_and(|time| now.saturating_sub(time) > retention) {
                 self.changes.put(key, RowChange::Clear);
             }
         }

@@ -103,11 +103,12 @@ pub enum IndexScan {
         /// The maximum number of rows.
         limit: usize,
     },
-    /// The calls in the inboxes of a slot, by sequence number. Calls that were rewritten may be missing.
+    /// The keys in the inboxes of a slot whose last 8 bytes are above a sequence number, in any order and without their
+    /// values. The key of a call that was rewritten ends with a much higher number than its own.
     Inbox {
         /// The slot.
         slot: u8,
-        /// Only greater numbers are read.
+        /// The sequence number.
         after: u64,
         /// The maximum number of rows.
         limit: usize,

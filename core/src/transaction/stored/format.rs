@@ -125,12 +125,18 @@ pub struct StoredAnswer {
     pub details: BTreeMap<String, String>,
 }
 
-/// A wake-up message. The grain scans its schedule if calls are listed, and otherwise its inbox.
+/// A wake-up message. It concerns the grain's schedule if calls are listed, and otherwise its inbox.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Due {
     /// Some of the grain's `D` rows that are due.
     #[prost(message, repeated, tag = "1")]
     pub calls: Vec<DueCall>,
+    /// The sequence number of a row in the inbox, or 0. Version 0.1.1 ignores this field and the next.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The value of that row, if the inbox had no other when it was appended. Otherwise empty.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub call: Bytes,
 }
 
 /// A `D` row in a [`Due`].

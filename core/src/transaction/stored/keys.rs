@@ -124,6 +124,13 @@ pub fn parse(key: &[u8]) -> Option<(ClusterIdentity, &[u8])> {
     Some((grain, parts.next()?))
 }
 
+/// Splits the key of a row in an inbox into the prefix of that inbox and the sequence number.
+#[must_use]
+pub fn parse_inbox(key: &[u8]) -> Option<(&[u8], u64)> {
+    let rest = key.get(2..)?.splitn(3, |byte| *byte == 0).nth(2)?;
+    Some((key.get(..key.len() - rest.len())?, u64::from_be_bytes(*rest.first_chunk()?)))
+}
+
 /// The key to which a call of an inbox moves when it is rewritten. It keeps its position, and no key is used twice.
 pub(crate) fn next_revision(key: &[u8]) -> Bytes {
     let (call, revision) = match (parse(key), key.split_last_chunk::<5>()) {

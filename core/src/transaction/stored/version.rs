@@ -35,6 +35,11 @@ impl Version {
         self.known.is_some()
     }
 
+    /// Whether this activation has changed the record, so that no late commit of an earlier one can be applied.
+    pub(crate) const fn is_fenced(&self) -> bool {
+        self.is_known() && self.unfenced.is_none()
+    }
+
     pub(crate) const fn commits(&self) -> u64 {
         self.commits
     }

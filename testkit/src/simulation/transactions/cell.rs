@@ -14,6 +14,8 @@ pub(super) type Input = transaction::Input<Caller, Statement, IsUnknown>;
 pub(super) struct Cell {
     pub(super) grain: usize,
     pub(super) process: usize,
+    /// The true time at which the activation began.
+    pub(super) activated: u64,
     /// `None` once the activation has stopped.
     pub(super) machine: Option<Machine<Caller, Statement, IsUnknown>>,
     pub(super) mailbox: VecDeque<Mail>,

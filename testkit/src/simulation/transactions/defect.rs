@@ -34,6 +34,14 @@ pub enum Defect {
     EarlyExpiry,
     /// A deletion finds no rows.
     ShallowDeletion,
+    /// Each appended row is reported as the first of its inbox.
+    AlwaysFirst,
+    /// The horizon includes rows that are not visible yet.
+    EarlyHorizon,
+    /// A read of the inboxes by sequence number finds nothing.
+    EmptyIndex,
+    /// The pages that fill the filter of idempotency keys are empty.
+    EmptyKeyFilter,
 }
 
 impl Defect {
@@ -55,5 +63,9 @@ impl Defect {
         (Self::ImmortalProcesses, "D2"),
         (Self::EarlyExpiry, "F1"),
         (Self::ShallowDeletion, "E1"),
+        (Self::AlwaysFirst, "T2"),
+        (Self::EarlyHorizon, "T2"),
+        (Self::EmptyIndex, "T7"),
+        (Self::EmptyKeyFilter, "T8"),
     ];
 }

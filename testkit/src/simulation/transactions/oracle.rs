@@ -93,6 +93,8 @@ pub(super) struct Oracle {
     /// The names that the current commit cancels or replaces.
     changing: Vec<(usize, u64)>,
     pub(super) sent: usize,
+    /// For each grain, when its record or rows were changed, and by which activation.
+    writes: [Vec<(u64, Option<usize>)>; 4],
 }
 
 fn rule(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Checked {
@@ -125,6 +127,7 @@ impl Oracle {
             schedule: BTreeMap::new(),
             changing: Vec::new(),
             sent: 0,
+            writes: Default::default(),
         }
     }
 
@@ -191,6 +194,23 @@ impl Oracle {
             .keys()
             .find(|key| is_own(key) || Table::Due.has(key) && keys::parse_due(key).is_some_and(|(_, of)| is_own(&of)));
         rule(left.is_none() && storage.version(grain).is_none(), "E1", || format!("{grain} still has {left:?}"))
+    }
+
+    /// Records whose data a commit changes. `cell` is the activation that waits for it.
+    pub(super) fn wrote(&mut self, cell: Option<usize>, write: &Write<Statement>, now: u64) {
+        let rows = write.rows.iter().filter(|(_, change)| !matches!(change, RowChange::Append(_)));
+        let grains = rows.filter_map(|(key, _)| Some(keys::parse(key)?.0));
+        let grains: Vec<_> = grains.chain(write.state.as_ref().map(|state| state.grain.clone())).collect();
+        for (_, writes) in self.grains.iter().zip(&mut self.writes).filter(|(grain, _)| grains.contains(grain)) {
+            writes.push((now, cell));
+        }
+    }
+
+    /// Checks that a rejected commit is due to another writer, and not to a shortcut of the activation.
+    pub(super) fn conflicted(&self, grain: usize, cell: usize, activated: u64) -> Checked {
+        // An activation compares the clock of a sender with its own, to tell whether a call is older than itself.
+        let mut recent = self.writes[grain].iter().rev().take_while(|(at, _)| at + 2 * self.skew >= activated);
+        rule(recent.any(|(_, writer)| *writer != Some(cell)), "T8", || format!("cell {cell} conflicts with nobody"))
     }
 
     /// Records that a caller received a confirmation of this turn, or a reply that depends on it.

@@ -1,10 +1,14 @@
 //! An in-memory storage backend that follows the contract of `GrainStorage`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
-use gristmill_core::transaction::{NewState, Record, RowChange, Rows, StateChange, Write};
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{
+    Appended, IndexScan, NewState, Record, RowChange, Rows, StateChange, StoredAnswer, Write,
+};
 use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
 use prost::bytes::Bytes;
 
 /// An SQL statement: the turn that it belongs to, and whether it violates a constraint.
@@ -14,7 +18,10 @@ pub(super) type Statement = (usize, bool);
 pub(super) struct Storage {
     pub(super) records: HashMap<ClusterIdentity, Record>,
     pub(super) rows: BTreeMap<Bytes, Bytes>,
-    appended: u64,
+    /// The last sequence number that was assigned.
+    pub(super) appended: u64,
+    /// The sequence numbers of commits that have begun and not ended.
+    unfinished: BTreeSet<u64>,
 }
 
 /// The reason why a commit was rejected.
@@ -33,6 +40,42 @@ impl Storage {
         self.rows.range(range.clone()).take(limit).map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 
+    pub(super) fn scan_index(&self, scan: &IndexScan) -> Rows {
+        match scan {
+            IndexScan::Answers { slot, times, limit } => {
+                let time = |(_, value): &(_, Bytes)| StoredAnswer::decode(value.clone()).unwrap_or_default().answered;
+                let mut rows = self.scan(&Table::Answers.of_slot(*slot), usize::MAX);
+                rows.sort_by_key(|row| time(row) / IndexScan::TIME_STEP);
+                rows.into_iter().filter(|row| times.contains(&time(row))).take(*limit).collect()
+            }
+            IndexScan::Inbox { slot, after, limit } => {
+                let keys = self.rows.range(Table::Inbox.of_slot(*slot)).map(|(key, _)| key);
+                let keys = keys.filter(|key| key.last_chunk().is_some_and(|end| u64::from_be_bytes(*end) > *after));
+                keys.take(*limit).map(|key| (key.clone(), Bytes::new())).collect()
+            }
+        }
+    }
+
+    pub(super) fn horizon(&self) -> u64 {
+        self.unfinished.first().map_or(self.appended, |number| number - 1)
+    }
+
+    /// Assigns the sequence numbers of a commit, whose rows become visible later.
+    pub(super) fn begin(&mut self, write: &Write<Statement>) -> Vec<Appended> {
+        let inboxes = write.rows.iter().filter(|(_, change)| matches!(change, RowChange::Append(_)));
+        let assign = |(inbox, _): &(Bytes, _)| {
+            self.appended += 1;
+            self.unfinished.insert(self.appended);
+            Appended { number: self.appended, is_first: self.scan(&keys::prefixed(inbox.clone()), 1).is_empty() }
+        };
+        inboxes.map(assign).collect()
+    }
+
+    /// Ends a commit, before it is applied or rejected.
+    pub(super) fn end(&mut self, appended: &[Appended]) {
+        appended.iter().for_each(|position| _ = self.unfinished.remove(&position.number));
+    }
+
     pub(super) fn check(&self, Write { state, rows, statements }: &Write<Statement>) -> Result<(), CommitRefusal> {
         let holds = |(key, change): &(Bytes, RowChange)| match change {
             RowChange::Add(_) => !self.rows.contains_key(key),
@@ -45,7 +88,8 @@ impl Storage {
         if statements.iter().any(|(_, violates)| *violates) { Err(CommitRefusal::Constraint) } else { Ok(()) }
     }
 
-    pub(super) fn apply(&mut self, Write { state, rows, .. }: &Write<Statement>) {
+    pub(super) fn apply(&mut self, Write { state, rows, .. }: &Write<Statement>, appended: &[Appended]) {
+        let mut numbers = appended.iter().map(|position| position.number.to_be_bytes());
         if let Some(StateChange { grain, new, .. }) = state {
             match new {
                 NewState::Record(record) => drop(self.records.insert(grain.clone(), record.clone())),
@@ -58,7 +102,9 @@ impl Storage {
         for (key, change) in rows {
             match change {
                 RowChange::Add(value) | RowChange::Set(value) => drop(self.rows.insert(key.clone(), value.clone())),
-                RowChange::Append(value) => drop(self.append(key, value.clone())),
+                RowChange::Append(value) => {
+                    self.rows.extend(numbers.next().map(|number| ([key, &number[..]].concat().into(), value.clone())));
+                }
                 RowChange::Remove | RowChange::Clear => drop(self.rows.remove(key)),
             }
         }

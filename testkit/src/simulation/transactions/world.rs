@@ -32,6 +32,9 @@ const FAULT_PHASE: u64 = 15_000;
 /// The time limit for draining. A poison message and a skewed clock take a few minutes each.
 const DRAIN_TIMEOUT: u64 = 20 * 60 * 1_000;
 
+/// The time limit for the first call of an inbox. It may be waiting for the backoff of a poison message.
+const INBOX_TIMEOUT: u64 = 5 * 60 * 1_000;
+
 pub(super) struct World {
     random: StdRng,
     now: u64,
@@ -55,6 +58,10 @@ pub(super) struct World {
     events: BTreeMap<(u64, u64), Event>,
     scheduled: u64,
     is_faulty: bool,
+    /// The backend reports the positions of appended rows, and has secondary indexes.
+    has_shortcuts: bool,
+    /// The backend has an old snapshot. It may outlast the faults.
+    has_snapshot: bool,
     /// The disk is full until this time.
     full_until: u64,
     report: Report,
@@ -76,12 +83,15 @@ struct Faults {
     /// For each operation.
     storage: f64,
     lost_wake: f64,
+    late_wake: f64,
     /// Ten times a second.
     restart: f64,
     deactivation: f64,
     overlap: f64,
     full_disk: f64,
     operator: f64,
+    /// An old snapshot appears or is released.
+    snapshot: f64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -141,6 +151,8 @@ impl World {
             deactivation: draw(0.5, 0.3),
             overlap: draw(0.3, 0.1),
             full_disk: draw(0.3, 0.03),
+            late_wake: draw(0.4, 0.5),
+            snapshot: draw(0.3, 0.05),
         };
         let skew = [0, 0, 300, 300, 3_000, 120_000][random.random_range(0..6)];
         let process = |_| ProcessSlot {
@@ -154,6 +166,8 @@ impl World {
         let mut world = Self {
             names: [2, 6, 200][random.random_range(0..3)],
             load: [0.1, 0.4][random.random_range(0..2)],
+            has_shortcuts: random.random_bool(0.8),
+            has_snapshot: random.random_bool(0.4),
             random,
             now: START,
             faults,
@@ -183,7 +197,7 @@ impl World {
         // While members disagree, a slot has two owners.
         for slot in slots.repeat(if world.faults.overlap > 0.0 { 2 } else { 1 }) {
             let sweep = |job| Sweep { slot, job, process: 0, machine: None, is_waiting: false };
-            world.sweeps.extend([None, Some(Job::Calls), Some(Job::Answers)].map(sweep));
+            world.sweeps.extend([None, Some(Job::Calls), Some(Job::Answers { retention: DAY })].map(sweep));
         }
         world
     }
@@ -195,6 +209,9 @@ impl World {
         self.is_faulty = false;
         // Late commits are applied.
         self.run_until(self.now + io::MAX_LATENESS, |_| false);
+        self.drain_inboxes();
+        // Beside an old snapshot, overdue calls and fallbacks may wait for hours.
+        self.has_snapshot = false;
         self.drain(|world| world.oracle.pending(|call| call.target != BROKEN).map(|call| format!("call {call}")));
         self.drain(|world| world.unanswered.first_key_value().map(|(key, _)| format!("the call with key {key}")));
         self.last_read = [None; 4];
@@ -256,8 +273,9 @@ impl World {
     }
 
     fn wake(&mut self, grain: &ClusterIdentity, due: Due) {
+        let longest = if self.happens(self.faults.late_wake) { 1_500 } else { 5 };
         let (grain, latency) =
-            (self.oracle.grains.iter().position(|other| other == grain), self.random.random_range(0..5));
+            (self.oracle.grains.iter().position(|other| other == grain), self.random.random_range(0..longest));
         if let Some(grain) = grain.filter(|_| !self.happens(self.faults.lost_wake)) {
             self.schedule(latency, Event::Deliver(grain, Mail::Wake(due)));
         }
@@ -278,6 +296,15 @@ impl World {
         self.processes[process] =
             ProcessSlot { id: MemberId::new(self.random.random()), is_leaving: false, ..self.processes[process] };
         self.sweeps.iter_mut().filter(|sweep| sweep.process == process).for_each(|sweep| sweep.machine = None);
+    }
+
+    /// Checks that the calls now in the inboxes are found without a pass over all rows, which an old snapshot delays.
+    fn drain_inboxes(&mut self) {
+        let inboxes = self.oracle.grains[..BROKEN].iter().map(|grain| Table::Inbox.of_grain(grain));
+        let rows: Vec<_> = inboxes.flat_map(|inbox| Entry::all(self.storage.scan(&inbox, 1))).collect();
+        let left = |world: &Self| rows.iter().find(|entry| world.storage.rows.contains_key(&entry.key));
+        self.run_until(self.now + INBOX_TIMEOUT, |world| left(world).is_none());
+        self.check(left(self).map_or(Ok(()), |entry| Err(("T7", format!("{entry:?} is not found")))));
     }
 
     /// Runs until `left` reports no remaining work.
@@ -332,10 +359,10 @@ impl World {
                 self.cells[cell].is_draining = true;
                 return Some(cell);
             }
-            Event::Operator(write) => _ = self.commit(&write),
+            Event::Operator(write) => _ = self.commit_at_once(&write),
             Event::Query(owner, query) => self.execute(owner, query),
             Event::Answer(owner, answer) => return self.answer(owner, answer),
-            Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit(&write).is_ok()),
+            Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit_at_once(&write)),
         }
         None
     }
@@ -382,6 +409,7 @@ impl World {
         if self.happens(self.faults.operator) {
             self.retry_failing_call();
         }
+        self.has_snapshot ^= self.happens(self.faults.snapshot);
         if self.happens(self.faults.full_disk) {
             self.full_until = self.now + self.random.random_range(0..8_000);
         }
@@ -427,7 +455,7 @@ impl World {
                     Some(upkeep.map_or_else(|| SweepMachine::Sweeper(Sweeper::new(slot)), SweepMachine::Upkeep));
                 self.sweeps[number].process = self.random.random_range(0..self.processes.len());
             }
-            self.sweep(number, Response::Tick);
+            self.sweep(number, Response::Tick(self.horizon()));
         }
     }
 
@@ -448,6 +476,7 @@ impl World {
                     continue;
                 }
                 SweepRequest::Scan(ranges, limit) => Query::Scan(None, ranges, limit, Vec::new()),
+                SweepRequest::ScanIndex(scan) => Query::Index(scan),
                 SweepRequest::Load(record) => Query::Record(record),
                 SweepRequest::Commit(Write { state, rows, .. }) => {
                     Query::Commit(Write { state, rows, statements: Vec::new() })

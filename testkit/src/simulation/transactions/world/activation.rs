@@ -5,7 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use gristmill_core::transaction::{
-    self, CommitError, Due, Environment, IdempotencyKey, Load, Machine, Outcome, RowChange, StoredCall, Verdict,
+    self, Appended, CommitError, Environment, IdempotencyKey, Load, Machine, Outcome, RowChange, StoredCall, Verdict,
 };
 use gristmill_messages::{ActivationEpoch, MemberId};
 use prost::Message as _;
@@ -41,6 +41,7 @@ impl World {
         self.cells.push(Cell {
             grain,
             process,
+            activated: self.now,
             machine,
             mailbox: VecDeque::new(),
             phase: Phase::Idle,
@@ -91,8 +92,9 @@ impl World {
         self.log(|| format!("cell {cell} <- {input:?}"));
         let (now, is_immortal) = (self.machine_clock(self.cells[cell].process), self.has(Defect::ImmortalProcesses));
         let is_alive = |id: MemberId| is_immortal || self.processes.iter().any(|process| process.id == id);
+        let horizon = self.horizon();
         let (Some(machine), mut out) = (&mut self.cells[cell].machine, transaction::Out::new()) else { return };
-        machine.handle(Environment { now, is_alive: &is_alive }, input, &mut out);
+        machine.handle(Environment { now, is_alive: &is_alive, horizon: &|| horizon }, input, &mut out);
         for effect in out.drain_effects() {
             if self.happens(self.faults.crash) {
                 self.crash(self.cells[cell].process);
@@ -244,7 +246,7 @@ impl World {
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
             Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
-            Effect::WakeGrain(grain) => self.wake(&grain, Due::default()),
+            Effect::WakeGrain(grain, due) => self.wake(&grain, due),
             Effect::Reload if self.defect == Some(Defect::NoReload) => {}
             Effect::Reload => (cell.must_reload, cell.phase) = (true, Phase::Paused),
             Effect::Deactivate => cell.is_draining = true,
@@ -294,7 +296,12 @@ impl World {
     }
 
     /// Handles the outcome of a commit. A stopping activation's commit has no state and only removes markers.
-    pub(super) fn committed(&mut self, number: usize, result: Result<(), CommitError<IsUnknown>>, has_state: bool) {
+    pub(super) fn committed(
+        &mut self,
+        number: usize,
+        result: Result<Vec<Appended>, CommitError<IsUnknown>>,
+        has_state: bool,
+    ) {
         let cell = &self.cells[number];
         if result.is_err() && !has_state {
             // The marker remains, and counts as a crash if the process stops before the next attempt.

@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
-use gristmill_core::transaction::keys::Table;
-use gristmill_core::transaction::{CommitError, Load, NewState, Record, Response, RowChange, Rows, Scan, Write};
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{
+    Appended, CommitError, IndexScan, Load, Machine, NewState, Record, Response, RowChange, Rows, Scan, Write,
+};
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::bytes::Bytes;
 use rand::RngExt as _;
@@ -27,6 +29,9 @@ pub(super) enum Owner {
 
 pub(super) enum Query {
     Commit(Write<Statement>),
+    /// A commit that has its sequence numbers.
+    Begun(Write<Statement>, Vec<Appended>),
+    Index(IndexScan),
     /// The remaining ranges and the rows so far. Each range is read at a different time.
     Scan(Option<Scan>, Vec<Range<Bytes>>, usize, Rows),
     Load(Load),
@@ -35,7 +40,8 @@ pub(super) enum Query {
 
 pub(super) enum Answer {
     /// The result, and whether the commit included state.
-    Committed(Result<(), CommitError<IsUnknown>>, bool),
+    Committed(Result<Vec<Appended>, CommitError<IsUnknown>>, bool),
+    NoIndex,
     Scanned(Option<Scan>, Result<Rows, IsUnknown>),
     Loaded(Option<Load>, Result<Option<Record>, IsUnknown>),
 }
@@ -48,17 +54,33 @@ impl World {
 
     /// Executes an operation on the storage backend, even if its process has stopped.
     pub(super) fn execute(&mut self, owner: Owner, query: Query) {
-        let fails = self.happens(self.faults.storage / if matches!(query, Query::Commit(_)) { 1.0 } else { 5.0 });
+        let fails = self.happens(self.faults.storage / if matches!(query, Query::Begun(..)) { 1.0 } else { 5.0 });
         let answer = match (query, owner) {
             (Query::Commit(write), _) => {
+                let (appended, takes) = (self.storage.begin(&write), self.latency() / 2);
+                return self.schedule(takes, Event::Query(owner, Query::Begun(write, appended)));
+            }
+            (Query::Begun(write, mut appended), _) => {
                 let has_state = write.state.is_some();
-                Answer::Committed(self.try_commit(write, fails), has_state)
+                self.storage.end(&appended);
+                let result = self.try_commit(owner, write, &appended, fails);
+                appended.iter_mut().for_each(|position| position.is_first |= self.has(Defect::AlwaysFirst));
+                appended.retain(|_| self.has_shortcuts);
+                Answer::Committed(result.map(|()| appended), has_state)
+            }
+            (Query::Index(_), _) if !self.has_shortcuts => Answer::NoIndex,
+            (Query::Index(_), _) if fails => Answer::Scanned(None, Err(false)),
+            (Query::Index(scan), _) => {
+                let is_blind = self.has(Defect::EmptyIndex) && matches!(scan, IndexScan::Inbox { .. });
+                Answer::Scanned(None, Ok(if is_blind { Vec::new() } else { self.storage.scan_index(&scan) }))
             }
             (Query::Scan(scan, ..), _) if fails => Answer::Scanned(scan, Err(false)),
             (Query::Scan(scan, mut ranges, limit, mut rows), _) => {
                 if !ranges.is_empty() {
                     let range = ranges.swap_remove(self.random.random_range(0..ranges.len()));
-                    rows.extend(self.storage.scan(&range, limit));
+                    let is_page = scan == Some(Scan::Answers) && range.end != keys::after(&range.start);
+                    let is_blind = is_page && self.has(Defect::EmptyKeyFilter);
+                    rows.extend(self.storage.scan(&range, if is_blind { 0 } else { limit }));
                 }
                 if !ranges.is_empty() {
                     let latency = self.random.random_range(0..2);
@@ -90,7 +112,8 @@ impl World {
             Owner::Cell(cell) => Some(cell).filter(|cell| self.cells[*cell].machine.is_some())?,
             Owner::Sweep(sweep) => {
                 let response = match answer {
-                    Answer::Committed(Ok(()), _) => Response::Committed,
+                    Answer::Committed(Ok(_), _) => Response::Committed,
+                    Answer::NoIndex => Response::NoIndex,
                     Answer::Scanned(_, Ok(rows)) => Response::Scanned(rows),
                     Answer::Loaded(_, Ok(record)) => Response::Loaded(record),
                     Answer::Committed(Err(_), _) | Answer::Scanned(_, Err(_)) | Answer::Loaded(_, Err(_)) => {
@@ -103,6 +126,7 @@ impl World {
         };
         match answer {
             Answer::Committed(result, has_state) => self.committed(cell, result, has_state),
+            Answer::NoIndex => {}
             Answer::Scanned(scan, result) => {
                 if scan == Some(Scan::Answers) {
                     self.cells[cell].phase = Phase::Idle;
@@ -120,22 +144,53 @@ impl World {
         Some(cell)
     }
 
-    /// Applies a commit if its conditions hold.
-    pub(super) fn commit(&mut self, write: &Write<Statement>) -> Result<(), CommitRefusal> {
+    /// The horizon that the backend reports.
+    pub(super) fn horizon(&self) -> Option<u64> {
+        let horizon = if self.has(Defect::EarlyHorizon) { self.storage.appended } else { self.storage.horizon() };
+        self.has_snapshot.then_some(horizon)
+    }
+
+    /// Applies a commit for which nobody waits, if its conditions hold.
+    pub(super) fn commit_at_once(&mut self, write: &Write<Statement>) -> bool {
+        let appended = self.storage.begin(write);
+        self.storage.end(&appended);
+        self.commit(None, write, &appended).is_ok()
+    }
+
+    /// Applies a commit if its conditions hold. `cell` is the activation that waits for it.
+    fn commit(
+        &mut self,
+        cell: Option<usize>,
+        write: &Write<Statement>,
+        appended: &[Appended],
+    ) -> Result<(), CommitRefusal> {
         let checked = self.storage.check(write);
         self.log(|| format!("storage: {checked:?} for {write:?}"));
+        // A stopping activation tries to remove a marker even if it has failed to store it.
+        let is_open = |cell: &usize| self.cells[*cell].machine.as_ref().is_some_and(Machine::is_open);
+        if let (Err(CommitRefusal::Conflict), Some(cell)) = (checked, cell.filter(is_open)) {
+            self.check(self.oracle.conflicted(self.cells[cell].grain, cell, self.cells[cell].activated));
+        }
         checked?;
+        self.oracle.wrote(cell, write, self.now);
         let hasher = StableHasher::new().u64(self.report.trace).u64(self.now);
         self.report.trace = write.rows.iter().fold(hasher, |hasher, (key, _)| hasher.field(key)).finish();
         let deleted = self.oracle.commit(write, &self.storage, self.now);
-        self.storage.apply(write);
+        self.storage.apply(write, appended);
         let had_record = write.state.as_ref().is_some_and(|state| state.old.is_some());
         let deleted = deleted.map(|grain| grain.filter(|_| had_record));
         self.check(deleted.and_then(|grain| grain.map_or(Ok(()), |grain| self.oracle.deleted(grain, &self.storage))));
         Ok(())
     }
 
-    fn try_commit(&mut self, mut write: Write<Statement>, fails: bool) -> Result<(), CommitError<IsUnknown>> {
+    fn try_commit(
+        &mut self,
+        owner: Owner,
+        mut write: Write<Statement>,
+        appended: &[Appended],
+        fails: bool,
+    ) -> Result<(), CommitError<IsUnknown>> {
+        let cell = if let Owner::Cell(cell) = owner { Some(cell) } else { None };
         self.inject_defect(&mut write);
         // On a full disk, only commits without new state succeed.
         let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
@@ -143,7 +198,7 @@ impl World {
             return Err(CommitError::NotStored(false));
         }
         match fails.then(|| self.random.random_range(0..5)) {
-            None => self.commit(&write).map_err(|refusal| match refusal {
+            None => self.commit(cell, &write, appended).map_err(|refusal| match refusal {
                 CommitRefusal::Conflict => CommitError::Conflict(false),
                 CommitRefusal::Constraint => CommitError::Statement(false, rejection()),
             }),

@@ -1,0 +1,45 @@
+//! Finds the answers of a slot that have expired, through the backend's index of their times.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::transaction::stored::commit::{IndexScan, Rows};
+use crate::transaction::stored::format::StoredAnswer;
+
+/// The interval at which the index is read from its start, for answers that were stored with an earlier time.
+const RESTART_INTERVAL: u64 = 30 * 60 * 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// Earlier answers have been removed. Their index entries may remain for long, so scans begin here.
+    pub(super) from: u64,
+    restarted: u64,
+    /// The end of the scan in flight.
+    until: u64,
+}
+
+impl Expiry {
+    /// The next scan, if more answers have expired.
+    pub(super) fn scan(&mut self, slot: u8, retention: u64, now: u64, limit: usize) -> Option<IndexScan> {
+        if now.abs_diff(self.restarted) >= RESTART_INTERVAL {
+            (self.from, self.restarted) = (0, now);
+        }
+        self.until = round_down(now.saturating_sub(retention));
+        (self.from < self.until).then_some(IndexScan::Answers { slot, times: self.from..self.until, limit })
+    }
+
+    /// The value of `from` once the expired answers among these rows are removed.
+    pub(super) fn next(&self, rows: &Rows, is_full: bool) -> u64 {
+        let last = rows.iter().rev().filter_map(|(_, value)| answered(value)).find(|time| *time < self.until);
+        last.filter(|_| is_full).map_or(self.until, round_down)
+    }
+}
+
+/// The time of a stored answer.
+pub(super) fn answered(value: &Bytes) -> Option<u64> {
+    StoredAnswer::decode(value.clone()).ok().map(|answer| answer.answered)
+}
+
+const fn round_down(time: u64) -> u64 {
+    time - time % IndexScan::TIME_STEP
+}

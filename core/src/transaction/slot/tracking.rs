@@ -1,0 +1,115 @@
+//! What a sweeper remembers while the backend has an old snapshot.
+//!
+//! A snapshot, such as that of a backup, keeps deleted rows in the database. A scan of a slot then passes every call
+//! that was handled since the snapshot was taken. So the sweeper reads the whole slot only rarely, and in between:
+//!
+//! - the calls that were appended after the last horizon, by their sequence numbers;
+//! - the inboxes that were not empty, each from its first call;
+//! - the `D` rows from shortly before the first one that was left.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use crate::transaction::stored::commit::Rows;
+use crate::transaction::stored::keys;
+
+/// The number of inboxes that are remembered. With more, the sweeper reads the whole slot.
+pub(super) const MAX_INBOXES: usize = 256;
+
+/// How far before its time a `D` row may be stored and still be found at once. A grain sets a timer for earlier ones.
+const DUE_MARGIN: u64 = 2_000;
+
+const MIN_PAUSE: u64 = 10 * 60 * 1_000;
+const MAX_PAUSE: u64 = 6 * 60 * 60 * 1_000;
+
+#[derive(Debug)]
+pub(super) struct Tracking {
+    /// When the old snapshot was noticed.
+    since: u64,
+    /// When the last pass over the whole slot was due.
+    restarted: u64,
+    /// The horizon at the start of this tick.
+    horizon: u64,
+    coverage: Coverage,
+    /// The first known key of each inbox that may not be empty, by its prefix.
+    inboxes: BTreeMap<Bytes, Bytes>,
+    /// The time from which `D` rows are read.
+    pub(super) due_from: u64,
+}
+
+/// Which calls `inboxes` accounts for.
+#[derive(Debug, Clone, Copy)]
+enum Coverage {
+    Unknown,
+    /// Those up to this sequence number, once the current pass over the slot has ended.
+    Passing(u64),
+    /// Those up to this sequence number.
+    Until(u64),
+}
+
+/// The time between two passes over a slot. It doubles with the age of the snapshot, as the cost of a pass does.
+pub(super) fn pause(since: u64, last_pass: u64) -> u64 {
+    last_pass.saturating_sub(since).clamp(MIN_PAUSE, MAX_PAUSE)
+}
+
+impl Tracking {
+    pub(super) const fn new(now: u64) -> Self {
+        let inboxes = BTreeMap::new();
+        Self { since: now, restarted: now, horizon: 0, coverage: Coverage::Unknown, inboxes, due_from: 0 }
+    }
+
+    /// Begins a tick. Returns the sequence number after which to read, unless the whole slot has to be read.
+    pub(super) fn tick(&mut self, now: u64, horizon: u64) -> Option<u64> {
+        if now.abs_diff(self.restarted) >= pause(self.since, self.restarted) {
+            *self = Self { since: self.since, ..Self::new(now) };
+        }
+        self.horizon = horizon;
+        if let Coverage::Until(number) = self.coverage { Some(number) } else { None }
+    }
+
+    pub(super) fn begin_pass(&mut self) {
+        (self.coverage, self.inboxes) = (Coverage::Passing(self.horizon), BTreeMap::new());
+    }
+
+    pub(super) const fn end_pass(&mut self) {
+        if let Coverage::Passing(number) = self.coverage {
+            self.coverage = Coverage::Until(number);
+        }
+    }
+
+    /// Remembers the inbox of a row.
+    pub(super) fn found(&mut self, key: &Bytes) {
+        let Some((inbox, _)) = keys::parse_inbox(key) else { return };
+        let first = self.inboxes.entry(key.slice_ref(inbox)).or_insert_with(|| key.clone());
+        *first = key.min(first).clone();
+        if self.inboxes.len() > MAX_INBOXES {
+            (self.coverage, self.inboxes) = (Coverage::Unknown, BTreeMap::new());
+        }
+    }
+
+    /// Adds the rows that were appended. Returns the rest of each known inbox, unless there are too many.
+    pub(super) fn appended(&mut self, rows: &Rows) -> Option<Vec<Range<Bytes>>> {
+        rows.iter().for_each(|(key, _)| self.found(key));
+        let Coverage::Until(number) = &mut self.coverage else { return None };
+        if rows.len() >= MAX_INBOXES {
+            return None;
+        }
+        *number = self.horizon.max(*number);
+        Some(self.inboxes.iter().map(|(inbox, first)| first.clone()..keys::behind(inbox)).collect())
+    }
+
+    /// Replaces the known inboxes by those that still have a first row.
+    pub(super) fn checked(&mut self, rows: &Rows) {
+        self.inboxes.clear();
+        rows.iter().for_each(|(key, _)| self.found(key));
+    }
+
+    /// Handles the first page of the `D` rows that were due at `until`.
+    pub(super) fn found_due(&mut self, rows: &Rows, until: u64) {
+        let first = rows.iter().find_map(|(key, _)| keys::parse_due(key)).map_or(until, |(time, _)| time);
+        self.due_from = first.saturating_sub(DUE_MARGIN);
+    }
+}
