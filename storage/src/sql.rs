@@ -99,8 +99,18 @@ impl Sql {
                            a TEXT column";
             return Err(StorageError::Statement(problem.into()));
         }
+        let verb = self.verb();
+        if VERBS.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
+            return Ok(());
+        }
+        let verbs = VERBS.join(", ");
+        Err(StorageError::Statement(format!("it begins with `{verb}`, but a grain may run only {verbs}")))
+    }
+
+    /// Returns the first keyword.
+    pub(crate) fn verb(&self) -> &str {
         let mut rest = self.text();
-        let verb = loop {
+        loop {
             rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '(');
             let end_of_comment = match rest.get(..2) {
                 Some("--") => "\n",
@@ -110,12 +120,7 @@ impl Sql {
             let (comment, after) = rest.get(2..).and_then(|rest| rest.split_once(end_of_comment)).unwrap_or_default();
             // Only PostgreSQL nests comments.
             rest = if end_of_comment == "*/" && comment.contains("/*") { "" } else { after };
-        };
-        if VERBS.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
-            return Ok(());
         }
-        let verbs = VERBS.join(", ");
-        Err(StorageError::Statement(format!("it begins with `{verb}`, but a grain may run only {verbs}")))
     }
 
     /// Returns the approximate size in bytes.

@@ -4,21 +4,25 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | [`batch`] | combines concurrent commits, loads or scans into one transaction |
 //! | [`schema`] | creates the tables, and checks privileges and server settings |
+//! | [`index`] | defines and reads the secondary indexes |
+//! | [`snapshots`] | detects old snapshots, which slow down scans |
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
-//! | [`batch`] | combines pending commits or scans into one statement |
 //! | [`database`] | runs a job on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
-//! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
 //! | [`statement`] | defines statements and jobs |
+//! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
 //! | [`failure`] | classifies errors |
 
 mod batch;
 mod connect;
 mod database;
 mod failure;
+mod index;
 mod pool;
 mod schema;
+mod snapshots;
 mod statement;
 mod user_sql;
 
@@ -28,21 +32,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use deadpool_postgres::Pool;
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
-use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
-use self::batch::scan::Scan;
-use self::batch::{BatchQueue, Batchable as _};
+use self::batch::Batcher;
+use self::batch::commit::Commits;
+use self::batch::load::{Loads, record};
+use self::batch::scan::Scans;
+use self::batch::sql_commit::SqlCommits;
 use self::connect::Connector;
 use self::database::Database;
 use self::pool::ConnectionPool;
 use self::schema::durability;
+use self::schema::optional::OptionalObjects;
+use self::snapshots::SnapshotMonitor;
 use self::statement::{Access, Statement, Values};
+use self::user_sql::Select;
 use self::user_sql::session::Script;
-use self::user_sql::{Select, SqlCommit};
 use crate::backend::listing;
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -59,22 +68,26 @@ use crate::sql::{Sql, SqlRow};
 #[derive(Clone)]
 pub struct PostgresStorage {
     database: Arc<Database>,
-    commits: Arc<BatchQueue<Commit>>,
-    scans: Arc<BatchQueue<Scan>>,
-    /// Limits application queries to half of the connections, leaving the rest for commits.
-    queries: Arc<Semaphore>,
+    commits: Arc<Batcher<Commits>>,
+    /// Separate from `commits`, so that the application's statements delay no commit without any.
+    sql_commits: Arc<Batcher<SqlCommits>>,
+    loads: Arc<Batcher<Loads>>,
+    scans: Arc<Batcher<Scans>>,
+    objects: Arc<OptionalObjects>,
+    snapshots: Arc<SnapshotMonitor>,
     /// False if the database predates `gristmill_rows` and this role may not create the table.
     has_rows: bool,
     /// The schema that contained the tables when the backend connected.
     schema: Arc<str>,
     warns_of_durability: bool,
+    shares_transactions: bool,
 }
 
 /// A builder for a [`PostgresStorage`], returned by [`PostgresStorage::builder`].
 #[derive(Clone)]
 pub struct PostgresBuilder {
     address: String,
-    connections: usize,
+    connections: Option<usize>,
 }
 
 impl PostgresStorage {
@@ -97,7 +110,7 @@ impl PostgresStorage {
     /// Returns a builder for connecting with custom settings.
     #[must_use]
     pub fn builder(url: &str) -> PostgresBuilder {
-        PostgresBuilder { address: url.into(), connections: 10 }
+        PostgresBuilder { address: url.into(), connections: None }
     }
 
     /// Creates a backend on an existing connection pool, whose limits and TLS settings apply.
@@ -128,13 +141,40 @@ impl PostgresStorage {
         self
     }
 
+    /// Gives each turn with SQL statements a transaction of its own, which costs the database several times as much.
+    ///
+    /// By default, concurrent turns of different grains may share a transaction. Use this if a trigger or function
+    /// depends on transaction boundaries: if it runs `SET LOCAL`, or expects `now()` or the transaction id to differ
+    /// between turns.
+    #[must_use]
+    pub const fn without_shared_transactions(mut self) -> Self {
+        self.shares_transactions = false;
+        self
+    }
+
     async fn with(connections: ConnectionPool) -> Result<Self, StorageError> {
-        let queries = Arc::new(Semaphore::new(connections.max_size().div_ceil(2)));
-        let database = Arc::new(Database::new(connections));
+        let database = Arc::new(Database { connections });
         let has_rows = schema::prepare(&database).await.map_err(as_failed)?;
         let schema = schema::in_use(&database).await.map_err(as_failed)?.unwrap_or_default().into();
-        let (commits, scans) = Default::default();
-        Ok(Self { database, commits, scans, queries, has_rows, schema, warns_of_durability: true })
+        let objects = Arc::<OptionalObjects>::default();
+        if has_rows {
+            objects.create(&database).await.map_err(as_failed)?;
+        }
+        let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(&database)));
+        let commits = Commits { objects: Arc::clone(&objects), snapshots: Arc::clone(&snapshots) };
+        Ok(Self {
+            sql_commits: Batcher::new(SqlCommits::new(commits.clone()), &database),
+            commits: Batcher::new(commits, &database),
+            loads: Batcher::new(Loads, &database),
+            scans: Batcher::new(Scans(Arc::clone(&objects)), &database),
+            database,
+            objects,
+            snapshots,
+            has_rows,
+            schema,
+            warns_of_durability: true,
+            shares_transactions: true,
+        })
     }
 
     async fn read(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
@@ -143,12 +183,14 @@ impl PostgresStorage {
 
     /// Runs an idempotent statement that locks rows or sets a sequence.
     async fn read_and_lock(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        Ok(self.database.run(Statement { access: Access::IdempotentWrite, ..Statement::read(text, values) }).await?.0)
+        let mut statement = Statement::read(text, values);
+        statement.access = Access::IdempotentWrite;
+        Ok(self.database.run(statement).await?.0)
     }
 
     /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
     async fn change(&self, text: &'static str, size: usize, values: Values) -> Result<(), StorageError> {
-        match self.database.run(Statement { text, values, access: Access::Write, size }).await? {
+        match self.database.run(Statement::write(text, values, size)).await? {
             (_, 0) => Err(StorageError::StaleWriter),
             _ => Ok(()),
         }
@@ -156,17 +198,18 @@ impl PostgresStorage {
 }
 
 impl PostgresBuilder {
-    /// Sets the maximum number of connections that this member opens. The default is 10.
+    /// Sets the maximum number of connections that this member opens. The default is 10 in a cluster of up to 8 members,
+    /// and falls to 4 with 20 members or more.
     ///
-    /// Each connection runs one statement at a time, and further statements queue. More connections therefore raise
-    /// write throughput until the database is saturated. Each connection is a server process, and the total for all
-    /// members must fit within the server's `max_connections`.
+    /// Commits and reads are batched, and usually need two connections. More help if your own statements or queries
+    /// are slow. Each connection is a server process, and the total for all members must fit within the server's
+    /// `max_connections`.
     ///
     /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
     /// stalled.
     #[must_use]
     pub fn connections(mut self, at_most: usize) -> Self {
-        self.connections = at_most.max(1);
+        self.connections = Some(at_most);
         self
     }
 
@@ -202,9 +245,8 @@ fn clamp_limit(limit: usize) -> u64 {
     u64::try_from(limit).unwrap_or(u64::MAX).min(u64::MAX >> 1)
 }
 
-fn record(row: &Row) -> Option<Record> {
-    let version = row.get::<_, Option<i64>>(0)?.cast_unsigned();
-    Some(Record { version, schema: row.get::<_, i32>(1).cast_unsigned(), data: row.get::<_, Vec<u8>>(2).into() })
+fn key_and_value(row: &Row) -> (Bytes, Bytes) {
+    (row.get::<_, Vec<u8>>(0).into(), row.get::<_, Vec<u8>>(1).into())
 }
 
 fn reminder(row: &Row) -> Reminder {
@@ -214,11 +256,7 @@ fn reminder(row: &Row) -> Reminder {
 
 impl GrainStorage for PostgresStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        const LOAD: &str = "SELECT version, schema, data FROM gristmill_state WHERE kind = $1 AND identity = $2";
-        Box::pin(async move {
-            let rows = self.read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).await?;
-            Ok(rows.first().and_then(record))
-        })
+        Box::pin(self.loads.run(grain.clone()))
     }
 
     // A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
@@ -241,11 +279,10 @@ impl GrainStorage for PostgresStorage {
             )
             DELETE FROM gristmill_state
             WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
+        if self.has_rows {
+            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
+        }
         Box::pin(async move {
-            if self.has_rows {
-                // The commit function has cached plans, which halves the latency.
-                return self.commit(&Commit::replace(grain, old, new)).await;
-            }
             let mut values = vec![text(&grain.kind), text(&grain.identity)];
             let Some(Record { version, schema, data }) = new else {
                 return match old {
@@ -325,7 +362,7 @@ impl GrainStorage for PostgresStorage {
             RETURNING all_of_them.kind, all_of_them.identity, all_of_them.method, version, due, period";
         Box::pin(async move {
             let values = [now, again, clamp_limit(limit)].map(number).into();
-            let (rows, _) = self.database.run(Statement { text: TAKE, values, access: Access::Write, size: 0 }).await?;
+            let (rows, _) = self.database.run(Statement::write(TAKE, values, 0)).await?;
             let leased =
                 |row: &Row| (ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1)), reminder(row));
             Ok(rows.iter().map(leased).collect())
@@ -333,31 +370,47 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        Box::pin(async move { self.commit_and_locate(commit).await.map(drop) })
+    }
+
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        match commit.sql.is_empty() {
+            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
+            true => Box::pin(self.commits.run(commit.clone())),
+            false if self.shares_transactions => Box::pin(self.sql_commits.run(commit.clone())),
+            false => Box::pin(self.sql_commits.run_alone(commit.clone())),
+        }
+    }
+
+    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
+        const LAST: &str =
+            "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
+        match order {
+            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
+            Order::Ascending => Box::pin(self.scans.run((keys.start.into()..keys.end.into(), limit))),
+            Order::Descending => Box::pin(async move {
+                let rows =
+                    self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
+                Ok(rows.iter().map(key_and_value).collect())
+            }),
+        }
+    }
+
+    fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
         Box::pin(async move {
-            if !self.has_rows {
-                return Err(StorageError::NoTurns);
+            if !self.objects.has_indexes() {
+                return Ok(None);
             }
-            if commit.sql.is_empty() {
-                return self.database.run_batched(&self.commits, commit.clone()).await;
-            }
-            let first = Commit::statement(&[Arc::new(Commit::new(commit.state.clone(), commit.rows.clone()))]);
-            self.database.run(SqlCommit { first, sql: commit.sql.clone() }).await
+            Ok(Some(self.database.run(index::scan(scan)).await?.0.iter().map(key_and_value).collect()))
         })
     }
 
-    fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
-        const LAST: &str =
-            "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
-        Box::pin(async move {
-            if !self.has_rows {
-                return Err(StorageError::NoTurns);
-            }
-            if order == Order::Ascending {
-                return self.database.run_batched(&self.scans, Scan::new(keys, limit)).await;
-            }
-            let rows = self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
-            Ok(rows.iter().map(|row| (row.get::<_, Vec<u8>>(0).into(), row.get::<_, Vec<u8>>(1).into())).collect())
-        })
+    fn append_horizon(&self) -> Option<u64> {
+        self.has_rows.then(|| self.snapshots.horizon())?
+    }
+
+    fn set_cluster_size(&self, members: usize) {
+        self.database.connections.set_cluster_size(members);
     }
 
     fn names<'a>(
@@ -405,8 +458,7 @@ impl GrainStorage for PostgresStorage {
             // Admit background work first, so that callers do not queue behind a backlog for a query permit.
             let _permit =
                 self.database.admit(background.as_deref(), deadline).await.map_err(StorageError::Unavailable)?;
-            let permit =
-                timeout_at(deadline, Arc::clone(&self.queries).acquire_owned()).await.ok().and_then(Result::ok);
+            let permit = timeout_at(deadline, self.database.connections.queries.acquire()).await.ok().flatten();
             let _query_permit =
                 permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
             self.database.run(Select { sql: sql.clone(), deadline, _query_permit }).await
@@ -417,6 +469,9 @@ impl GrainStorage for PostgresStorage {
         Box::pin(async move {
             schema::check_unchanged(&self.database, &self.schema).await?;
             let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
+            if self.has_rows {
+                warnings.extend(self.objects.check(&self.database).await?);
+            }
             if self.warns_of_durability {
                 warnings.extend(durability::warnings(&self.database).await?);
             }

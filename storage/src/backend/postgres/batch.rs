@@ -1,133 +1,253 @@
-//! Batches the requests that are waiting for a connection into one statement (group commit). The busier the database
-//! is, the more requests share the cost of parsing, planning and committing. If the connection breaks, the outcome of
-//! the whole batch is unknown.
+//! Batches concurrent requests into one transaction (group commit).
+//!
+//! A few tasks take the requests from a [queue] and send them, so the busier the database is, the more requests share
+//! the cost of a round trip and a commit. If the connection breaks, the outcome of the whole batch is unknown. After any
+//! other failure nothing was changed, and the batch is bisected to find the request that caused it.
 
-mod commit;
+pub(super) mod commit;
+pub(super) mod load;
+mod queue;
 pub(super) mod scan;
+pub(super) mod sql_commit;
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
-use tokio_postgres::Row;
+use tokio::time::{Instant, sleep};
 
+use self::queue::{BatchQueue, FULL, Queued, STALL};
+use super::connect::{ConnectError, ConnectErrorKind};
 use super::database::Database;
-use super::failure::Fault;
-use super::pool::Lease;
-use super::statement::{Access, Statement};
+use super::failure::{Failure, Fault};
+use super::pool::{Lease, RECONNECT_BACKOFF};
+use super::statement::{Access, Job, Session};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sync::lock;
 
-/// The maximum number of requests in one statement.
-const MAX_BATCH: usize = 100;
-
-/// The maximum total size of a batch, not counting its first request.
-const MAX_BATCH_BYTES: usize = 1 << 20;
-
-/// A request that can be batched with others of the same type.
-pub(super) trait Batchable: Send + Sync + Sized + 'static {
+/// A way to run several requests in one transaction.
+pub(super) trait Batching: Send + Sync + Sized + 'static {
+    type Request: Send + Sync + 'static;
     type Response: Send + 'static;
 
     const ACCESS: Access;
 
-    /// Builds one atomic statement for all requests.
-    fn statement(all: &[Arc<Self>]) -> Statement;
+    /// Returns the share of a batch that a request takes, in parts of [`FULL`]. One that takes more than half runs alone.
+    fn weight(&self, request: &Self::Request) -> usize;
 
-    /// Returns the approximate size in bytes.
-    fn size(&self) -> usize;
+    /// See [`Job::changes_session`].
+    fn changes_session(_: &[Self::Request]) -> bool {
+        false
+    }
 
-    /// Splits the result rows into one output for each of `count` requests.
-    fn responses(count: usize, rows: &[Row]) -> Vec<Self::Response>;
+    /// Runs the requests atomically, and returns one response for each.
+    fn run(
+        &self,
+        requests: &[Self::Request],
+        session: Session<'_>,
+    ) -> impl Future<Output = Result<Vec<Self::Response>, Failure>> + Send;
 }
 
-/// The requests that are waiting for a connection, in arrival order.
-pub(super) struct BatchQueue<R: Batchable>(Mutex<Vec<QueuedRequest<R>>>);
+pub(super) struct Batcher<B: Batching> {
+    batching: Arc<B>,
+    database: Arc<Database>,
+    queue: Mutex<BatchQueue<Waiting<B>>>,
+}
 
-type QueuedRequest<R> = (Arc<R>, ReplySender<R>);
+struct Waiting<B: Batching> {
+    request: B::Request,
+    caller: oneshot::Sender<BatchOutcome<B>>,
+}
 
-/// Carries `Ok(None)` if the batch failed without effect, so that the request must be retried alone.
-type ReplySender<R> = oneshot::Sender<Result<Option<<R as Batchable>::Response>, StorageError>>;
+enum BatchOutcome<B: Batching> {
+    Done(Result<B::Response, StorageError>),
+    /// Nothing was changed, and the caller has to retry the request outside of the queue.
+    Retry(B::Request),
+}
 
-impl<R: Batchable> Default for BatchQueue<R> {
-    fn default() -> Self {
-        Self(Mutex::default())
+struct Batch<B: Batching>(Arc<B>, Vec<B::Request>);
+
+impl<B: Batching> Job for Batch<B> {
+    type Response = Vec<B::Response>;
+
+    fn access(&self) -> Access {
+        B::ACCESS
+    }
+
+    fn changes_session(&self) -> bool {
+        B::changes_session(&self.1)
+    }
+
+    fn run(&self, session: Session<'_>) -> impl Future<Output = Result<Self::Response, Failure>> + Send {
+        self.0.run(&self.1, session)
     }
 }
 
-impl<R: Batchable> BatchQueue<R> {
-    /// Dequeues a request together with as many others as fit in a batch. Returns `None` if it is no longer queued.
-    fn take(&self, request: &Arc<R>) -> Option<Vec<QueuedRequest<R>>> {
-        let mut all = lock(&self.0);
-        all.retain(|(_, caller)| !caller.is_closed());
-        let index = all.iter().position(|(other, _)| Arc::ptr_eq(other, request))?;
-        let (first, mut size) = (all.remove(index), 0);
-        let others = all.iter().take(MAX_BATCH - 1).take_while(|(other, _)| {
-            size += other.size();
-            size <= MAX_BATCH_BYTES
-        });
-        let others = others.count();
-        Some([first].into_iter().chain(all.drain(..others)).collect())
+impl<B: Batching> Batcher<B> {
+    pub(super) fn new(batching: B, database: &Arc<Database>) -> Arc<Self> {
+        Arc::new(Self { batching: Arc::new(batching), database: Arc::clone(database), queue: Mutex::default() })
     }
 
-    /// Dequeues only this request.
-    fn remove(&self, request: &Arc<R>) -> Option<ReplySender<R>> {
-        let mut all = lock(&self.0);
-        let index = all.iter().position(|(other, _)| Arc::ptr_eq(other, request))?;
-        Some(all.remove(index).1)
+    /// Runs a request like [`Database::run`], but in a batch.
+    pub(super) async fn run(self: &Arc<Self>, mut request: B::Request) -> Result<B::Response, StorageError> {
+        let weight = self.batching.weight(&request);
+        if weight <= FULL / 2 {
+            let (caller, outcome) = oneshot::channel();
+            let (item, background) = (Waiting { request, caller }, Caller::current().background);
+            self.enqueue(Queued { item, weight, budget: Budget::current(), background });
+            match outcome.await.map_err(|_| StorageError::Failed("the task that sends batches has stopped".into()))? {
+                BatchOutcome::Done(response) => return response,
+                BatchOutcome::Retry(returned) => request = returned,
+            }
+        }
+        // Boxed, so that this rare path does not enlarge every request's future.
+        Box::pin(self.run_alone(request)).await
+    }
+
+    /// Runs a request in a transaction of its own.
+    pub(super) async fn run_alone(&self, request: B::Request) -> Result<B::Response, StorageError> {
+        let mut responses = self.database.run(Batch(Arc::clone(&self.batching), vec![request])).await?;
+        responses.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BatchQueue<Waiting<B>>> {
+        lock(&self.queue)
+    }
+
+    fn enqueue(self: &Arc<Self>, request: Queued<Waiting<B>>) {
+        let mut queue = self.lock();
+        queue.push(request);
+        let needs_watch = !std::mem::replace(&mut queue.is_watched, true);
+        let sender = queue.add_sender(Instant::now(), self.max_senders());
+        drop(queue);
+        if needs_watch {
+            tokio::spawn(Watch(Some(Arc::clone(self))).run());
+        }
+        self.spawn_sender(sender);
+    }
+
+    /// One connection is left for other kinds of work.
+    fn max_senders(&self) -> usize {
+        let connections = &self.database.connections;
+        let limit = if B::ACCESS == Access::Read { connections.max_size() } else { connections.max_writers() };
+        limit.saturating_sub(1).max(1)
+    }
+
+    fn spawn_sender(self: &Arc<Self>, id: Option<u64>) {
+        if let Some(id) = id {
+            tokio::spawn(Sender { batcher: Arc::clone(self), id }.run());
+        }
+    }
+
+    async fn send(&self, lease: Lease, batch: Vec<Queued<Waiting<B>>>) {
+        let split = |Queued { item, weight, budget, background }: Queued<Waiting<B>>| {
+            (item.request, Queued { item: item.caller, weight, budget, background })
+        };
+        let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(split).unzip();
+        let batch = Batch(Arc::clone(&self.batching), requests);
+        let error = match self.database.send(lease, &batch).await {
+            Ok(responses) => {
+                let reply = |(caller, response): (Queued<oneshot::Sender<_>>, _)| {
+                    drop(caller.item.send(BatchOutcome::Done(Ok(response))));
+                };
+                return callers.into_iter().zip(responses).for_each(reply);
+            }
+            Err(Fault::UnknownOutcome(error)) if B::ACCESS == Access::Write => StorageError::Failed(error),
+            Err(Fault::Rejected(error)) if callers.len() == 1 => error,
+            Err(_) => return self.retry(batch.1, callers),
+        };
+        callers.into_iter().for_each(|caller| drop(caller.item.send(BatchOutcome::Done(Err(error.clone())))));
+    }
+
+    /// Queues the halves of a batch that has changed nothing. A single request retries on its own, with a backoff.
+    fn retry(&self, requests: Vec<B::Request>, callers: Vec<Queued<oneshot::Sender<BatchOutcome<B>>>>) {
+        let (is_single, mut rest) = (requests.len() == 1, Vec::new());
+        for (request, Queued { item: caller, budget, background, .. }) in requests.into_iter().zip(callers) {
+            match self.batching.weight(&request) {
+                weight if is_single || weight > FULL / 2 => drop(caller.send(BatchOutcome::Retry(request))),
+                weight => rest.push(Queued { item: Waiting { request, caller }, weight, budget, background }),
+            }
+        }
+        self.lock().bisect(rest);
     }
 }
 
-impl Database {
-    /// Like [`run`](Self::run), but batches the request with others that are waiting for a connection.
-    pub(super) async fn run_batched<R: Batchable>(
-        self: &Arc<Self>,
-        queue: &Arc<BatchQueue<R>>,
-        request: R,
-    ) -> Result<R::Response, StorageError> {
-        let (request, (caller, response)) = (Arc::new(request), oneshot::channel());
-        lock(&queue.0).push((Arc::clone(&request), caller));
-        let (this, queue, queued) = (Arc::clone(self), Arc::clone(queue), Arc::clone(&request));
-        let (budget, background) = (Budget::current(), Caller::current().background);
-        // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
-        tokio::spawn(async move {
-            let lease = async {
-                let permit = this.admit(background.as_deref(), budget.deadline).await?;
-                Ok((this.connections.get(R::ACCESS, budget).await?, permit))
-            };
-            match lease.await {
-                Ok((lease, _permit)) => match queue.take(&queued) {
-                    Some(all) => this.send_batch(lease, all).await,
-                    // Another task has sent the request in its batch.
-                    None => lease.release(),
-                },
-                Err(error) => {
-                    let caller = queue.remove(&queued);
-                    caller.map(|caller| caller.send(Err(StorageError::Unavailable(error))));
+/// A task that sends one batch at a time, for as long as the queue needs it.
+struct Sender<B: Batching> {
+    batcher: Arc<Batcher<B>>,
+    id: u64,
+}
+
+impl<B: Batching> Sender<B> {
+    async fn run(self) {
+        let Self { batcher, id } = &self;
+        loop {
+            match batcher.database.connections.try_get(B::ACCESS).await {
+                Ok(lease) => {
+                    let mut batch = batcher.lock().take(*id, Instant::now());
+                    batch.retain(|request| !request.item.caller.is_closed());
+                    if batch.is_empty() { lease.release() } else { batcher.send(lease, batch).await }
+                }
+                Err(ConnectError { kind, text }) => {
+                    let now = Instant::now();
+                    let gives_up = |budget: &Budget| match kind {
+                        ConnectErrorKind::TooManyConnections => false,
+                        ConnectErrorKind::Unreachable => budget.outage_deadline <= now,
+                        ConnectErrorKind::Rejected => true,
+                    };
+                    fail(batcher.lock().remove(gives_up), &text);
+                    batcher.lock().last_error = Some(text);
+                    sleep(RECONNECT_BACKOFF).await;
                 }
             }
-        });
-        if let Some(response) = response.await.map_err(|error| StorageError::Failed(error.to_string()))?? {
-            return Ok(response);
-        }
-        let (rows, _) = self.run(R::statement(&[request])).await?;
-        R::responses(1, &rows).pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
-    }
-
-    async fn send_batch<R: Batchable>(self: &Arc<Self>, lease: Lease, all: Vec<QueuedRequest<R>>) {
-        let (requests, callers): (Vec<_>, Vec<_>) = all.into_iter().unzip();
-        let (statement, count) = (R::statement(&requests), callers.len());
-        let responses: Vec<_> = match self.send(lease, &statement).await {
-            Ok((rows, _)) => R::responses(count, &rows).into_iter().map(|response| Ok(Some(response))).collect(),
-            Err(Fault::UnknownOutcome(error)) if R::ACCESS == Access::Write => {
-                (0..count).map(|_| Err(StorageError::Failed(error.clone()))).collect()
+            if !batcher.lock().keeps_sender(*id, Instant::now()) {
+                return;
             }
-            Err(Fault::Rejected(error)) if count == 1 => vec![Err(error)],
-            // Each request is retried alone.
-            Err(_) => (0..count).map(|_| Ok(None)).collect(),
-        };
-        for (caller, response) in callers.into_iter().zip(responses) {
-            drop(caller.send(response));
         }
     }
+}
+
+/// The task may also end by a panic, or with its runtime.
+impl<B: Batching> Drop for Sender<B> {
+    fn drop(&mut self) {
+        self.batcher.lock().remove_sender(self.id);
+    }
+}
+
+/// A task that enforces the deadlines of queued requests, and starts another sender if all are stalled.
+struct Watch<B: Batching>(Option<Arc<Batcher<B>>>);
+
+impl<B: Batching> Watch<B> {
+    async fn run(mut self) {
+        while let Some(batcher) = &self.0 {
+            sleep(STALL / 2).await;
+            let (mut queue, now) = (batcher.lock(), Instant::now());
+            let expired = queue.remove(|budget| budget.deadline <= now);
+            fail(expired, queue.last_error.as_deref().unwrap_or("all connections to the database are in use"));
+            queue.promote();
+            let (sender, is_idle) = (queue.add_sender(now, batcher.max_senders()), queue.is_idle());
+            queue.is_watched = !is_idle;
+            drop(queue);
+            batcher.spawn_sender(sender);
+            self.0.take_if(|_| is_idle);
+        }
+    }
+}
+
+impl<B: Batching> Drop for Watch<B> {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|batcher| batcher.lock().is_watched = false);
+    }
+}
+
+fn fail<B: Batching>(requests: Vec<Queued<Waiting<B>>>, reason: &str) {
+    for request in requests {
+        drop(request.item.caller.send(BatchOutcome::Done(Err(StorageError::Unavailable(reason.into())))));
+    }
+}
+
+/// Returns the weight of a request that has `amount` of something, of which a batch holds `capacity`.
+const fn share(amount: usize, capacity: usize) -> usize {
+    amount.saturating_mul(FULL).div_ceil(capacity)
 }

@@ -1,6 +1,7 @@
 //! Opens connections to the primary: the host in the connection string that accepts writes.
 
 mod address;
+pub(super) mod direct;
 mod environment;
 mod parameters;
 mod syntax;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::failure::{Failure, Fault};
@@ -23,16 +23,9 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Database {
     pub(super) connections: ConnectionPool,
-    /// Limits background work, so that a quarter of the connections remain for callers.
-    background: Arc<Semaphore>,
 }
 
 impl Database {
-    pub(super) fn new(connections: ConnectionPool) -> Self {
-        let background = (connections.max_size() * 3 / 4).min(connections.max_writers() - 1).max(1);
-        Self { connections, background: Arc::new(Semaphore::new(background)) }
-    }
-
     /// Waits for the permit that background work must hold while it uses a connection. Other work needs no permit.
     pub(super) async fn admit(
         &self,
@@ -43,7 +36,7 @@ impl Database {
         tokio::select! {
             biased;
             () = priority.raised() => Ok(None),
-            permit = Arc::clone(&self.background).acquire_owned() => Ok(permit.ok()),
+            permit = self.connections.background.acquire() => Ok(permit),
             () = sleep_until(deadline) => Err("other durable calls are using all background connections".into()),
         }
     }
@@ -82,10 +75,9 @@ impl Database {
 
     pub(super) async fn send<J: Job>(self: &Arc<Self>, lease: Lease, job: &J) -> Result<J::Response, Fault> {
         let abandoned = &self.connections.abandoned;
-        let tag = abandoned.tag();
         let response = async {
-            abandoned.check(lease.client(), &tag).await.map_err(Failure::before_changes)?;
-            job.run(lease.client(), &tag.comment).await
+            abandoned.check(lease.session()).await.map_err(Failure::before_changes)?;
+            job.run(lease.session()).await
         };
         let mut response = response.await;
         if lease.is_unreplicated() {
@@ -95,7 +87,7 @@ impl Database {
         }
         match &response {
             Err(failure) if failure.closes_connection => {
-                if abandoned.add(&tag, lease.fail()) {
+                if abandoned.add(lease.fail()) {
                     tokio::spawn(monitor(Arc::downgrade(self)));
                 }
             }
@@ -120,8 +112,7 @@ async fn monitor(database: Weak<Database>) {
             }
         };
         if let Ok(lease) = lease {
-            let tag = connections.abandoned.tag();
-            match connections.abandoned.check(lease.client(), &tag).await {
+            match connections.abandoned.check(lease.session()).await {
                 // With writes blocked, only a new connection can discover a new primary.
                 Ok(()) if connections.are_writes_blocked() && reconnected.elapsed() >= RECONNECT_INTERVAL => {
                     // The server needs a moment to end the session.
@@ -130,7 +121,7 @@ async fn monitor(database: Weak<Database>) {
                     reconnected = Instant::now();
                 }
                 Ok(()) => lease.release(),
-                Err(_) => _ = connections.abandoned.add(&tag, lease.fail()),
+                Err(_) => _ = connections.abandoned.add(lease.fail()),
             }
         }
         sleep(CHECK_INTERVAL).await;

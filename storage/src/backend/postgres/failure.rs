@@ -12,6 +12,10 @@ use crate::error::StorageError;
 /// The SQLSTATE that the commit function raises if a precondition does not hold.
 const STALE_WRITER: &str = "GM001";
 
+/// Errors that another connection does not have: the server has become read-only, or a function of the application has
+/// deallocated the prepared statements.
+const WRONG_SESSION: [SqlState; 2] = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::INVALID_SQL_STATEMENT_NAME];
+
 /// The outcome of a failed transaction.
 pub(super) enum Fault {
     /// Nothing was changed, and a retry may succeed.
@@ -53,7 +57,7 @@ impl From<&Error> for Failure {
     fn from(error: &Error) -> Self {
         let fault = Fault::of(error);
         let closes_connection =
-            matches!(fault, Fault::UnknownOutcome(_)) || error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);
+            matches!(fault, Fault::UnknownOutcome(_)) || error.code().is_some_and(|code| WRONG_SESSION.contains(code));
         Self { fault, closes_connection }
     }
 }
@@ -87,14 +91,13 @@ impl Fault {
         {
             return Self::UnknownOutcome(text);
         }
-        // Transient errors: a serialization failure, deadlock or lock timeout; a server that has become read-only; or a
-        // cancelled statement.
-        let transient =
-            [&SqlState::LOCK_NOT_AVAILABLE, &SqlState::READ_ONLY_SQL_TRANSACTION, &SqlState::QUERY_CANCELED];
-        if class == "40" || transient.contains(&code) {
+        // Transient errors: a serialization failure, deadlock or lock timeout, or a cancelled statement.
+        let transient = [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED];
+        if class == "40" || transient.contains(code) || WRONG_SESSION.contains(code) {
             return Self::Retryable(text);
         }
-        let stale = code.code() == STALE_WRITER;
+        let stale = code.code() == STALE_WRITER
+            || *code == SqlState::UNIQUE_VIOLATION && db_error.table() == Some("gristmill_rows");
         Self::Rejected(if stale { StorageError::StaleWriter } else { StorageError::Unavailable(text) })
     }
 }

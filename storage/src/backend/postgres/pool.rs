@@ -11,6 +11,7 @@ pub(super) mod abandoned;
 mod permits;
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -18,13 +19,12 @@ use std::time::Duration;
 use deadpool_postgres::{Object, Pool, PoolError, TimeoutType};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_postgres::Client;
 
-use self::abandoned::{AbandonedTransactions, CHECK_INTERVAL};
-use self::permits::Permits;
+use self::abandoned::{AbandonedTransactions, CHECK_INTERVAL, Tag};
+use self::permits::{Limit, Permits};
 use super::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
 use super::failure::error_chain;
-use super::statement::Access;
+use super::statement::{Access, Session, StatementCache};
 use crate::caller::budget::Budget;
 use crate::sync::lock;
 
@@ -36,16 +36,27 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backoff before reconnecting to an unreachable database.
-const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The backoff after the server has rejected a connection because it has too many.
 const SERVER_FULL_BACKOFF: Duration = Duration::from_millis(250);
 
+/// Without a configured size, the members share this number of connections. PostgreSQL allows 100 by default.
+const CLUSTER_SIZE: usize = 80;
+
+/// The limits of one member's share.
+const DEFAULT_SIZE: RangeInclusive<usize> = 4..=10;
+
 pub(super) struct ConnectionPool {
     source: PoolSource,
-    max_size: usize,
-    slots: Arc<Semaphore>,
-    writers: Arc<Semaphore>,
+    /// `Some` if the size follows the number of members. Serializes the changes.
+    resizing: Option<Mutex<()>>,
+    slots: Limit,
+    writers: Limit,
+    /// Limits background work, so that a quarter of the connections remain for callers.
+    pub(super) background: Limit,
+    /// Limits application queries to half of the connections, leaving the rest for commits.
+    pub(super) queries: Limit,
     pub(super) abandoned: AbandonedTransactions,
 }
 
@@ -58,9 +69,15 @@ enum PoolSource {
 struct BuiltInPool {
     connector: Connector,
     /// Idle connections with their last use. The most recent is reused first, so that the others can time out.
-    idle: Mutex<Vec<(OpenConnection, Instant)>>,
+    idle: Mutex<Vec<(Box<BuiltInConnection>, Instant)>>,
     /// The last failure to connect.
     last_error: Mutex<Option<(Instant, ConnectError)>>,
+}
+
+struct BuiltInConnection {
+    open: OpenConnection,
+    tag: Tag,
+    statements: StatementCache,
 }
 
 /// A connection that is checked out of the pool.
@@ -70,12 +87,12 @@ pub(super) struct Lease {
 }
 
 enum PooledConnection {
-    BuiltIn(OpenConnection, Arc<BuiltInPool>),
-    External(Object, Pool),
+    BuiltIn(Box<BuiltInConnection>, Arc<BuiltInPool>),
+    External(Box<(Object, Tag)>, Pool),
 }
 
 impl ConnectionPool {
-    pub(super) fn new(connector: Connector, max_size: usize) -> Self {
+    pub(super) fn new(connector: Connector, max_size: Option<usize>) -> Self {
         let pool = Arc::new(BuiltInPool { connector, idle: Mutex::default(), last_error: Mutex::default() });
         tokio::spawn(close_idle(Arc::downgrade(&pool)));
         Self::with(PoolSource::BuiltIn(pool), max_size)
@@ -83,23 +100,38 @@ impl ConnectionPool {
 
     pub(super) fn external(pool: Pool) -> Self {
         let max_size = pool.status().max_size;
-        Self::with(PoolSource::External(pool), max_size)
+        Self::with(PoolSource::External(pool), Some(max_size))
     }
 
-    fn with(source: PoolSource, max_size: usize) -> Self {
-        let max_size = max_size.clamp(1, Semaphore::MAX_PERMITS);
-        let [slots, writers] = [max_size, max_writers(max_size)].map(|permits| Arc::new(Semaphore::new(permits)));
-        Self { source, max_size, slots, writers, abandoned: AbandonedTransactions::new() }
+    fn with(source: PoolSource, max_size: Option<usize>) -> Self {
+        let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
+        let ([slots, writers, background, queries], resizing) =
+            (limits(size).map(Limit::new), max_size.is_none().then(Mutex::default));
+        Self { source, resizing, slots, writers, background, queries, abandoned: AbandonedTransactions::new() }
+    }
+
+    /// Adapts the default size to the number of members. It may take several calls to shrink a busy pool.
+    pub(super) fn set_cluster_size(&self, members: usize) {
+        // Abandoned transactions must not be left with all connections.
+        let Some(_resizing) = self.resizing.as_ref().filter(|_| self.abandoned.is_empty()).map(lock) else { return };
+        let size = (CLUSTER_SIZE / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
+        if let PoolSource::BuiltIn(pool) = &self.source
+            && size < self.max_size()
+        {
+            pool.close_idle(Duration::ZERO);
+        }
+        let all = [&self.slots, &self.writers, &self.background, &self.queries];
+        all.into_iter().zip(limits(size)).for_each(|(limit, size)| limit.resize(size));
     }
 
     /// Returns the maximum number of connections.
-    pub(super) const fn max_size(&self) -> usize {
-        self.max_size
+    pub(super) fn max_size(&self) -> usize {
+        self.slots.size()
     }
 
     /// Returns the maximum number of connections that may write concurrently.
     pub(super) fn max_writers(&self) -> usize {
-        max_writers(self.max_size)
+        self.writers.size()
     }
 
     /// Returns whether abandoned transactions hold all write permits.
@@ -108,7 +140,7 @@ impl ConnectionPool {
     }
 
     pub(super) fn are_all_held(&self) -> bool {
-        self.slots.available_permits() == 0
+        self.slots.is_exhausted()
     }
 
     /// Waits for a connection.
@@ -119,7 +151,7 @@ impl ConnectionPool {
         let mut last = None;
         let found = async {
             loop {
-                match self.take(access).await {
+                match self.try_get(access).await {
                     Ok(lease) => return Ok(lease),
                     Err(ConnectError { kind: ConnectErrorKind::TooManyConnections, text }) => last = Some(text),
                     Err(ConnectError { kind: ConnectErrorKind::Unreachable, text })
@@ -136,17 +168,19 @@ impl ConnectionPool {
         found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| "all connections to the database are in use".into())))
     }
 
-    async fn take(&self, access: Access) -> Result<Lease, ConnectError> {
+    /// Waits for the permits, and makes one attempt to connect if no connection is idle.
+    pub(super) async fn try_get(&self, access: Access) -> Result<Lease, ConnectError> {
         let requested_at = Instant::now();
         let writer = if access == Access::Read { None } else { self.writer().await? };
-        // The semaphores are never closed.
-        let slot = Arc::clone(&self.slots).acquire_owned().await.ok();
+        let slot = self.slots.acquire().await;
         let connection = match &self.source {
-            PoolSource::BuiltIn(pool) => {
-                pool.take(requested_at).await.map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool)))
-            }
+            PoolSource::BuiltIn(pool) => pool
+                .take(requested_at, &self.abandoned)
+                .await
+                .map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool))),
             PoolSource::External(pool) => {
-                take_from(pool).await.map(|object| PooledConnection::External(object, pool.clone()))
+                let object = Box::pin(take_from(pool)).await;
+                object.map(|object| PooledConnection::External(Box::new((object, self.abandoned.tag())), pool.clone()))
             }
         };
         match connection {
@@ -173,7 +207,7 @@ impl ConnectionPool {
         };
         tokio::select! {
             biased;
-            permit = Arc::clone(&self.writers).acquire_owned() => Ok(permit.ok()),
+            permit = self.writers.acquire() => Ok(permit),
             () = blocked => {
                 let text = "earlier commits got no response: the server is down or waiting for a synchronous standby";
                 Err(ConnectError { kind: ConnectErrorKind::Unreachable, text: text.into() })
@@ -182,8 +216,10 @@ impl ConnectionPool {
     }
 }
 
-fn max_writers(connections: usize) -> usize {
-    (connections - 1).max(1)
+/// Returns the sizes of `slots`, `writers`, `background` and `queries`.
+fn limits(size: usize) -> [usize; 4] {
+    let writers = (size - 1).max(1);
+    [size, writers, (size * 3 / 4).min(writers - 1).max(1), size.div_ceil(2)]
 }
 
 async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
@@ -197,26 +233,25 @@ async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
 }
 
 impl BuiltInPool {
-    async fn take(&self, requested_at: Instant) -> Result<OpenConnection, ConnectError> {
-        match self.idle().await {
-            Some(open) => Ok(open),
-            None => self.open(requested_at).await,
-        }
-    }
-
-    async fn idle(&self) -> Option<OpenConnection> {
+    /// The rare paths are boxed, since their futures take several kilobytes.
+    async fn take(
+        &self,
+        requested_at: Instant,
+        tags: &AbandonedTransactions,
+    ) -> Result<Box<BuiltInConnection>, ConnectError> {
         loop {
-            let (open, used) = lock(&self.idle).pop()?;
-            if used.elapsed() < VALIDATION_TIMEOUT && !open.client.is_closed()
-                || timeout(VALIDATION_TIMEOUT, open.client.check_connection())
-                    .await
-                    .is_ok_and(|response| response.is_ok())
+            let Some((connection, used)) = lock(&self.idle).pop() else { break };
+            let client = &connection.open.client;
+            if used.elapsed() < VALIDATION_TIMEOUT && !client.is_closed()
+                || matches!(Box::pin(timeout(VALIDATION_TIMEOUT, client.check_connection())).await, Ok(Ok(())))
             {
-                return Some(open);
+                return Ok(connection);
             }
-            open.close();
+            connection.open.close();
             self.close_idle(Duration::ZERO);
         }
+        let open = Box::pin(self.open(requested_at)).await?;
+        Ok(Box::new(BuiltInConnection { open, tag: tags.tag(), statements: StatementCache::default() }))
     }
 
     async fn open(&self, requested_at: Instant) -> Result<OpenConnection, ConnectError> {
@@ -248,16 +283,18 @@ async fn close_idle(weak: Weak<BuiltInPool>) {
 }
 
 impl Lease {
-    pub(super) fn client(&self) -> &Client {
+    pub(super) fn session(&self) -> Session<'_> {
         match &self.connection {
-            PooledConnection::BuiltIn(open, _) => &open.client,
-            PooledConnection::External(object, _) => object,
+            PooledConnection::BuiltIn(it, _) => {
+                Session { client: &it.open.client, comment: &it.tag.comment, cache: Some(&it.statements) }
+            }
+            PooledConnection::External(it, _) => Session { client: &it.0, comment: &it.1.comment, cache: None },
         }
     }
 
     /// Returns whether a wait for synchronous standbys was cancelled. An external pool does not expose this.
     pub(super) fn is_unreplicated(&self) -> bool {
-        matches!(&self.connection, PooledConnection::BuiltIn(open, _) if open.is_unreplicated.load(Ordering::SeqCst))
+        matches!(&self.connection, PooledConnection::BuiltIn(it, _) if it.open.is_unreplicated.load(Ordering::SeqCst))
     }
 
     /// Returns the connection to the pool.
@@ -272,23 +309,26 @@ impl Lease {
     pub(super) fn close(self) {
         match self.connection {
             PooledConnection::BuiltIn(open, _) => drop(open),
-            PooledConnection::External(object, _) => drop(Object::take(object)),
+            PooledConnection::External(object, _) => drop(Object::take(object.0)),
         }
     }
 
     /// Closes the connection even if a statement is in flight, and closes all idle connections.
-    pub(super) fn fail(self) -> Permits {
-        match self.connection {
-            PooledConnection::BuiltIn(open, pool) => {
-                open.close();
+    pub(super) fn fail(self) -> (Tag, Permits) {
+        let tag = match self.connection {
+            PooledConnection::BuiltIn(connection, pool) => {
+                connection.open.close();
                 pool.close_idle(Duration::ZERO);
+                connection.tag
             }
-            PooledConnection::External(object, pool) => {
+            PooledConnection::External(connection, pool) => {
+                let (object, tag) = *connection;
                 drop(Object::take(object));
                 pool.retain(|_, _| false);
+                tag
             }
-        }
-        self.permits
+        };
+        (tag, self.permits)
     }
 }
 
@@ -297,7 +337,7 @@ impl fmt::Debug for ConnectionPool {
         match &self.source {
             PoolSource::BuiltIn(pool) => {
                 let idle = lock(&pool.idle).len();
-                f.debug_struct("Connections").field("at_most", &self.max_size).field("idle", &idle).finish()
+                f.debug_struct("Connections").field("at_most", &self.max_size()).field("idle", &idle).finish()
             }
             PoolSource::External(pool) => pool.status().fmt(f),
         }

@@ -4,6 +4,8 @@
 //! `search_path`.
 
 pub(super) mod durability;
+mod functions;
+pub(super) mod optional;
 mod tables;
 
 use std::sync::Arc;

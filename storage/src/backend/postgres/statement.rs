@@ -1,15 +1,19 @@
 //! Statements, and the trait for transactions that run on a connection.
 //!
-//! Statements are unnamed, carry the types of their values, and rely on no session settings. They therefore work on any
-//! server connection that a pooler chooses.
+//! Statements carry the types of their values and rely on no session settings. They are prepared only on a direct
+//! connection, and are otherwise unnamed. They therefore work on any server connection that a pooler chooses.
 
+use std::pin::pin;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Row};
+use tokio_postgres::{Client, Error, Row, RowStream, Statement as Prepared};
 
-use super::failure::{Failure, with_timeout};
+use super::connect::direct::is_direct;
+use super::failure::{Failure, Fault, with_timeout};
+use crate::sync::lock;
 
 /// How long the database may take to respond before the connection is closed.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,6 +30,25 @@ pub(super) struct Statement {
     pub(super) access: Access,
     /// The approximate size of the values in bytes.
     pub(super) size: usize,
+    /// Set by [`prepared`](Self::prepared).
+    is_prepared: bool,
+}
+
+/// A connection, for the duration of a job.
+#[derive(Clone, Copy)]
+pub(super) struct Session<'a> {
+    pub(super) client: &'a Client,
+    /// The SQL comment to put in front of each statement.
+    pub(super) comment: &'a str,
+    /// `None` for a connection of the application's pool, which may reset it at any time.
+    pub(super) cache: Option<&'a StatementCache>,
+}
+
+/// The prepared statements of a connection.
+#[derive(Default)]
+pub(super) struct StatementCache {
+    is_direct: OnceLock<bool>,
+    statements: Mutex<Vec<(&'static str, Prepared)>>,
 }
 
 /// The kind of access that a transaction needs.
@@ -56,13 +79,22 @@ pub(super) trait Job: Send + Sync + 'static {
         false
     }
 
-    /// Runs the job, with `comment` in front of each statement.
-    fn run(&self, client: &Client, comment: &str) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
+    fn run(&self, session: Session<'_>) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
 }
 
 impl Statement {
     pub(super) const fn read(text: &'static str, values: Values) -> Self {
-        Self { text, values, access: Access::Read, size: 0 }
+        Self { text, values, access: Access::Read, size: 0, is_prepared: false }
+    }
+
+    pub(super) const fn write(text: &'static str, values: Values, size: usize) -> Self {
+        Self { text, values, access: Access::Write, size, is_prepared: false }
+    }
+
+    /// Prepares the statement where the connection allows it. Its plan must not depend on the size of a table.
+    pub(super) const fn prepared(mut self) -> Self {
+        self.is_prepared = true;
+        self
     }
 
     /// Returns the response timeout for a statement of `size` bytes, which grows by one second per MiB.
@@ -70,8 +102,43 @@ impl Statement {
         RESPONSE_TIMEOUT + Duration::from_secs((size >> 20) as u64)
     }
 
-    pub(super) fn values(&self) -> impl Iterator<Item = (&(dyn ToSql + Sync), Type)> {
-        self.values.iter().map(|(value, kind)| (&**value as &(dyn ToSql + Sync), kind.clone()))
+    /// Returns the prepared statement, if there is to be one.
+    pub(super) async fn prepare(&self, session: Session<'_>) -> Result<Option<Prepared>, Failure> {
+        let Some(cache) = session.cache.filter(|_| self.is_prepared) else { return Ok(None) };
+        if let Some((_, prepared)) = lock(&cache.statements).iter().find(|(text, _)| *text == self.text) {
+            return Ok(Some(prepared.clone()));
+        }
+        if cache.is_direct.get().is_none() {
+            let is_direct = before_changes(is_direct(session.client, session.comment)).await?;
+            cache.is_direct.get_or_init(|| is_direct);
+        }
+        if !session.is_direct() {
+            return Ok(None);
+        }
+        let text = format!("{}{}", session.comment, self.text);
+        let types: Vec<_> = self.values.iter().map(|(_, kind)| kind.clone()).collect();
+        let prepared = before_changes(session.client.prepare_typed(&text, &types)).await?;
+        lock(&cache.statements).push((self.text, prepared.clone()));
+        Ok(Some(prepared))
+    }
+
+    /// Sends the statement when the future is first polled. `prepared` is the result of [`prepare`](Self::prepare).
+    pub(super) async fn send(&self, session: Session<'_>, prepared: Option<Prepared>) -> Result<RowStream, Error> {
+        let values = self.values.iter().map(|(value, kind)| (&**value as &(dyn ToSql + Sync), kind.clone()));
+        match prepared {
+            Some(prepared) => session.client.query_raw(&prepared, Vec::from_iter(values.map(|it| it.0))).await,
+            None => {
+                let text = format!("{}{}", session.comment, self.text);
+                session.client.query_typed_raw(&text, Vec::from_iter(values)).await
+            }
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Returns whether the connection is known to lead to one server process, so that statements can be prepared.
+    pub(super) fn is_direct(self) -> bool {
+        self.cache.and_then(|cache| cache.is_direct.get()) == Some(&true)
     }
 }
 
@@ -82,15 +149,20 @@ impl Job for Statement {
         self.access
     }
 
-    async fn run(&self, client: &Client, comment: &str) -> Result<StatementOutput, Failure> {
-        let (text, limit) = (format!("{comment}{}", self.text), Self::timeout(self.size));
-        let values: Vec<_> = self.values().collect();
-        let mut rows = Box::pin(with_timeout(limit, client.query_typed_raw(&text, values)).await??);
-        let all = with_timeout(
-            if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT },
-            rows.as_mut().try_collect(),
-        )
-        .await??;
+    async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {
+        let (prepared, limit) = (self.prepare(session).await?, Self::timeout(self.size));
+        let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await??);
+        let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };
+        let all = with_timeout(limit, rows.as_mut().try_collect()).await??;
         Ok((all, rows.rows_affected().unwrap_or_default()))
     }
+}
+
+/// Runs a request that changes nothing.
+async fn before_changes<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+    let response = with_timeout(RESPONSE_TIMEOUT, request).await.and_then(|response| Ok(response?));
+    response.map_err(|failure| match failure.fault {
+        Fault::UnknownOutcome(_) => failure.before_changes(),
+        _ => failure,
+    })
 }

@@ -9,18 +9,19 @@ use std::error::Error as StdError;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
-use tokio_postgres::{Client, Error, SimpleQueryMessage};
+use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepared};
 
 use super::failure::{Failure, Fault, error_chain, with_timeout};
-use super::statement::{Access, Job, Statement, TRANSFER_TIMEOUT};
+use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
 
@@ -29,15 +30,24 @@ use crate::sql::{Sql, SqlRow, SqlValue, time};
 const BEGIN_WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
     SET LOCAL extra_float_digits = 3";
 
+/// As in [`BEGIN_WRITE`].
+const STATEMENT_TIMEOUT_MS: usize = 2_000;
+
 /// The text format of values must not depend on the server's settings.
 const BEGIN_READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET LOCAL extra_float_digits = 3;
     SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; SET LOCAL cursor_tuple_fraction = 1";
 
-/// A commit that includes application statements.
-pub(super) struct SqlCommit {
+/// The number of executions in one transaction from which a statement is prepared.
+const MIN_PREPARED: usize = 3;
+
+/// A transaction that commits changes of the library together with application statements.
+pub(super) struct Transaction<'a> {
     /// The statement that checks the preconditions and applies the state and row changes.
     pub(super) first: Statement,
-    pub(super) sql: Vec<Sql>,
+    pub(super) statements: &'a [&'a Sql],
+    /// The statements belong to several commits.
+    pub(super) is_shared: bool,
+    pub(super) changes_session: bool,
 }
 
 /// An application query.
@@ -48,32 +58,58 @@ pub(super) struct Select {
     pub(super) _query_permit: OwnedSemaphorePermit,
 }
 
-impl Job for SqlCommit {
-    type Response = ();
-
-    fn access(&self) -> Access {
-        Access::Write
-    }
-
-    fn changes_session(&self) -> bool {
-        self.sql.iter().any(session::outlasts_transaction)
-    }
-
-    async fn run(&self, client: &Client, comment: &str) -> Result<(), Failure> {
-        let limit = Statement::timeout(self.first.size + self.sql.iter().map(Sql::size).sum::<usize>());
-        let reset = begin(self, client, comment, BEGIN_WRITE).await?;
+impl Transaction<'_> {
+    /// Returns the rows of the first statement. Adds the time of each application statement to `times`, up to and
+    /// including one that fails.
+    pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
+        let (Session { client, comment, .. }, mut rows) = (session, Vec::new());
+        let limit = Statement::timeout(self.first.size + self.statements.iter().map(|sql| sql.size()).sum::<usize>());
+        let first = self.first.prepare(session).await?;
+        let (reset, prepared) =
+            tokio::join!(biased; begin(self.changes_session, session, BEGIN_WRITE), self.prepare(session));
+        let (reset, prepared) = (reset?, prepared?);
         let first = async {
-            let values: Vec<_> = self.first.values().collect();
-            client.execute_typed(&format!("{comment}{}", self.first.text), &values).await.map(drop)
+            rows = self.first.send(session, first).await?.try_collect().await?;
+            Ok(())
         };
-        let statements = self.sql.iter().map(|sql| execute(client, comment, sql).boxed());
-        let steps = [first.boxed()].into_iter().chain(statements).collect();
-        let failed = with_timeout(limit, commit_all(client, comment, steps, &reset)).await??;
-        match failed {
-            None => Ok(()),
-            Some((0, error)) => Err(error.into()),
+        // The statements of several commits have to share the time that one may take.
+        let timeout = STATEMENT_TIMEOUT_MS / self.statements.len().max(1);
+        let (set_timeout, mut steps) =
+            (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
+        if self.is_shared {
+            steps.push(client.batch_execute(&set_timeout).boxed());
+        }
+        let own_steps = steps.len();
+        steps.extend(self.statements.iter().map(|sql| {
+            let prepared = prepared.iter().find(|(other, _)| is_same(sql, other)).map(|(_, prepared)| prepared);
+            execute(client, comment, sql, prepared).boxed()
+        }));
+        let mut step_times = Vec::new();
+        let failed = with_timeout(limit, commit_all(client, comment, steps, &reset, &mut step_times)).await;
+        times.extend(step_times.into_iter().skip(own_steps));
+        match failed?? {
+            None => Ok(rows),
+            Some((step, error)) if step < own_steps => Err(error.into()),
             Some((_, error)) => Err(user_failure(error)),
         }
+    }
+
+    /// Prepares the statements that repeat. They last only for this transaction, whose locks keep the types of their
+    /// parameters from changing. An invalid one aborts the transaction, so that its first step fails.
+    async fn prepare(&self, session: Session<'_>) -> Result<Vec<(&Sql, Prepared)>, Failure> {
+        let mut repeated: Vec<&Sql> = Vec::new();
+        for sql in self.statements.iter().filter(|_| session.is_direct() && self.is_shared) {
+            let executions = || self.statements.iter().filter(|other| is_same(sql, other));
+            if !repeated.iter().any(|other| is_same(sql, other)) && executions().nth(MIN_PREPARED - 1).is_some() {
+                repeated.push(sql);
+            }
+        }
+        let prepare = repeated.into_iter().map(|sql| async move {
+            let types: Vec<_> = sql.values().iter().map(|value| TextParameter(value).sent_as()).collect();
+            Some((sql, session.client.prepare_typed(&format!("{}{}", session.comment, sql.text()), &types).await.ok()?))
+        });
+        let prepared = with_timeout(Statement::timeout(0), join_all(prepare)).await.map_err(Failure::before_changes)?;
+        Ok(prepared.into_iter().flatten().collect())
     }
 }
 
@@ -92,17 +128,21 @@ impl Job for Select {
         true
     }
 
-    async fn run(&self, client: &Client, comment: &str) -> Result<Vec<SqlRow>, Failure> {
+    async fn run(&self, session: Session<'_>) -> Result<Vec<SqlRow>, Failure> {
+        let Session { client, comment, .. } = session;
         // Only the simple query protocol returns text, and only the extended one takes values. A cursor combines both.
         let (declare, mut found) = (format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
         let remaining =
             self.deadline.saturating_duration_since(Instant::now()).min(TRANSFER_TIMEOUT / 2).as_millis().max(1);
         let reset =
-            begin(self, client, comment, &format!("{BEGIN_READ}; SET LOCAL statement_timeout = {remaining}")).await?;
+            begin(self.changes_session(), session, &format!("{BEGIN_READ}; SET LOCAL statement_timeout = {remaining}"))
+                .await?;
         let fetch = format!("{comment}FETCH ALL FROM gristmill");
         let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
-        let steps = vec![execute(client, &declare, &self.sql).boxed(), fetch.boxed()];
-        if let Some((_, error)) = with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset)).await?? {
+        let steps = vec![execute(client, &declare, &self.sql, None).boxed(), fetch.boxed()];
+        if let Some((_, error)) =
+            with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset, &mut Vec::new())).await??
+        {
             return Err(user_failure(error));
         }
         let mut columns: Option<Arc<[String]>> = None;
@@ -117,20 +157,26 @@ impl Job for Select {
 
 /// Begins a transaction and awaits the result, because after a failed `BEGIN` each later statement would autocommit.
 /// Returns the statements that reset the session after the transaction.
-async fn begin(job: &impl Job, client: &Client, comment: &str, text: &str) -> Result<String, Failure> {
-    let reset = if job.changes_session() { session::reset(client, comment).await? } else { String::new() };
+async fn begin(
+    changes_session: bool,
+    Session { client, comment, .. }: Session<'_>,
+    text: &str,
+) -> Result<String, Failure> {
+    let reset = if changes_session { session::reset(client, comment).await? } else { String::new() };
     let begun = with_timeout(Statement::timeout(0), client.batch_execute(&format!("{comment}{text}"))).await;
     begun.and_then(|begun| Ok(begun?)).map_err(Failure::before_changes)?;
     Ok(reset)
 }
 
 /// Pipelines the steps and the `COMMIT`, so that no lock is held across a round trip or while this process stalls.
-/// Returns the index and error of the first failed step, in which case the server has rolled back all steps.
+/// Returns the index and error of the first failed step, in which case the server has rolled back all steps. `times`
+/// receives the time between the response to each step and that to the one before.
 async fn commit_all(
     client: &Client,
     comment: &str,
     steps: Vec<BoxFuture<'_, Result<(), Error>>>,
     reset: &str,
+    times: &mut Vec<Duration>,
 ) -> Result<Option<(usize, Error)>, Failure> {
     let (mut sent, mut end) = (Vec::new(), "COMMIT");
     for mut step in steps {
@@ -143,8 +189,11 @@ async fn commit_all(
         sent.push(step);
     }
     let first_failure = async {
+        let mut last = Instant::now();
         for (index, step) in sent.into_iter().enumerate() {
-            if let Err(error) = step.await {
+            let (result, now) = (step.await, Instant::now());
+            times.push(now - std::mem::replace(&mut last, now));
+            if let Err(error) = result {
                 return Some((index, error));
             }
         }
@@ -168,8 +217,17 @@ async fn commit_all(
     }
 }
 
-async fn execute(client: &Client, before: &str, sql: &Sql) -> Result<(), Error> {
+/// Returns whether two statements differ only in values of the same types.
+fn is_same(one: &Sql, other: &Sql) -> bool {
+    let sent_as = |value| TextParameter(value).sent_as();
+    one.text() == other.text() && one.values().iter().map(sent_as).eq(other.values().iter().map(sent_as))
+}
+
+async fn execute(client: &Client, before: &str, sql: &Sql, prepared: Option<&Prepared>) -> Result<(), Error> {
     let values: Vec<_> = sql.values().iter().map(TextParameter).collect();
+    if let Some(prepared) = prepared {
+        return client.execute_raw(prepared, values).await.map(drop);
+    }
     let values: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), value.sent_as())).collect();
     client.execute_typed(&format!("{before}{}", sql.text()), &values).await.map(drop)
 }
@@ -223,8 +281,8 @@ impl ToSql for TextParameter<'_> {
         true
     }
 
-    fn encode_format(&self, sent_as: &Type) -> Format {
-        if *sent_as == Type::BYTEA { Format::Binary } else { Format::Text }
+    fn encode_format(&self, _: &Type) -> Format {
+        if self.sent_as() == Type::BYTEA { Format::Binary } else { Format::Text }
     }
 
     to_sql_checked!();

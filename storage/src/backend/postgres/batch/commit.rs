@@ -1,79 +1,163 @@
-//! Encodes a batch of commits as one call of the function `gristmill_commit_1`.
+//! Encodes a batch of commits as one call of a commit function.
 
+use std::collections::HashSet;
+use std::error::Error;
 use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
+use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
-use super::Batchable;
-use crate::backend::postgres::statement::{Access, Statement};
+use super::{Batching, share};
+use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::schema::optional::OptionalObjects;
+use crate::backend::postgres::snapshots::SnapshotMonitor;
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::commit::{Commit, NewState, RowChange};
 
-impl Batchable for Commit {
-    type Response = ();
+const MAX_COMMITS: usize = 256;
+const MAX_BYTES: usize = 1 << 20;
+
+/// What a row counts in addition to its key and value, since the time of a commit depends mostly on their number.
+const ROW_BYTES: usize = 256;
+
+/// A warning is the only sign that the wait for a synchronous standby was cancelled.
+const COMMIT: &str = "SELECT gristmill_commit_2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15),
+    set_config('client_min_messages', 'warning', TRUE)";
+
+/// The same for a database that has only the function of version 0.1.1.
+const COMMIT_1: &str = "SELECT NULL::bigint[], set_config('client_min_messages', 'warning', TRUE), gristmill_commit_1(
+        $1, $2, $3, $4, $5, $6,
+        concat(
+            repeat('=', cardinality($9)), repeat('+', cardinality($11)), repeat('#', cardinality($13)),
+            repeat('-', cardinality($7)), repeat('0', cardinality($8))
+        ),
+        $9 || $11 || $13 || $7 || $8, $10 || $12 || $14
+    )";
+
+/// Batches commits. It ignores their SQL statements.
+#[derive(Clone)]
+pub(in crate::backend::postgres) struct Commits {
+    pub(in crate::backend::postgres) objects: Arc<OptionalObjects>,
+    pub(in crate::backend::postgres) snapshots: Arc<SnapshotMonitor>,
+}
+
+impl Batching for Commits {
+    type Request = Commit;
+    type Response = Vec<Appended>;
 
     const ACCESS: Access = Access::Write;
 
-    fn size(&self) -> usize {
-        let values = self.rows.iter().map(|(key, change)| key.len() + change.value_len());
-        let record = match self.state.as_ref().map(|state| &state.new) {
-            Some(NewState::Record(record)) => record.data.len(),
-            _ => 0,
+    fn weight(&self, commit: &Commit) -> usize {
+        share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
+    }
+
+    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+        let (rows, _) = self.statement(commits)?.run(session).await?;
+        Ok(positions(commits, &rows))
+    }
+}
+
+impl Commits {
+    /// # Errors
+    /// Fails if two commits change the same record or row, so that they have to be sent separately.
+    pub(super) fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
+        if overlap(commits) {
+            let fault = Fault::Retryable("two commits of a batch change the same row".into());
+            return Err(Failure { fault, closes_connection: false });
+        }
+        let mut values = states(commits);
+        let mut columns: [Vec<Bytea>; 8] = Default::default();
+        for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
+            let [removed, cleared, set, set_values, added, added_values, prefixes, appended_values] = &mut columns;
+            let (keys, value) = match change {
+                RowChange::Remove => (removed, None),
+                RowChange::Clear => (cleared, None),
+                RowChange::Set(value) => (set, Some((set_values, value))),
+                RowChange::Add(value) => (added, Some((added_values, value))),
+                RowChange::Append(value) => (prefixes, Some((appended_values, value))),
+            };
+            keys.push(Bytea(key.clone()));
+            value.into_iter().for_each(|(values, value)| values.push(Bytea(value.clone())));
+        }
+        // Beside an old snapshot, a probe would visit every row that its inbox has had since.
+        let [.., prefixes, _] = &columns;
+        let probes = !prefixes.is_empty() && !self.snapshots.is_old();
+        let array = |column: Vec<Bytea>| (Box::new(Some(column).filter(|it| !it.is_empty())) as _, Type::BYTEA_ARRAY);
+        values.extend(columns.map(array));
+        values.push((Box::new(probes), Type::BOOL));
+        let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
+        Ok(Statement::write(text, values, commits.iter().map(size).sum()).prepared())
+    }
+}
+
+/// Distributes the result of the function among the commits.
+pub(super) fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+    let numbers: Option<Vec<i64>> = rows.first().and_then(|row| row.get(0));
+    let position = |number: i64| Appended { number: number.unsigned_abs(), is_first: number > 0 };
+    let mut positions = numbers.into_iter().flatten().map(position);
+    let appends = |commit: &Commit| commit.rows.iter().filter(|(_, it)| matches!(it, RowChange::Append(_))).count();
+    commits.iter().map(|commit| positions.by_ref().take(appends(commit)).collect()).collect()
+}
+
+fn size(commit: &Commit) -> usize {
+    let rows = commit.rows.iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
+    let record = match commit.state.as_ref().map(|state| &state.new) {
+        Some(NewState::Record(record)) => record.data.len(),
+        _ => 0,
+    };
+    record + rows.sum::<usize>()
+}
+
+fn overlap(commits: &[Commit]) -> bool {
+    if commits.len() < 2 {
+        return false;
+    }
+    let (mut grains, mut keys) = (HashSet::with_capacity(commits.len()), HashSet::with_capacity(2 * commits.len()));
+    let mut rows = commits.iter().flat_map(|commit| &commit.rows);
+    commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain))
+        || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key))
+}
+
+fn states(commits: &[Commit]) -> Values {
+    let (mut kinds, mut identities, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut schemas, mut data) = (Vec::new(), Vec::new());
+    for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
+        let (version, record) = match &state.new {
+            NewState::Record(record) => (Some(record.version), Some(record)),
+            NewState::Version(version) => (Some(*version), None),
+            NewState::Nothing => (None, None),
         };
-        record + values.sum::<usize>()
+        kinds.push(state.grain.kind.clone());
+        identities.push(state.grain.identity.clone());
+        old.push(state.old.map(u64::cast_signed));
+        new.push(version.map(u64::cast_signed));
+        schemas.push(record.map(|record| record.schema.cast_signed()));
+        data.push(record.map(|record| Bytea(record.data.clone())));
+    }
+    vec![
+        (Box::new(kinds), Type::TEXT_ARRAY),
+        (Box::new(identities), Type::TEXT_ARRAY),
+        (Box::new(old), Type::INT8_ARRAY),
+        (Box::new(new), Type::INT8_ARRAY),
+        (Box::new(schemas), Type::INT4_ARRAY),
+        (Box::new(data), Type::BYTEA_ARRAY),
+    ]
+}
+
+/// Sends [`Bytes`] without copying them first.
+#[derive(Debug)]
+struct Bytea(Bytes);
+
+impl ToSql for Bytea {
+    fn to_sql(&self, sent_as: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
+        (&*self.0).to_sql(sent_as, out)
     }
 
-    fn statement(all: &[Arc<Self>]) -> Statement {
-        let number = |number: Option<u64>| number.map(u64::cast_signed);
-        let (mut kinds, mut identities, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (mut schemas, mut data) = (Vec::new(), Vec::new());
-        for state in all.iter().filter_map(|commit| commit.state.as_ref()) {
-            let (version, record) = match &state.new {
-                NewState::Record(record) => (Some(record.version), Some(record)),
-                NewState::Version(version) => (Some(*version), None),
-                NewState::Nothing => (None, None),
-            };
-            kinds.push(state.grain.kind.to_string());
-            identities.push(state.grain.identity.to_string());
-            old.push(number(state.old));
-            new.push(number(version));
-            schemas.push(record.map(|record| record.schema.cast_signed()));
-            data.push(record.map(|record| record.data.to_vec()));
-        }
-        let (mut changes, mut keys, mut values) = (String::new(), Vec::new(), Vec::new());
-        for (key, change) in all.iter().flat_map(|commit| &commit.rows) {
-            let (what, value) = match change {
-                RowChange::Add(value) => ('+', Some(value)),
-                RowChange::Append(value) => ('#', Some(value)),
-                RowChange::Remove => ('-', None),
-                RowChange::Set(value) => ('=', Some(value)),
-                RowChange::Clear => ('0', None),
-            };
-            changes.push(what);
-            keys.push(key.to_vec());
-            values.push(value.map(|value| value.to_vec()));
-        }
-        Statement {
-            // A warning is the only sign that the wait for a synchronous standby was cancelled.
-            text: "SELECT set_config('client_min_messages', 'warning', TRUE),
-                gristmill_commit_1($1, $2, $3, $4, $5, $6, $7, $8, $9)",
-            values: vec![
-                (Box::new(kinds), Type::TEXT_ARRAY),
-                (Box::new(identities), Type::TEXT_ARRAY),
-                (Box::new(old), Type::INT8_ARRAY),
-                (Box::new(new), Type::INT8_ARRAY),
-                (Box::new(schemas), Type::INT4_ARRAY),
-                (Box::new(data), Type::BYTEA_ARRAY),
-                (Box::new(changes), Type::TEXT),
-                (Box::new(keys), Type::BYTEA_ARRAY),
-                (Box::new(values), Type::BYTEA_ARRAY),
-            ],
-            access: Self::ACCESS,
-            size: all.iter().map(|commit| commit.size()).sum(),
-        }
+    fn accepts(sent_as: &Type) -> bool {
+        *sent_as == Type::BYTEA
     }
 
-    fn responses(count: usize, _: &[Row]) -> Vec<()> {
-        vec![(); count]
-    }
+    to_sql_checked!();
 }

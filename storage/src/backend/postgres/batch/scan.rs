@@ -3,58 +3,57 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use tokio_postgres::Row;
+use gristmill_core::transaction::Rows;
 use tokio_postgres::types::Type;
 
-use super::Batchable;
-use crate::backend::postgres::statement::{Access, Statement};
+use super::{Batching, share};
+use crate::backend::postgres::failure::Failure;
+use crate::backend::postgres::schema::optional::OptionalObjects;
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
 
-/// A request for the first rows in a half-open key range.
-pub(in crate::backend::postgres) struct Scan {
-    keys: Range<Vec<u8>>,
-    limit: i64,
-}
+const MAX_SCANS: usize = 256;
 
-impl Scan {
-    pub(in crate::backend::postgres) fn new(keys: Range<&[u8]>, limit: usize) -> Self {
-        Self { keys: keys.start.into()..keys.end.into(), limit: i64::try_from(limit).unwrap_or(i64::MAX) }
-    }
-}
+const SCAN: &str = "SELECT * FROM gristmill_scan_1($1, $2, $3)";
 
-impl Batchable for Scan {
-    type Response = Vec<(Bytes, Bytes)>;
+const WITHOUT_FUNCTION: &str = "SELECT number, key, value
+    FROM unnest($1, $2, $3) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
+        SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
+    ) AS page";
+
+/// Batches requests for the first rows of a half-open key range.
+pub(in crate::backend::postgres) struct Scans(pub(in crate::backend::postgres) Arc<OptionalObjects>);
+
+impl Batching for Scans {
+    type Request = (Range<Vec<u8>>, usize);
+    type Response = Rows;
 
     const ACCESS: Access = Access::Read;
 
-    fn size(&self) -> usize {
-        self.keys.start.len() + self.keys.end.len()
+    fn weight(&self, _: &Self::Request) -> usize {
+        share(1, MAX_SCANS)
     }
 
-    fn statement(all: &[Arc<Self>]) -> Statement {
-        const SCAN: &str = "SELECT number - 1, key, value
-            FROM unnest($1, $2, $3) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
-                SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
-            ) AS found ORDER BY number, key";
+    async fn run(&self, scans: &[Self::Request], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
         let (starts, ends): (Vec<_>, Vec<_>) =
-            all.iter().map(|scan| (scan.keys.start.clone(), scan.keys.end.clone())).unzip();
-        let limits: Vec<_> = all.iter().map(|scan| scan.limit).collect();
+            scans.iter().map(|(keys, _)| (keys.start.clone(), keys.end.clone())).unzip();
+        let limits: Vec<_> = scans.iter().map(|(_, limit)| i64::try_from(*limit).unwrap_or(i64::MAX)).collect();
         let values = vec![
             (Box::new(starts) as _, Type::BYTEA_ARRAY),
             (Box::new(ends) as _, Type::BYTEA_ARRAY),
             (Box::new(limits) as _, Type::INT8_ARRAY),
         ];
-        Statement::read(SCAN, values)
-    }
-
-    fn responses(count: usize, rows: &[Row]) -> Vec<Self::Response> {
-        let mut responses = vec![Vec::new(); count];
-        for row in rows {
-            let index = usize::try_from(row.get::<_, i64>(0)).ok();
-            if let Some(response) = index.and_then(|index| responses.get_mut(index)) {
-                response.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
+        let statement = match self.0.has_functions() {
+            true => Statement::read(SCAN, values).prepared(),
+            false => Statement::read(WITHOUT_FUNCTION, values),
+        };
+        let mut pages = vec![Rows::new(); scans.len()];
+        for row in statement.run(session).await?.0 {
+            if let Some(page) = usize::try_from(row.get::<_, i64>(0) - 1).ok().and_then(|index| pages.get_mut(index)) {
+                page.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
             }
         }
-        responses
+        // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
+        pages.iter_mut().for_each(|page| page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other)));
+        Ok(pages)
     }
 }

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::permits::Permits;
 use crate::backend::postgres::failure::{Failure, with_timeout};
-use crate::backend::postgres::statement::Statement;
+use crate::backend::postgres::statement::{Session, Statement};
 use crate::sync::lock;
 
 /// The interval between checks of `pg_stat_activity`.
@@ -35,7 +35,7 @@ pub(in crate::backend::postgres) struct AbandonedTransactions {
     state: Mutex<AbandonedState>,
 }
 
-/// Identifies one transaction on the server.
+/// Identifies the transactions of a connection on the server. A connection is closed when it abandons one.
 pub(in crate::backend::postgres) struct Tag {
     number: u64,
     /// The SQL comment to put in front of each statement.
@@ -71,7 +71,7 @@ impl AbandonedTransactions {
 
     /// Registers an abandoned transaction. Returns `true` if the caller must start a task that runs checks until
     /// [`needs_monitor`](Self::needs_monitor) returns `false`.
-    pub(in crate::backend::postgres) fn add(&self, tag: &Tag, permits: Permits) -> bool {
+    pub(in crate::backend::postgres) fn add(&self, (tag, permits): (Tag, Permits)) -> bool {
         let mut state = lock(&self.state);
         state.entries.push(AbandonedEntry { number: tag.number, permits, is_confirmed: false });
         state.next_check = Some(Instant::now());
@@ -82,6 +82,10 @@ impl AbandonedTransactions {
         let mut state = lock(&self.state);
         state.is_monitored = !state.entries.is_empty();
         state.is_monitored
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.state).entries.is_empty()
     }
 
     /// Returns the number of abandoned write transactions.
@@ -103,7 +107,7 @@ impl AbandonedTransactions {
     ///
     /// # Errors
     /// Fails if the connection fails.
-    pub(in crate::backend::postgres) async fn check(&self, client: &Client, tag: &Tag) -> Result<(), Failure> {
+    pub(in crate::backend::postgres) async fn check(&self, session: Session<'_>) -> Result<(), Failure> {
         let Some(pending) = self.take_due() else { return Ok(()) };
         let values: Vec<_> = pending.iter().map(|(number, writes)| format!("({number}, {writes})")).collect();
         let select = async |what: &str| {
@@ -111,11 +115,11 @@ impl AbandonedTransactions {
             let text = format!(
                 "{}SET LOCAL ROLE NONE; SELECT {what} FROM (VALUES {}) AS abandoned (number, writes)
                 JOIN pg_stat_activity ON state <> 'idle' AND starts_with(query, '{}' || number || ' ')",
-                tag.comment,
+                session.comment,
                 values.join(", "),
                 self.prefix
             );
-            match with_timeout(Statement::timeout(0), client.simple_query(&text)).await? {
+            match with_timeout(Statement::timeout(0), session.client.simple_query(&text)).await? {
                 Ok(found) => Ok(found),
                 // Members warn about this. Waiting for the privilege would block all writes indefinitely.
                 Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(Vec::new()),

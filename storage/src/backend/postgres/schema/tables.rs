@@ -1,4 +1,4 @@
-//! The definitions of the tables, and of the function that applies a batch of commits.
+//! The definitions of the tables, and of the commit function that every version can use.
 
 pub(super) const STATE: &str = "
     CREATE TABLE IF NOT EXISTS gristmill_state (
@@ -21,11 +21,8 @@ pub(super) const STATE: &str = "
     );
     CREATE INDEX IF NOT EXISTS gristmill_reminders_due ON gristmill_reminders (taken_until)";
 
-/// Commits use a function because each server process caches its plans, and planning would take longer than execution.
-/// The number in its name changes with its parameters, so that members of other versions keep working.
-///
-/// The short `lock_timeout` makes a grain whose row is locked by another program retry instead of tying up a
-/// connection. Without `enable_seqscan = off`, a plan made for a small table would later scan a large one.
+/// `gristmill_commit_1` is for version 0.1.1, and for members that cannot use [`COMMIT`](super::functions::COMMIT). Its
+/// existence shows that the database supports transactions.
 pub(super) const ROWS: &str = "
     CREATE TABLE IF NOT EXISTS gristmill_rows (key BYTEA PRIMARY KEY, value BYTEA NOT NULL);
     CREATE SEQUENCE IF NOT EXISTS gristmill_appended;

@@ -10,7 +10,7 @@ use futures_util::future::join;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
-use crate::backend::postgres::statement::{Access, Job, Statement, TRANSFER_TIMEOUT};
+use crate::backend::postgres::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::Sql;
 
@@ -52,7 +52,7 @@ impl Job for Script {
         true
     }
 
-    async fn run(&self, client: &Client, comment: &str) -> Result<(), Failure> {
+    async fn run(&self, Session { client, comment, .. }: Session<'_>) -> Result<(), Failure> {
         let reset = reset(client, comment).await?;
         // One message, so that a pooler keeps it on one connection even if the script ends the transaction itself.
         let script = format!("{comment}BEGIN; {SCRIPT_LOCK}; {}\n; COMMIT; {reset}", self.0);
@@ -81,11 +81,19 @@ pub(super) async fn reset(client: &Client, comment: &str) -> Result<String, Fail
 }
 
 /// Returns whether a statement may have an effect that outlasts the transaction. A false positive only costs time.
-pub(super) fn outlasts_transaction(sql: &Sql) -> bool {
+pub(in crate::backend::postgres) fn outlasts_transaction(sql: &Sql) -> bool {
     let text = sql.text().to_ascii_lowercase();
     text.contains("advisory_lock")
         || text.contains("pg_settings")
         || text.split("set_config").skip(1).any(|call| !is_local(call))
+}
+
+/// Returns whether a statement may run in one transaction with those of other grains. It must not leave a setting or an
+/// advisory lock for them, which a statement that only calls a function often does.
+pub(in crate::backend::postgres) fn may_share_transaction(sql: &Sql) -> bool {
+    let text = sql.text().to_ascii_lowercase();
+    ["INSERT", "UPDATE", "DELETE", "MERGE", "WITH"].iter().any(|verb| verb.eq_ignore_ascii_case(sql.verb()))
+        && !["set_config", "pg_settings", "advisory_", "pg_notify"].iter().any(|name| text.contains(name))
 }
 
 /// Returns whether the `set_config` argument list at the start of the text ends with `true`.

@@ -1,0 +1,108 @@
+//! Batches commits that have application statements.
+//!
+//! The statements of a batch run one after the other, and one that fails makes the others run again. So the size of a
+//! batch follows the recent cost of its statements: those that are slow, wait for locks or often fail run alone.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher as _;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use gristmill_core::transaction::Appended;
+
+use super::commit::{Commits, positions};
+use super::queue::FULL;
+use super::{Batching, share};
+use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::statement::{Access, Session};
+use crate::backend::postgres::user_sql::{self, session};
+use crate::commit::Commit;
+use crate::error::StorageError;
+use crate::sql::Sql;
+use crate::sync::lock;
+
+/// The total cost of the statements of a batch, in microseconds.
+const MAX_COST: usize = 50_000;
+
+/// The least that a statement counts, so that a batch has at most 100.
+const MIN_COST: usize = MAX_COST / 100;
+
+const MAX_BYTES: usize = 1 << 20;
+
+/// What a violated constraint counts. A statement runs alone if this happens to more than a quarter of its executions.
+const VIOLATION_COST: Duration = Duration::from_millis(100);
+
+/// What any other failure counts. The statement runs alone until it has succeeded again.
+const FAILURE_COST: Duration = Duration::from_millis(500);
+
+/// The number of statements whose costs are remembered.
+const MAX_STATEMENTS: usize = 4_096;
+
+pub(in crate::backend::postgres) struct SqlCommits {
+    commits: Commits,
+    /// A moving average for each statement in microseconds, by the hash of its text.
+    costs: Mutex<HashMap<u64, usize>>,
+}
+
+impl SqlCommits {
+    pub(in crate::backend::postgres) fn new(commits: Commits) -> Self {
+        Self { commits, costs: Mutex::default() }
+    }
+
+    fn record<'a>(&self, samples: impl Iterator<Item = (&'a Sql, Duration)>) {
+        let mut costs = lock(&self.costs);
+        if costs.len() >= MAX_STATEMENTS {
+            costs.clear();
+        }
+        for (sql, time) in samples {
+            let text = costs.hasher().hash_one(sql.text());
+            let cost = costs.entry(text).or_default();
+            *cost = (15 * *cost + time.min(FAILURE_COST).as_micros() as usize) / 16;
+        }
+    }
+}
+
+impl Batching for SqlCommits {
+    type Request = Commit;
+    type Response = Vec<Appended>;
+
+    const ACCESS: Access = Access::Write;
+
+    fn weight(&self, commit: &Commit) -> usize {
+        if !commit.sql.iter().all(session::may_share_transaction) {
+            return FULL;
+        }
+        let costs = lock(&self.costs);
+        let cost = |sql: &Sql| costs.get(&costs.hasher().hash_one(sql.text())).map_or(0, |cost| *cost).max(MIN_COST);
+        let (cost, bytes) = (commit.sql.iter().map(cost).sum(), commit.sql.iter().map(Sql::size).sum());
+        self.commits.weight(commit).max(share(cost, MAX_COST)).max(share(bytes, MAX_BYTES))
+    }
+
+    fn changes_session(commits: &[Commit]) -> bool {
+        // Such a commit is never part of a larger batch.
+        matches!(commits, [commit] if commit.sql.iter().any(session::outlasts_transaction))
+    }
+
+    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+        let statements: Vec<_> = commits.iter().flat_map(|commit| &commit.sql).collect();
+        let transaction = user_sql::Transaction {
+            first: self.commits.statement(commits)?,
+            statements: &statements,
+            is_shared: commits.len() > 1,
+            changes_session: Self::changes_session(commits),
+        };
+        let mut times = Vec::with_capacity(statements.len());
+        let result = transaction.run(session, &mut times).await;
+        if let Err(Failure { fault, .. }) = &result {
+            let is_violation = matches!(fault, Fault::Rejected(StorageError::Constraint { .. }));
+            match times.last_mut() {
+                // Bisection repeats a violation, so only the last time counts.
+                Some(_) if is_violation && commits.len() > 1 => {}
+                Some(last) => *last = if is_violation { VIOLATION_COST } else { FAILURE_COST },
+                None => {}
+            }
+        }
+        self.record(statements.iter().copied().zip(times));
+        Ok(positions(commits, &result?))
+    }
+}

@@ -1,0 +1,76 @@
+//! The secondary indexes of `gristmill_rows`, and the statements that read them.
+//!
+//! Their predicates use `substr`, so that the planner cannot use the primary key for these statements instead.
+
+use gristmill_core::transaction::IndexScan;
+use tokio_postgres::types::Type;
+
+use super::statement::Statement;
+
+/// A partial index on an expression.
+pub(super) struct Index {
+    pub(super) name: &'static str,
+    columns: &'static str,
+}
+
+/// The slot, and the four highest bytes of the time at the start of the value, a varint of six bytes until 2109.
+macro_rules! answered {
+    () => {
+        "substr(key, 2, 1) || substr(value, 7, 1) || substr(value, 6, 1) || substr(value, 5, 1) || substr(value, 4, 1)"
+    };
+}
+
+/// The slot, and the sequence number.
+macro_rules! queued {
+    () => {
+        "substr(key, 2, 1) || substr(key, length(key) - 7)"
+    };
+}
+
+/// Stored replies by time.
+pub(super) const ANSWERED: Index =
+    Index { name: "gristmill_answered", columns: concat!("((", answered!(), ")) WHERE substr(key, 1, 1) = 'A'") };
+
+/// Durable calls by sequence number.
+pub(super) const QUEUED: Index =
+    Index { name: "gristmill_queued", columns: concat!("((", queued!(), ")) WHERE substr(key, 1, 1) = 'Q'") };
+
+impl Index {
+    /// The text after `CREATE INDEX`.
+    pub(super) fn definition(&self, schema: &str) -> String {
+        format!("{} ON {schema}.gristmill_rows {}", self.name, self.columns)
+    }
+}
+
+/// Returns the statement for a scan. Its rows have a key and a value.
+pub(super) fn scan(scan: &IndexScan) -> Statement {
+    macro_rules! select {
+        ($value:literal, $table:literal, $position:expr) => {
+            concat!(
+                concat!("SELECT key, ", $value, " FROM gristmill_rows WHERE substr(key, 1, 1) = '", $table, "'"),
+                concat!(" AND ", $position, " >= $1 AND ", $position, " < $2 ORDER BY ", $position, " LIMIT $3"),
+            )
+        };
+    }
+    let (text, [start, end], limit) = match scan {
+        IndexScan::Answers { slot, times, limit } => {
+            let range = [times.start, times.end].map(|time| [&[*slot][..], &time_bytes(time)].concat());
+            (select!("substr(value, 1, 7)", "A", answered!()), range, limit)
+        }
+        IndexScan::Inbox { slot, after, limit } => {
+            let start = [&[*slot][..], &after.saturating_add(1).to_be_bytes()].concat();
+            (select!("''::bytea", "Q", queued!()), [start, vec![slot.saturating_add(1)]], limit)
+        }
+    };
+    let limit = i64::try_from(*limit).unwrap_or(i64::MAX);
+    Statement::read(
+        text,
+        vec![(Box::new(start), Type::BYTEA), (Box::new(end), Type::BYTEA), (Box::new(limit), Type::INT8)],
+    )
+}
+
+/// A time as [`ANSWERED`] has it. All bytes of a varint but the highest have their top bit set.
+fn time_bytes(time: u64) -> [u8; 4] {
+    let time = time.min((1 << 42) - 1);
+    [(35, 0), (28, 0x80), (21, 0x80), (14, 0x80)].map(|(shift, top)| (time >> shift & 0x7f) as u8 | top)
+}

@@ -1,0 +1,122 @@
+//! The functions that apply a batch of commits and run a batch of scans.
+//!
+//! They are functions because each server process caches their plans, and planning would take longer than execution.
+//! The settings keep a plan that was made for a small table from reading all of a large one. The number in a name
+//! changes with the definition, so that members of other versions keep working.
+
+/// The parameters and body of `gristmill_commit_2`. It has one statement for each kind of change, so no grain or key may
+/// occur twice. It returns the sequence numbers of the appended rows, negated unless `probes` found the prefix empty.
+///
+/// The short `lock_timeout` makes a grain whose row is locked by another program retry instead of tying up a
+/// connection. It is raised before the inserts, which may have to wait while another session extends the table.
+pub(super) const COMMIT: &str = "(
+        kinds TEXT[], identities TEXT[], old_versions BIGINT[], new_versions BIGINT[], schemas INT[], new_data BYTEA[],
+        removed BYTEA[], cleared BYTEA[], set_keys BYTEA[], set_values BYTEA[], added BYTEA[], added_values BYTEA[],
+        prefixes BYTEA[], appended_values BYTEA[], probes BOOLEAN
+    ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
+    SET plan_cache_mode = force_generic_plan SET lock_timeout = '10ms' AS $$
+    DECLARE
+        updates INT;
+        inserts INT[];
+        new_at INT;
+        changed INT;
+        setting TEXT;
+        numbers BIGINT[];
+    BEGIN
+        FOR at IN 1 .. cardinality(kinds) LOOP
+            IF old_versions[at] IS NULL THEN
+                inserts := array_append(inserts, at);
+                CONTINUE;
+            ELSIF new_versions[at] IS NULL THEN
+                DELETE FROM gristmill_state
+                WHERE kind = kinds[at] AND identity = identities[at] AND version = old_versions[at];
+            ELSIF cardinality(kinds) = 1 THEN
+                UPDATE gristmill_state SET
+                    version = new_versions[1], schema = COALESCE(schemas[1], schema), data = COALESCE(new_data[1], data)
+                WHERE kind = kinds[1] AND identity = identities[1] AND version = old_versions[1];
+            ELSE
+                updates := COALESCE(updates, 0) + 1;
+                CONTINUE;
+            END IF;
+            IF NOT FOUND THEN
+                RAISE SQLSTATE 'GM001';
+            END IF;
+        END LOOP;
+        IF updates IS NOT NULL THEN
+            UPDATE gristmill_state SET version = next, schema = COALESCE(s, schema), data = COALESCE(d, data)
+            FROM (
+                SELECT unnest(kinds), unnest(identities), unnest(old_versions), unnest(new_versions), unnest(schemas),
+                    unnest(new_data)
+            ) AS given (k, i, expected, next, s, d)
+            WHERE kind = k AND identity = i AND version = expected AND next IS NOT NULL;
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            IF changed < updates THEN
+                RAISE SQLSTATE 'GM001';
+            END IF;
+        END IF;
+        IF removed IS NOT NULL THEN
+            DELETE FROM gristmill_rows WHERE key = ANY (removed);
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            IF changed < cardinality(removed) THEN
+                RAISE SQLSTATE 'GM001';
+            END IF;
+        END IF;
+        IF cleared IS NOT NULL THEN
+            DELETE FROM gristmill_rows WHERE key = ANY (cleared);
+        END IF;
+        IF set_keys IS NOT NULL THEN
+            PERFORM FROM gristmill_rows WHERE key = ANY (set_keys) FOR NO KEY UPDATE;
+        END IF;
+
+        setting := set_config('lock_timeout', '1s', TRUE);
+        IF inserts IS NOT NULL THEN
+            FOREACH new_at IN ARRAY inserts LOOP
+                IF new_versions[new_at] IS NULL THEN
+                    PERFORM WHERE NOT EXISTS (
+                        SELECT FROM gristmill_state WHERE kind = kinds[new_at] AND identity = identities[new_at]
+                    );
+                ELSE
+                    INSERT INTO gristmill_state VALUES (
+                        kinds[new_at], identities[new_at], new_versions[new_at], schemas[new_at], new_data[new_at]
+                    ) ON CONFLICT DO NOTHING;
+                END IF;
+                IF NOT FOUND THEN
+                    RAISE SQLSTATE 'GM001';
+                END IF;
+            END LOOP;
+        END IF;
+        IF added IS NOT NULL THEN
+            INSERT INTO gristmill_rows SELECT unnest(added), unnest(added_values);
+        END IF;
+        IF set_keys IS NOT NULL THEN
+            INSERT INTO gristmill_rows SELECT unnest(set_keys), unnest(set_values)
+            ON CONFLICT (key) DO UPDATE SET value = excluded.value;
+        END IF;
+        IF prefixes IS NOT NULL THEN
+            WITH given AS (
+                SELECT prefix, value, nextval('gristmill_appended') AS number
+                FROM (SELECT unnest(prefixes), unnest(appended_values)) AS calls (prefix, value)
+            ), inserted AS (
+                INSERT INTO gristmill_rows SELECT prefix || int8send(number), value FROM given
+            )
+            SELECT ARRAY(
+                SELECT CASE WHEN probes AND (
+                    SELECT key FROM gristmill_rows WHERE key > prefix AND key < prefix || decode('80', 'hex')
+                    ORDER BY key LIMIT 1
+                ) IS NULL THEN number ELSE -number END FROM given
+            ) INTO numbers;
+        END IF;
+        RETURN numbers;
+    END $$";
+
+/// The parameters and body of `gristmill_scan_1`. The planner expects each range to cover a share of the table, so on a
+/// large one it would start the JIT compiler for a few rows.
+pub(super) const SCAN: &str = "(starts BYTEA[], ends BYTEA[], limits BIGINT[])
+    RETURNS TABLE (scan BIGINT, row_key BYTEA, row_value BYTEA) LANGUAGE plpgsql STABLE
+    SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+    BEGIN
+        RETURN QUERY SELECT number, key, value
+        FROM unnest(starts, ends, limits) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
+            SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
+        ) AS page;
+    END $$";

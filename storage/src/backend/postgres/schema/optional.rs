@@ -1,0 +1,125 @@
+//! The functions and indexes that only make the backend faster. A database that an earlier version created lacks them,
+//! and its members may not be allowed to create them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio_postgres::Row;
+
+use super::{functions, read_one};
+use crate::backend::postgres::database::Database;
+use crate::backend::postgres::index::{ANSWERED, Index, QUEUED};
+use crate::backend::postgres::user_sql::session::Script;
+use crate::error::StorageError;
+
+/// Building an index blocks commits. On a larger table that would take too long, so it is left to the operator.
+const MAX_TABLE_BYTES: i64 = 32 << 20;
+
+/// Stored replies and durable calls are deleted as fast as they are inserted. By default, autovacuum would wait until a
+/// fifth of the table is dead.
+const AUTOVACUUM: &str = "ALTER TABLE gristmill_rows SET (autovacuum_vacuum_scale_factor = 0.02)";
+
+const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ident(current_user) AS member,
+        has_schema_privilege(relnamespace, 'CREATE') AS may_create, pg_has_role(relowner, 'USAGE') AS is_owner,
+        reloptions IS NULL AS has_defaults,
+        (
+            SELECT CASE WHEN count(*) = 2 THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END FROM pg_proc
+            WHERE oid IN (to_regproc('gristmill_commit_2'), to_regproc('gristmill_scan_1'))
+                AND pronamespace = relnamespace
+        ) AS may_execute,
+        ARRAY(
+            SELECT index.relname::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
+            WHERE indrelid = rows.oid AND indisvalid
+        ) AS indexes
+    FROM pg_class AS rows WHERE oid = 'gristmill_rows'::regclass";
+
+/// Which of them this member can use.
+#[derive(Debug, Default)]
+pub(in crate::backend::postgres) struct OptionalObjects {
+    has_functions: AtomicBool,
+    has_indexes: AtomicBool,
+}
+
+impl OptionalObjects {
+    pub(in crate::backend::postgres) fn has_functions(&self) -> bool {
+        self.has_functions.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::backend::postgres) fn has_indexes(&self) -> bool {
+        self.has_indexes.load(Ordering::Relaxed)
+    }
+
+    /// Creates the missing objects as far as that is allowed and quick.
+    pub(in crate::backend::postgres) async fn create(&self, database: &Arc<Database>) -> Result<(), StorageError> {
+        let found = read_one(database, FIND).await?;
+        let (schema, may_create): (&str, bool) = (found.get("schema"), found.get("may_create"));
+        let mut scripts = Vec::new();
+        if may_create && found.get::<_, Option<bool>>("may_execute").is_none() {
+            let functions = [("gristmill_commit_2", functions::COMMIT), ("gristmill_scan_1", functions::SCAN)];
+            scripts.push(
+                functions.map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};")).concat(),
+            );
+        }
+        if may_create && found.get("is_owner") && missing(&found).next().is_some() && is_small(database).await? {
+            let create = |index: &Index| format!("CREATE INDEX IF NOT EXISTS {};", index.definition(schema));
+            let settings = if found.get("has_defaults") { AUTOVACUUM } else { "" };
+            scripts.push(format!(
+                "SET LOCAL lock_timeout = '1s'; {}{settings}",
+                String::from_iter(missing(&found).map(create))
+            ));
+        }
+        for script in scripts {
+            // The next check reports what is still missing.
+            if let Err(error) = database.run(Script::new(&script)).await {
+                tracing::warn!(%error, "failed to create the optional functions or indexes of Gristmill");
+            }
+        }
+        self.check(database).await.map(drop)
+    }
+
+    /// Finds out which objects exist now. Returns a warning, with its remedy, for those that do not.
+    pub(in crate::backend::postgres) async fn check(
+        &self,
+        database: &Arc<Database>,
+    ) -> Result<Vec<String>, StorageError> {
+        let found = read_one(database, FIND).await?;
+        let (schema, member): (&str, &str) = (found.get("schema"), found.get("member"));
+        let may_execute: Option<bool> = found.get("may_execute");
+        self.has_functions.store(may_execute == Some(true), Ordering::Relaxed);
+        self.has_indexes.store(missing(&found).next().is_none(), Ordering::Relaxed);
+        let mut warnings = Vec::new();
+        match may_execute {
+            Some(true) => {}
+            Some(false) => warnings.push(format!(
+                "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION \
+                 {schema}.gristmill_commit_2, {schema}.gristmill_scan_1 TO {member}"
+            )),
+            None => warnings.push(format!(
+                "commits are slower than they could be, because functions are missing in the schema {schema}: connect \
+                 once with this version as a user that may create them"
+            )),
+        }
+        // An interrupted build leaves an invalid index.
+        let rebuild = |index: &Index| {
+            let (name, definition) = (index.name, index.definition(schema));
+            format!("DROP INDEX CONCURRENTLY IF EXISTS {schema}.{name}; CREATE INDEX CONCURRENTLY {definition}")
+        };
+        if let Some(statements) = missing(&found).map(rebuild).reduce(|all, next| all + "; " + &next) {
+            let settings = AUTOVACUUM.replace("gristmill_rows", &format!("{schema}.gristmill_rows"));
+            warnings.push(format!(
+                "indexes are missing, so expiry reads all stored replies. As the owner, and one statement at a time, \
+                 run: {statements}; {settings}"
+            ));
+        }
+        Ok(warnings)
+    }
+}
+
+fn missing(found: &Row) -> impl Iterator<Item = &'static Index> {
+    let valid: Vec<&str> = found.get("indexes");
+    [&ANSWERED, &QUEUED].into_iter().filter(move |index| !valid.contains(&index.name))
+}
+
+async fn is_small(database: &Arc<Database>) -> Result<bool, StorageError> {
+    Ok(read_one(database, "SELECT pg_relation_size('gristmill_rows')").await?.get::<_, i64>(0) <= MAX_TABLE_BYTES)
+}
