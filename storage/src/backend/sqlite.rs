@@ -7,6 +7,7 @@ mod pragma;
 mod script;
 mod syntax;
 mod user_sql;
+mod wal;
 mod writer;
 
 use std::ops::Range;
@@ -23,6 +24,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use self::wal::WalLimiter;
 use self::writer::{LeasedReminders, PendingWrite, Writer};
 use crate::backend::{file_ops, listing};
 use crate::caller::Caller;
@@ -75,11 +77,16 @@ impl SqliteStorage {
         let path: Arc<Path> = file_ops::resolve(&path.into())?.into();
         let mut writer = file::open(&path)?;
         user_sql::install_hooks(&mut writer).map_err(failed)?;
-        writer.busy_handler(Some(busy_handler)).map_err(failed)?;
-        let ((reads, read_thread), (queries, query_thread)) = (start_reader(&path)?, start_reader(&path)?);
+        writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
+        let (reads, read_thread) = start_reader(connect_reader(&path)?, || ())?;
+        let limiter =
+            |pause| WalLimiter::open(&path, pause).map_err(|error| failed(file::describe_error(&path, &error)));
+        let mut wal = limiter(wal::QUERY_PAUSE)?;
+        let (queries, query_thread) = start_reader(connect_reader(&path)?, move || wal.enforce())?;
+        let wal = limiter(wal::COMMIT_PAUSE)?;
         let ((changes, write_queue), written) = (mpsc::channel(), Arc::clone(&path));
         let write_thread = start(move || {
-            Writer { path: &written, connection: &writer }.serve(&write_queue);
+            Writer { path: &written, connection: &writer, wal }.serve(&write_queue);
             // Close the writer last: only the last connection checkpoints and removes the write-ahead log.
             drop((read_thread.join(), query_thread.join()));
         })?;
@@ -150,11 +157,24 @@ impl SqliteStorage {
     }
 }
 
-fn start_reader(path: &Path) -> Result<(mpsc::Sender<ReadJob>, JoinHandle<()>), StorageError> {
+fn connect_reader(path: &Path) -> Result<Connection, StorageError> {
     let mut connection = file::connect(path).map_err(|error| failed(file::describe_error(path, &error)))?;
     user_sql::install_hooks(&mut connection).map_err(failed)?;
+    Ok(connection)
+}
+
+fn start_reader(
+    connection: Connection,
+    mut after_read: impl FnMut() + Send + 'static,
+) -> Result<(mpsc::Sender<ReadJob>, JoinHandle<()>), StorageError> {
     let (reads, read_queue) = mpsc::channel::<ReadJob>();
-    Ok((reads, start(move || read_queue.into_iter().for_each(|read| read(&connection)))?))
+    let thread = start(move || {
+        for read in read_queue {
+            read(&connection);
+            after_read();
+        }
+    })?;
+    Ok((reads, thread))
 }
 
 async fn run_on_reader<T: Send + 'static>(
@@ -191,12 +211,6 @@ fn run_to_end(connection: &Connection, text: &str) -> rusqlite::Result<()> {
 
 fn start(task: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StorageError> {
     thread::Builder::new().name("gristmill-sqlite".into()).spawn(task).map_err(failed)
-}
-
-/// Polls the file lock at a short, fixed interval. SQLite's default backoff can starve a process for seconds.
-fn busy_handler(tries: i32) -> bool {
-    thread::sleep(Duration::from_micros(200));
-    tries < 500
 }
 
 fn reminder(row: &Row<'_>) -> rusqlite::Result<Reminder> {

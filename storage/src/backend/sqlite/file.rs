@@ -16,6 +16,9 @@ const FORMAT: i64 = 1;
 /// How long to wait for another process to finish creating the file.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The size above which the write-ahead log is restarted and truncated: four times that of an automatic checkpoint.
+pub(super) const MAX_WAL_SIZE: u64 = 16 << 20;
+
 const CREATE: &str = "
     CREATE TABLE gristmill_state (
         kind TEXT NOT NULL,
@@ -68,6 +71,7 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
     }
     // On macOS, a sync without `fullfsync` may leave the data in the drive's volatile cache.
     connection.execute_batch("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA foreign_keys = ON")?;
+    connection.pragma_update(None, "journal_size_limit", MAX_WAL_SIZE.cast_signed())?;
     // Leave room for the application's statements.
     connection.set_prepared_statement_cache_capacity(128);
     Ok(connection)
@@ -86,6 +90,12 @@ fn format(connection: &Connection) -> Result<i64> {
         connection.execute_batch("COMMIT")?;
     }
     connection.query_row("SELECT value FROM gristmill_numbers WHERE name = 'format'", [], |row| row.get(0))
+}
+
+/// A busy handler that polls at a short, fixed interval. SQLite's default backoff can starve a process for seconds.
+pub(super) fn poll_lock<const TRIES: i32>(tries: i32) -> bool {
+    sleep(Duration::from_micros(200));
+    tries < TRIES
 }
 
 /// Returns whether another connection holds the write lock.

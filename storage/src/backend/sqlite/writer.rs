@@ -10,6 +10,7 @@ use rusqlite::{Connection, Error};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::wal::WalLimiter;
 use super::{failed, file, user_sql};
 use crate::caller::priority::Priority;
 use crate::error::StorageError;
@@ -51,6 +52,7 @@ pub(super) struct PendingWrite {
 pub(super) struct Writer<'a> {
     pub(super) path: &'a Path,
     pub(super) connection: &'a Connection,
+    pub(super) wal: WalLimiter,
 }
 
 impl PendingWrite {
@@ -61,13 +63,14 @@ impl PendingWrite {
 
 impl Writer<'_> {
     /// Processes writes until the last handle of the backend is dropped.
-    pub(super) fn serve(&self, waiting: &Receiver<PendingWrite>) {
+    pub(super) fn serve(&mut self, waiting: &Receiver<PendingWrite>) {
         loop {
             let first = match waiting.recv_timeout(CHECKPOINT_DELAY) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => {
-                    // Fails while other connections use the file. The last of them then does the checkpoint.
-                    drop(self.connection.execute_batch("PRAGMA wal_checkpoint(TRUNCATE)"));
+                    if !self.wal.truncate() {
+                        continue;
+                    }
                     let Ok(first) = waiting.recv() else { return };
                     first
                 }
@@ -78,8 +81,9 @@ impl Writer<'_> {
     }
 
     /// Applies these writes, together with those that arrive while it waits for the write lock.
-    fn write(&self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
+    fn write(&mut self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
         while !changes.is_empty() {
+            self.wal.enforce();
             let begun = self.connection.execute_batch("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
@@ -97,7 +101,7 @@ impl Writer<'_> {
     }
 
     /// Completes the open transaction and replies to the callers. Returns the writes deferred to the next transaction.
-    fn finish(&self, mut changes: Vec<PendingWrite>) -> Vec<PendingWrite> {
+    fn finish(&mut self, mut changes: Vec<PendingWrite>) -> Vec<PendingWrite> {
         let (mut outcomes, mut deferred) = (Vec::with_capacity(changes.len()), Vec::new());
         let outcomes = match self.commit(&mut changes, &mut deferred, &mut outcomes) {
             Ok(()) => outcomes,
