@@ -18,14 +18,17 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use gristmill_core::transaction::Appended;
 use gristmill_messages::ClusterIdentity;
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension as _, Row};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::wal::WalLimiter;
-use self::writer::{LeasedReminders, PendingWrite, Writer};
+use self::writer::{Applied, PendingWrite, Writer};
 use crate::backend::{file_ops, listing};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -78,7 +81,10 @@ impl SqliteStorage {
         let mut writer = file::open(&path)?;
         user_sql::install_hooks(&mut writer).map_err(failed)?;
         writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
-        let (reads, read_thread) = start_reader(connect_reader(&path)?, || ())?;
+        let reader = connect_reader(&path)?;
+        // Otherwise SQLite compiles a statement again whenever its `LIMIT` is bound.
+        reader.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true).map_err(failed)?;
+        let (reads, read_thread) = start_reader(reader, || ())?;
         let limiter =
             |pause| WalLimiter::open(&path, pause).map_err(|error| failed(file::describe_error(&path, &error)));
         let mut wal = limiter(wal::QUERY_PAUSE)?;
@@ -131,22 +137,29 @@ impl SqliteStorage {
         StorageError::Unavailable(file::describe_error(&self.path, error))
     }
 
+    async fn apply(&self, commit: &Commit, locates: bool) -> Result<Applied, StorageError> {
+        let mut commit = commit.clone();
+        let sql = std::mem::take(&mut commit.sql);
+        self.change_with(sql, move |connection| change::commit(connection, &commit, locates)).await
+    }
+
     async fn change(
         &self,
-        change: impl Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send + 'static,
-    ) -> Result<LeasedReminders, StorageError> {
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Applied>> + Send + 'static,
+    ) -> Result<Applied, StorageError> {
         self.change_with(Vec::new(), change).await
     }
 
     async fn change_with(
         &self,
         sql: Vec<Sql>,
-        change: impl Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send + 'static,
-    ) -> Result<LeasedReminders, StorageError> {
+        change: impl Fn(&Connection) -> rusqlite::Result<Option<Applied>> + Send + 'static,
+    ) -> Result<Applied, StorageError> {
         let (caller, outcome) = oneshot::channel();
         let background = Caller::current().background.filter(|_| !sql.is_empty());
         let waiting = PendingWrite {
             change: Box::new(change),
+            needs_savepoint: !sql.is_empty(),
             sql,
             background,
             deadline: Budget::current().outage_deadline,
@@ -272,25 +285,25 @@ impl GrainStorage for SqliteStorage {
             if !self.read(any_due).await? {
                 return Ok(Vec::new());
             }
-            self.change(move |connection| {
+            let lease = self.change(move |connection| {
                 let leased = |row: &Row<'_>| {
                     Ok((ClusterIdentity::new(row.get::<_, String>(0)?, row.get::<_, String>(1)?), reminder(row)?))
                 };
                 let limit = i64::try_from(limit).unwrap_or(i64::MAX);
                 let values = [now.cast_signed(), again.cast_signed(), limit];
-                connection.prepare_cached(TAKE)?.query_map(values, leased)?.collect::<Result<_, _>>().map(Some)
-            })
-            .await
+                let leased = connection.prepare_cached(TAKE)?.query_map(values, leased)?.collect::<Result<_, _>>()?;
+                Ok(Some(Applied { leased, ..Applied::default() }))
+            });
+            Ok(lease.await?.leased)
         })
     }
 
     fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
-        let mut commit = commit.clone();
-        let sql = std::mem::take(&mut commit.sql);
-        Box::pin(async move {
-            self.change_with(sql, move |connection| change::commit(connection, &commit)).await?;
-            Ok(())
-        })
+        Box::pin(self.apply(commit, false).map_ok(drop))
+    }
+
+    fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        Box::pin(self.apply(commit, true).map_ok(|applied| applied.appended))
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
@@ -351,7 +364,7 @@ impl GrainStorage for SqliteStorage {
         const READ: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
         Box::pin(async move {
             let raise = move |connection: &Connection| connection.execute(RAISE, [at_least.cast_signed()]);
-            self.change(move |connection| raise(connection).map(|_| Some(LeasedReminders::new()))).await?;
+            self.change(move |connection| raise(connection).map(|_| Some(Applied::default()))).await?;
             self.read(|connection| connection.query_row(READ, [], |row| row.get(0))).await.map(i64::cast_unsigned)
         })
     }

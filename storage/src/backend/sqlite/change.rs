@@ -1,9 +1,10 @@
 //! Applies commits and reminder changes inside a transaction. Each returns `None` if a precondition does not hold.
 
+use gristmill_core::transaction::Appended;
 use gristmill_messages::ClusterIdentity;
-use rusqlite::{Connection, OptionalExtension as _, Params, Result, params};
+use rusqlite::{Connection, OptionalExtension as _, Params, Result};
 
-use super::LeasedReminders;
+use super::writer::Applied;
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 use crate::reminder::Reminder;
 
@@ -18,60 +19,90 @@ fn number(connection: &Connection, statement: &str, values: impl Params) -> Resu
     Ok(found.map(i64::cast_unsigned))
 }
 
-pub(super) fn commit(connection: &Connection, Commit { state, rows, .. }: &Commit) -> Result<Option<LeasedReminders>> {
-    if let Some(change) = state
+/// Applies a commit. With `locates`, the result has the positions of the appended rows.
+pub(super) fn commit(connection: &Connection, commit: &Commit, locates: bool) -> Result<Option<Applied>> {
+    const READ_COUNTER: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
+    const WRITE_COUNTER: &str = "UPDATE gristmill_numbers SET value = ?1 WHERE name = 'appended'";
+    if let Some(change) = &commit.state
         && !replace(connection, change)?
     {
         return Ok(None);
     }
-    for (key, change) in rows {
-        if !row(connection, key, change)? {
+    let prefixes = commit.rows.iter().filter(|(_, change)| matches!(change, RowChange::Append(_))).map(|(key, _)| key);
+    let before = match prefixes.clone().next() {
+        Some(_) => number(connection, READ_COUNTER, [])?.ok_or(rusqlite::Error::QueryReturnedNoRows)?,
+        None => 0,
+    };
+    let mut counter = before;
+    for (key, change) in &commit.rows {
+        if !row(connection, key, change, &mut counter)? {
             return Ok(None);
         }
     }
-    Ok(Some(LeasedReminders::new()))
+    if counter != before {
+        run(connection, WRITE_COUNTER, [counter.cast_signed()])?;
+    }
+    let mut applied = Applied::default();
+    // This comes last, because a later change of the commit may add a row before an appended one.
+    if locates {
+        let positions = prefixes.zip(before + 1..).map(|(prefix, number)| locate(connection, prefix, number));
+        applied.appended = positions.collect::<Result<_>>()?;
+    }
+    Ok(Some(applied))
 }
 
 fn replace(connection: &Connection, StateChange { grain, old, new }: &StateChange) -> Result<bool> {
+    const INSERT: &str = "INSERT INTO gristmill_state VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+    const UPDATE: &str = "UPDATE gristmill_state SET version = ?4, schema = ?5, data = ?6
+        WHERE kind = ?1 AND identity = ?2 AND version = ?3";
+    const SET_VERSION: &str =
+        "UPDATE gristmill_state SET version = ?4 WHERE kind = ?1 AND identity = ?2 AND version = ?3";
+    const DELETE: &str = "DELETE FROM gristmill_state WHERE kind = ?1 AND identity = ?2 AND version = ?3";
+    const STORED: &str = "SELECT version FROM gristmill_state WHERE kind = ?1 AND identity = ?2";
     let (kind, identity) = (grain.kind.as_str(), grain.identity.as_str());
-    let stored = "SELECT version FROM gristmill_state WHERE kind = ?1 AND identity = ?2";
-    if number(connection, stored, [kind, identity])? != *old {
-        return Ok(false);
-    }
-    match new {
-        NewState::Record(Record { version, schema, data }) => run(
-            connection,
-            "INSERT INTO gristmill_state VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO UPDATE
-                SET version = excluded.version, schema = excluded.schema, data = excluded.data",
-            params![kind, identity, version.cast_signed(), schema, &**data],
-        ),
-        NewState::Version(version) => run(
-            connection,
-            "UPDATE gristmill_state SET version = ?3 WHERE kind = ?1 AND identity = ?2",
-            params![kind, identity, version.cast_signed()],
-        ),
-        NewState::Nothing => {
-            run(connection, "DELETE FROM gristmill_state WHERE kind = ?1 AND identity = ?2", [kind, identity])
+    let changed = match (old.map(u64::cast_signed), new) {
+        (None, NewState::Record(Record { version, schema, data })) => {
+            run(connection, INSERT, (kind, identity, version.cast_signed(), schema, &**data))
         }
-    }?;
-    Ok(true)
+        (None, NewState::Version(_) | NewState::Nothing) => {
+            return Ok(number(connection, STORED, [kind, identity])?.is_none());
+        }
+        (Some(old), NewState::Record(Record { version, schema, data })) => {
+            run(connection, UPDATE, (kind, identity, old, version.cast_signed(), schema, &**data))
+        }
+        (Some(old), NewState::Version(version)) => {
+            run(connection, SET_VERSION, (kind, identity, old, version.cast_signed()))
+        }
+        (Some(old), NewState::Nothing) => run(connection, DELETE, (kind, identity, old)),
+    };
+    Ok(changed? == 1)
 }
 
-fn row(connection: &Connection, key: &[u8], change: &RowChange) -> Result<bool> {
+/// Changes a row. `counter` is the number of the last appended row.
+fn row(connection: &Connection, key: &[u8], change: &RowChange, counter: &mut u64) -> Result<bool> {
     const ADD: &str = "INSERT INTO gristmill_rows VALUES (?1, ?2) ON CONFLICT DO NOTHING";
     const REMOVE: &str = "DELETE FROM gristmill_rows WHERE key = ?1";
     const SET: &str = "REPLACE INTO gristmill_rows VALUES (?1, ?2)";
-    const NEXT: &str = "UPDATE gristmill_numbers SET value = value + 1 WHERE name = 'appended' RETURNING value";
     Ok(match change {
         RowChange::Add(value) => run(connection, ADD, [key, value])? == 1,
         RowChange::Append(value) => {
-            let number = number(connection, NEXT, [])?.ok_or(rusqlite::Error::QueryReturnedNoRows)?;
-            run(connection, ADD, [&[key, &number.to_be_bytes()].concat(), &**value])? == 1
+            *counter += 1;
+            run(connection, ADD, [&appended_key(key, *counter), &**value])? == 1
         }
         RowChange::Remove => run(connection, REMOVE, [key])? == 1,
         RowChange::Set(value) => run(connection, SET, [key, value])? == 1,
         RowChange::Clear => run(connection, REMOVE, [key])? <= 1,
     })
+}
+
+fn appended_key(prefix: &[u8], number: u64) -> Vec<u8> {
+    [prefix, &number.to_be_bytes()].concat()
+}
+
+fn locate(connection: &Connection, prefix: &[u8], number: u64) -> Result<Appended> {
+    const EARLIER: &str = "SELECT 1 FROM gristmill_rows WHERE key >= ?1 AND key < ?2";
+    let is_first = !connection.prepare_cached(EARLIER)?.exists([prefix, &appended_key(prefix, number)])?;
+    Ok(Appended { number, is_first })
 }
 
 pub(super) fn reminder(
@@ -80,7 +111,7 @@ pub(super) fn reminder(
     method: &str,
     old: Option<u64>,
     new: Option<&Reminder>,
-) -> Result<Option<LeasedReminders>> {
+) -> Result<Option<Applied>> {
     let key = [kind.as_str(), identity.as_str(), method];
     let stored = "SELECT version FROM gristmill_reminders WHERE kind = ?1 AND identity = ?2 AND method = ?3";
     if number(connection, stored, key)? != old {
@@ -92,5 +123,5 @@ pub(super) fn reminder(
         let values = (key[0], key[1], key[2], version, due, period);
         run(connection, "INSERT INTO gristmill_reminders VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?5)", values)?;
     }
-    Ok(Some(LeasedReminders::new()))
+    Ok(Some(Applied::default()))
 }

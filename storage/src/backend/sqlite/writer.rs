@@ -1,10 +1,14 @@
-//! The writer thread. Pending writes share one transaction (group commit), and a savepoint makes each of them atomic.
+//! The writer thread. Pending writes share one transaction (group commit).
+//!
+//! A savepoint makes a write atomic, but copies every page that it changes. A write without application statements
+//! rarely fails after its first change, so it runs without one. If it does fail, the transaction is repeated.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use gristmill_core::transaction::Appended;
 use gristmill_messages::ClusterIdentity;
 use rusqlite::{Connection, Error};
 use tokio::sync::oneshot;
@@ -31,17 +35,23 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKGROUND_SLICE: Duration = Duration::from_millis(50);
 
 /// One operation in a transaction. Returns `None` if a precondition does not hold.
-type WriteJob = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<LeasedReminders>> + Send>;
+type WriteJob = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<Applied>> + Send>;
 
-/// The reminders that an operation has leased, if any.
-pub(super) type LeasedReminders = Vec<(ClusterIdentity, Reminder)>;
+/// The results of an operation.
+#[derive(Clone, Default)]
+pub(super) struct Applied {
+    pub(super) leased: Vec<(ClusterIdentity, Reminder)>,
+    pub(super) appended: Vec<Appended>,
+}
 
-type WriteResult = Result<LeasedReminders, StorageError>;
+type WriteResult = Result<Applied, StorageError>;
 
 pub(super) struct PendingWrite {
     pub(super) change: WriteJob,
     /// The application's statements, which run after the change.
     pub(super) sql: Vec<Sql>,
+    /// Set if there are statements, or the write has failed without a savepoint.
+    pub(super) needs_savepoint: bool,
     /// Set if there are statements, which may be slow, and no caller is waiting for them.
     pub(super) background: Option<Arc<Priority>>,
     /// The time until which the write waits for another program's lock on the file.
@@ -53,6 +63,13 @@ pub(super) struct Writer<'a> {
     pub(super) path: &'a Path,
     pub(super) connection: &'a Connection,
     pub(super) wal: WalLimiter,
+}
+
+/// How a transaction has ended without an error.
+enum Ended {
+    Committed,
+    /// A write without a savepoint failed, so all writes have to be repeated.
+    RolledBack,
 }
 
 impl PendingWrite {
@@ -84,7 +101,7 @@ impl Writer<'_> {
     fn write(&mut self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
         while !changes.is_empty() {
             self.wal.enforce();
-            let begun = self.connection.execute_batch("BEGIN IMMEDIATE");
+            let begun = self.run("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
                 // Run background writes last. The sort is stable.
@@ -104,7 +121,8 @@ impl Writer<'_> {
     fn finish(&mut self, mut changes: Vec<PendingWrite>) -> Vec<PendingWrite> {
         let (mut outcomes, mut deferred) = (Vec::with_capacity(changes.len()), Vec::new());
         let outcomes = match self.commit(&mut changes, &mut deferred, &mut outcomes) {
-            Ok(()) => outcomes,
+            Ok(Ended::Committed) => outcomes,
+            Ok(Ended::RolledBack) => return changes,
             // One statement rolled back the whole transaction: it was interrupted, or has `ON CONFLICT ROLLBACK`.
             Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
                 if outcomes.len() < changes.len() =>
@@ -132,22 +150,34 @@ impl Writer<'_> {
         changes: &mut Vec<PendingWrite>,
         deferred: &mut Vec<PendingWrite>,
         outcomes: &mut Vec<WriteResult>,
-    ) -> Result<(), StorageError> {
-        let mut slice = None;
-        while let Some(change) = changes.get(outcomes.len()) {
+    ) -> Result<Ended, StorageError> {
+        let (mut slice, mut uses_savepoints) = (None, false);
+        while let Some(change) = changes.get_mut(outcomes.len()) {
             if change.is_background() && slice.get_or_insert_with(Instant::now).elapsed() > BACKGROUND_SLICE {
                 *deferred = changes.split_off(outcomes.len());
                 break;
             }
-            match self.apply_in_savepoint(change) {
+            // All later writes get one too, so that their failure does not repeat slow statements.
+            uses_savepoints |= change.needs_savepoint;
+            let changes_before = self.connection.total_changes();
+            match if uses_savepoints { self.apply_in_savepoint(change) } else { self.apply(change) } {
                 // Some errors, such as a full disk, roll back the whole transaction.
                 Err(error) if self.connection.is_autocommit() => return Err(error),
+                Err(error)
+                    if !uses_savepoints
+                        && (error != StorageError::StaleWriter
+                            || self.connection.total_changes() != changes_before) =>
+                {
+                    change.needs_savepoint = true;
+                    self.run("ROLLBACK").map_err(|error| self.unavailable(&error))?;
+                    return Ok(Ended::RolledBack);
+                }
                 outcome => outcomes.push(outcome),
             }
         }
-        let Err(error) = self.connection.execute_batch("COMMIT") else { return Ok(()) };
+        let Err(error) = self.run("COMMIT") else { return Ok(Ended::Committed) };
         if !self.connection.is_autocommit() {
-            drop(self.connection.execute_batch("ROLLBACK"));
+            drop(self.run("ROLLBACK"));
         }
         let violated =
             user_sql::statement_error(&error).filter(|error| matches!(error, StorageError::Constraint { .. }));
@@ -156,10 +186,7 @@ impl Writer<'_> {
 
     /// Applies one write atomically, inside a savepoint.
     fn apply_in_savepoint(&self, waiting: &PendingWrite) -> WriteResult {
-        let run = |text| {
-            let done = self.connection.prepare_cached(text).and_then(|mut statement| statement.execute([]));
-            done.map_err(|error| self.unavailable(&error))
-        };
+        let run = |text| self.run(text).map_err(|error| self.unavailable(&error));
         run("SAVEPOINT change")?;
         let outcome = self.apply(waiting);
         if !self.connection.is_autocommit() {
@@ -172,13 +199,17 @@ impl Writer<'_> {
     }
 
     fn apply(&self, PendingWrite { change, sql, .. }: &PendingWrite) -> WriteResult {
-        let leased = change(self.connection).map_err(|error| self.unavailable(&error))?;
-        let leased = leased.ok_or(StorageError::StaleWriter)?;
+        let applied = change(self.connection).map_err(|error| self.unavailable(&error))?;
+        let applied = applied.ok_or(StorageError::StaleWriter)?;
         for sql in sql {
             let statement_error = |error| user_sql::statement_error(&error).unwrap_or_else(|| self.unavailable(&error));
             user_sql::run(self.connection, sql, STATEMENT_TIMEOUT).map_err(statement_error)?;
         }
-        Ok(leased)
+        Ok(applied)
+    }
+
+    fn run(&self, text: &str) -> rusqlite::Result<()> {
+        self.connection.prepare_cached(text)?.execute([]).map(drop)
     }
 
     fn unavailable(&self, error: &Error) -> StorageError {
