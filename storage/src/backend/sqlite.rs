@@ -1,5 +1,6 @@
 //! The SQLite backend.
 
+mod answers;
 mod change;
 mod file;
 mod parameters;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
-use gristmill_core::transaction::Appended;
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension as _, Row};
@@ -70,7 +71,8 @@ impl Drop for Threads {
 type ReadJob = Box<dyn FnOnce(&Connection) + Send>;
 
 impl SqliteStorage {
-    /// Opens or creates the file.
+    /// Opens or creates the file. The first time that it opens a file of version 0.1.1 alone, it adds an index, which
+    /// takes a few seconds per million stored replies.
     ///
     /// # Errors
     /// Fails if the file cannot be opened or written, is not a SQLite database, or has the format of a newer version of
@@ -79,6 +81,10 @@ impl SqliteStorage {
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, StorageError> {
         let path: Arc<Path> = file_ops::resolve(&path.into())?.into();
         let mut writer = file::open(&path)?;
+        if !answers::has_index(&writer).map_err(|error| failed(file::describe_error(&path, &error)))? {
+            answers::create_index(writer, &path);
+            writer = file::open(&path)?;
+        }
         user_sql::install_hooks(&mut writer).map_err(failed)?;
         writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
         let reader = connect_reader(&path)?;
@@ -317,6 +323,15 @@ impl GrainStorage for SqliteStorage {
             let row = |row: &Row<'_>| Ok((row.get::<_, Vec<u8>>(0)?.into(), row.get::<_, Vec<u8>>(1)?.into()));
             connection.prepare_cached(text)?.query_map((start, end, limit), row)?.collect()
         }))
+    }
+
+    fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
+        Box::pin(async move {
+            let IndexScan::Answers { slot, times, limit } = scan.clone() else { return Ok(None) };
+            // It may skip many answers of other slots, which must not delay activations.
+            let rows = run_on_reader(&self.queries, move |connection| answers::scan(connection, slot, times, limit));
+            rows.await?.map_err(|error| self.unavailable(&error))
+        })
     }
 
     fn names<'a>(

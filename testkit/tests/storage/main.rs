@@ -17,6 +17,7 @@ mod schemas;
 mod script;
 mod sessions;
 mod sqlite;
+mod sqlite_answers;
 mod sqlite_rows;
 mod sqlite_wal;
 mod state;

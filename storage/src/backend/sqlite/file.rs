@@ -13,13 +13,13 @@ use crate::error::StorageError;
 /// The format version of the tables below. A program rejects files with a newer format.
 const FORMAT: i64 = 1;
 
-/// How long to wait for another process to finish creating the file.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for another process to finish creating or indexing the file.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size above which the write-ahead log is restarted and truncated: four times that of an automatic checkpoint.
 pub(super) const MAX_WAL_SIZE: u64 = 16 << 20;
 
-const CREATE: &str = "
+pub(super) const CREATE: &str = "
     CREATE TABLE gristmill_state (
         kind TEXT NOT NULL,
         identity TEXT NOT NULL,
