@@ -281,6 +281,12 @@ impl OtherProcess {
         Self { child, said: said.trim().to_owned() }
     }
 
+    /// Returns its process id.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Closes its standard input, and waits until it exits.
     pub fn end(mut self) {
         drop(self.child.stdin.take());

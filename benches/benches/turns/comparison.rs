@@ -1,0 +1,84 @@
+//! The throughput of Gristmill relative to plain SQL.
+//!
+//! Each round starts each system on an empty database, in the opposite order of the previous round. A ratio compares
+//! measurements of the same round, and its baseline is the faster of the two pool sizes.
+
+use gristmill_benches::{repetitions, report, wanted};
+
+use crate::database::Database;
+use crate::load::{Pace, Workload, loop_time};
+use crate::system::{Measurement, Service, System, alternating, report_rounds};
+
+/// With their numbers of callers.
+const WORKLOADS: [(&str, Workload, usize); 6] = [
+    ("keyed increment, one caller", Workload::Increment, 1),
+    ("keyed increment, 100 callers", Workload::Increment, 100),
+    ("one hot account, 100 callers", Workload::Hot, 100),
+    ("transfer, 100 callers", Workload::Transfer, 100),
+    ("chain of ten durable calls, one caller", Workload::Chain, 1),
+    ("increment with an SQL insert, 100 callers", Workload::Entry, 100),
+];
+
+const SYSTEMS: [(&str, Service); 4] = [
+    ("plain SQL, 10 connections", Service::Plain { connections: 10 }),
+    ("one member", Service::members(1)),
+    ("three members", Service::members(3)),
+    ("plain SQL, 40 connections", Service::Plain { connections: 40 }),
+];
+/// Indexes into [`SYSTEMS`].
+const BASELINES: [usize; 2] = [0, 3];
+const CLUSTERS: [usize; 2] = [1, 2];
+
+pub(crate) async fn run() {
+    let mut results: [[Vec<Measurement>; SYSTEMS.len()]; WORKLOADS.len()] = Default::default();
+    for round in 0..repetitions() {
+        for index in alternating(round, SYSTEMS.len()) {
+            let selected: Vec<_> = (0..WORKLOADS.len()).filter(|workload| is_selected(*workload, index)).collect();
+            if selected.is_empty() {
+                continue;
+            }
+            let system = System::start(Database::start().await, SYSTEMS[index].1).await;
+            for row in selected {
+                let (_, workload, callers) = WORKLOADS[row];
+                let measurement = system.measure(workload, callers, Pace::Closed(loop_time())).await;
+                eprintln!("round {}: {}: {:.0} op/s", round + 1, case(row, index), measurement.per_second);
+                results[row][index].push(measurement);
+            }
+        }
+    }
+    let mut table =
+        String::from("| workload | plain SQL, op/s | one member | three members |\n| --- | --- | --- | --- |");
+    for (row, systems) in results.iter().enumerate().filter(|(row, _)| is_selected(*row, BASELINES[0])) {
+        for (index, rounds) in systems.iter().enumerate().filter(|(_, rounds)| !rounds.is_empty()) {
+            report_rounds(&case(row, index), rounds);
+        }
+        let [small, large] = BASELINES.map(|index| &systems[index]);
+        let plain: Vec<_> = small.iter().zip(large).map(|(one, other)| one.per_second.max(other.per_second)).collect();
+        table += &format!("\n| {} | {:.0} |", WORKLOADS[row].0, median(plain.clone()));
+        for index in CLUSTERS {
+            let ratios: Vec<_> = systems[index].iter().zip(&plain).map(|(own, plain)| own.per_second / plain).collect();
+            if ratios.is_empty() {
+                table += " |";
+            } else {
+                table += &format!(" {:.2} |", median(ratios.clone()));
+                report(case(row, index), "throughput relative to plain SQL", "times", ratios);
+            }
+        }
+    }
+    println!("\n{table}");
+}
+
+fn case(workload: usize, system: usize) -> String {
+    format!("{}: {}", WORKLOADS[workload].0, SYSTEMS[system].0)
+}
+
+/// The baselines run each workload that `ONLY` selects for any system.
+fn is_selected(workload: usize, system: usize) -> bool {
+    let is_wanted = |system| wanted(&case(workload, system));
+    if BASELINES.contains(&system) { (0..SYSTEMS.len()).any(is_wanted) } else { is_wanted(system) }
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}

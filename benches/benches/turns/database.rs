@@ -1,0 +1,97 @@
+//! A new PostgreSQL server with one database, and a session that observes it.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use deadpool_postgres::tokio_postgres::Client;
+
+use crate::postgres::Server;
+use crate::process;
+
+pub(crate) struct Database {
+    /// The session of a superuser.
+    pub(crate) session: Client,
+    /// For the services, whose role is not a superuser.
+    pub(crate) url: String,
+    postmaster: u32,
+    /// The server process of `session`.
+    observer: u32,
+    _server: Server,
+    _watchdog: Watchdog,
+}
+
+/// Stops the server and removes its folder if this process is killed, which runs no destructor.
+struct Watchdog(Child);
+
+impl Database {
+    pub(crate) async fn start() -> Self {
+        let server = Server::start_with("bench", "fsync=on").await.unwrap();
+        let folder = &server.folder.0;
+        let lock_file = std::fs::read_to_string(folder.join("data/postmaster.pid")).unwrap();
+        let postmaster = lock_file.lines().next().unwrap().parse().unwrap();
+        let watchdog = Watchdog::start(postmaster, folder);
+        let file_system = Command::new("stat").args(["-f", "-c", "%T"]).arg(folder).output().unwrap().stdout;
+        assert!(file_system != b"tmpfs\n", "{} is in memory: set TMPDIR to a directory on a disk", folder.display());
+        let admin = server.session("postgres").await;
+        admin.batch_execute("CREATE ROLE service LOGIN").await.unwrap();
+        admin.batch_execute("CREATE DATABASE bench OWNER service").await.unwrap();
+        admin.batch_execute("CHECKPOINT").await.unwrap();
+        // Otherwise the kernel would write the new data directory during a measurement.
+        assert!(Command::new("sync").arg("-f").arg(folder).status().unwrap().success());
+
+        let session = server.session("bench").await;
+        let entries = "CREATE TABLE entries (id TEXT PRIMARY KEY, account BIGINT NOT NULL, cents BIGINT NOT NULL)";
+        session.batch_execute(&format!("SET ROLE service; {entries}; RESET ROLE")).await.unwrap();
+        let observer: i32 = session.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+        Self {
+            session,
+            url: format!("postgres://service@127.0.0.1:{}/bench?sslmode=disable", server.port),
+            postmaster,
+            observer: observer.unsigned_abs(),
+            _server: server,
+            _watchdog: watchdog,
+        }
+    }
+
+    /// Runs a query that returns one number.
+    pub(crate) async fn number(&self, query: &str) -> i64 {
+        self.session.query_one(&format!("SELECT ({query})::BIGINT"), &[]).await.unwrap().get(0)
+    }
+
+    /// Returns the CPU time of the server in microseconds, without that of the observing session.
+    pub(crate) fn cpu(&self) -> f64 {
+        process::cpu_with_children(self.postmaster, self.observer)
+    }
+
+    pub(crate) async fn wal_bytes(&self) -> i64 {
+        self.number("pg_current_wal_insert_lsn() - '0/0'").await
+    }
+
+    /// Counts transaction ids. Each transaction or subtransaction that writes takes one, even if it is rolled back.
+    pub(crate) async fn transactions(&self) -> i64 {
+        self.number("pg_snapshot_xmax(pg_current_snapshot())::TEXT").await
+    }
+
+    /// Returns the number of connections that services have open.
+    pub(crate) async fn connections(&self) -> i64 {
+        self.number("SELECT count(*) FROM pg_stat_activity WHERE usename = 'service'").await
+    }
+}
+
+impl Watchdog {
+    fn start(postmaster: u32, folder: &Path) -> Self {
+        // `read` returns when this process closes the pipe. The lock file exists as long as the server runs.
+        let script = r#"trap '' HUP INT TERM; read -r _
+            [ -f "$1/data/postmaster.pid" ] && kill -QUIT "$0" && sleep 1; rm -rf "$1""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script, &postmaster.to_string()]).arg(folder).stdin(Stdio::piped());
+        Self(shell.spawn().unwrap())
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
