@@ -102,7 +102,7 @@ pub(crate) async fn serve(
         move || Ledger { balance: State::default(), history: Rows::default(), arrivals: Arc::clone(&arrivals) };
     let storage = PostgresStorage::connect(url).await.unwrap();
     let config = ClusterConfig::builder("bench").listen(listen).seeds([seed]).storage(storage);
-    let config = retention.into_iter().fold(config, |config, _retention| config);
+    let config = retention.into_iter().fold(config, |config, retention| config.idempotency_retention(retention));
     let config = config.kind(Ledger::kind(ledger)).build().unwrap();
     let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
     let listener = http::listen();

@@ -1,7 +1,7 @@
 //! A TCP proxy in front of PostgreSQL that injects faults into commits.
 //!
-//! The proxy does not parse the protocol. A request is a commit of the workload if it contains the name of the commit
-//! function and the name of a grain. If that stops being true, the test fails because no fault has occurred.
+//! The proxy does not parse the protocol. A request is a commit of the workload if it contains the name of a grain, and
+//! that of the commit function or of a statement that was prepared for it. If that stops being true, the test fails because no fault has occurred.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -144,6 +144,7 @@ impl Shared {
         database.set_nodelay(true)?;
         let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
         let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
+        let mut commit = COMMIT_FUNCTION.to_vec();
         loop {
             let request = tokio::select! {
                 _ = cut.changed() => return Ok(()),
@@ -164,7 +165,10 @@ impl Shared {
                 return Ok(());
             }
             self.deliver_held_before(request).await;
-            let Some((fault, grain)) = self.take_fault(request) else {
+            if let Some(name) = prepared_commit(request) {
+                commit = name.to_vec();
+            }
+            let Some((fault, grain)) = self.take_fault(request, &commit) else {
                 database.write_all(request).await?;
                 continue;
             };
@@ -189,9 +193,9 @@ impl Shared {
         }
     }
 
-    fn take_fault<'a>(&self, request: &'a [u8]) -> Option<(CommitFault, &'a str)> {
+    fn take_fault<'a>(&self, request: &'a [u8], commit: &[u8]) -> Option<(CommitFault, &'a str)> {
         let mut armed = self.armed.lock().unwrap();
-        if armed.is_none() || !contains(request, COMMIT_FUNCTION) {
+        if armed.is_none() || !contains(request, commit) {
             return None;
         }
         let grain = Names::first_in(request)?;
@@ -251,6 +255,12 @@ async fn discard_answers(mut member: TcpStream, mut database: TcpStream) {
         _ = copy(&mut member, &mut requests) => {}
         _ = copy(&mut answers, &mut nowhere) => {}
     }
+}
+
+/// Returns the name in a `Parse` message for the commit function, with its terminating zero.
+fn prepared_commit(request: &[u8]) -> Option<&[u8]> {
+    let (_, body) = request.strip_prefix(b"P").filter(|_| contains(request, COMMIT_FUNCTION))?.split_at_checked(4)?;
+    body.split_inclusive(|byte| *byte == 0).next().filter(|name| name.len() > 1)
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {

@@ -313,7 +313,9 @@ impl Oracle {
         self.end(number)?;
         let is_ordered =
             |call: &Call| call.due.is_none() && call.replaces.is_none() && !call.has_failed && !call.was_rejected;
-        let is_same_route = |other: &Call| (other.sender, other.target) == (call.sender, call.target);
+        // Without a state, nothing keeps the commits of two activations from running concurrently.
+        let route = |call: &Call| (call.sender, call.target, (call.sender == RELAY).then_some(call.cell));
+        let is_same_route = |other: &Call| route(other) == route(&call);
         let passed = self
             .pending(|other| is_ordered(&call) && is_ordered(other) && is_same_route(other) && other.sent < call.sent);
         rule(passed.is_none(), "T2", || format!("call {number} has overtaken call {passed:?}"))
