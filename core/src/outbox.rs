@@ -29,6 +29,12 @@ impl<Effect, Event> Outbox<Effect, Event> {
         self.events.push(event);
     }
 
+    /// The effects, oldest first.
+    #[must_use]
+    pub fn effects(&self) -> &[Effect] {
+        &self.effects
+    }
+
     /// Drains the effects, oldest first.
     pub fn drain_effects(&mut self) -> impl Iterator<Item = Effect> + '_ {
         self.effects.drain(..)

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use self::io::Io;
 pub(crate) use self::turns::{KeyedStep, OpenTurn, TurnEnd};
-use super::effects::{report, wake};
+use super::effects::report;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::after_activation;
 use crate::call::{EarlierCommits, Envelope, ErrorCode, GrainError, Reply, ReplyTo};
@@ -202,13 +202,12 @@ impl Driver {
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };
         inner.machine.handle(environment, input, &mut out);
         self.is_closed.store(!inner.machine.is_open(), Ordering::Release);
-        let effects: Vec<_> = out.drain_effects().collect();
-        inner.must_reload |= effects.iter().any(|effect| matches!(effect, Effect::Reload));
+        inner.must_reload |= out.effects().iter().any(|effect| matches!(effect, Effect::Reload));
         inner.publish();
         drop(inner);
         out.drain_events().for_each(|event| self.report(event));
         let mut next = Continuation::default();
-        for effect in effects {
+        for effect in out.drain_effects() {
             let io = match effect {
                 Effect::Flush => Some(Io::Flush),
                 Effect::Commit(write) => Some(Io::Commit(write)),
@@ -242,11 +241,7 @@ impl Driver {
                     caller.answer(verdict);
                     None
                 }
-                Effect::WakeGrain(grain, due) => {
-                    let cluster = self.cluster.clone();
-                    self.cluster.instance().runtime.spawn(async move { wake(cluster, grain, &due).await });
-                    None
-                }
+                Effect::WakeGrain(grain, due) => Some(Io::Wake(grain, due)),
                 Effect::Deactivate => {
                     self.cluster.deactivate(self.activation);
                     None

@@ -5,6 +5,7 @@
 //! A rewritten call moves to a new such key. A turn that cancels or replaces a scheduled call does so unconditionally,
 //! and is fenced only by the version of the grain's record.
 
+use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry as MapEntry;
 use alloc::format;
@@ -254,12 +255,12 @@ impl Changes {
 
     /// The row changes to commit. No part of the schedule may be [`Stored::Unknown`].
     pub(super) fn to_rows(&self) -> Vec<(Bytes, RowChange)> {
-        let mut rows = self.rows.clone();
+        let mut rows = Cow::Borrowed(&self.rows);
         for (key, change) in &self.schedule {
-            change.write(key, &mut rows);
+            change.write(key, rows.to_mut());
         }
         let appended = self.appended.iter().map(|(inbox, call)| (inbox.clone(), RowChange::Append(call.clone())));
-        rows.into_iter().chain(appended).collect()
+        rows.iter().map(|(key, change)| (key.clone(), change.clone())).chain(appended).collect()
     }
 
     pub(super) fn take_rows(&mut self) -> Vec<(Bytes, RowChange)> {

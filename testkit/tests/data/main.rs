@@ -21,6 +21,7 @@ macro_rules! on_each_database {
 }
 
 mod backlog;
+mod cost;
 mod delete;
 mod find;
 #[path = "../storage/folder.rs"]
@@ -29,6 +30,7 @@ mod killed;
 #[path = "../storage/postgres.rs"]
 #[allow(dead_code)] // the storage tests use more of this module
 mod postgres;
+mod retention;
 mod rows;
 mod tables;
 mod values;

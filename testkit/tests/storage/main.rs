@@ -1,6 +1,7 @@
 //! Persistence across activations, members and processes. Every backend passes the same contract suite.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
+mod batching;
 mod contract;
 mod copy_target;
 mod databases;
@@ -9,6 +10,7 @@ mod folder;
 mod killed;
 mod libpq;
 mod migration;
+mod optional_objects;
 mod ownership;
 mod postgres;
 mod reminders;

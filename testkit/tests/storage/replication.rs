@@ -18,11 +18,11 @@ use crate::state::{AccountClient, start};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn count(session: &Client, rows: &str) -> i64 {
+pub(crate) async fn count(session: &Client, rows: &str) -> i64 {
     session.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await.unwrap().get(0)
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !holds().await {
         assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");

@@ -29,6 +29,7 @@ pub(super) enum InternalStep {
 }
 
 impl<G: Grain> Cell<G> {
+    /// The rare paths are boxed, since this future is allocated for each call.
     pub(super) async fn handle_internal(&self, message: &Envelope) -> InternalStep {
         let Some(driver) = self.context.driver() else { return self.refuse(StorageError::NoStorage.into()) };
         match &*message.message {
@@ -40,7 +41,7 @@ impl<G: Grain> Cell<G> {
             }
             DELETE => {
                 driver.begin_deletion();
-                self.end_exclusive_turn(driver, Reply::empty()).await;
+                Box::pin(self.end_exclusive_turn(driver, Reply::empty())).await;
                 InternalStep::Done
             }
             other => {
@@ -127,7 +128,7 @@ impl<G: Grain> Cell<G> {
                     self.expire_at(&mut self.lock(), local);
                     return Ok(InternalStep::Done);
                 }
-                KeyedStep::NeedsLookup => self.look_up(driver, message, key.clone()).await?,
+                KeyedStep::NeedsLookup => Box::pin(self.look_up(driver, message, key.clone())).await?,
             }
             self.await_lease().await;
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());

@@ -1,4 +1,4 @@
-//! The effects that wait for the storage backend.
+//! The effects that have to wait, most of them for the storage backend.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use gristmill_core::transaction::{Appended, CommitError, Load, NewState, Scan, StateChange, Write};
+use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Scan, StateChange, Write};
+use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
 use tokio::time::sleep;
@@ -16,6 +17,7 @@ use super::{CommitWaiter, Driver, Input, WaiterKind};
 use crate::call::GrainError;
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::changed_nothing;
+use crate::persistence::effects::wake;
 use crate::telemetry::warn_throttled;
 
 pub(super) enum Io {
@@ -24,6 +26,7 @@ pub(super) enum Io {
     Commit(Write<Sql>),
     Scan(Scan, Vec<Range<Bytes>>, usize),
     Load(Load),
+    Wake(ClusterIdentity, Due),
 }
 
 impl Driver {
@@ -32,15 +35,18 @@ impl Driver {
         let this = Arc::clone(self);
         self.cluster.instance().runtime.spawn(async move {
             let mut next = Some(io);
-            while let Some(io) = next {
-                let input = this.perform(io).await;
+            while let Some(io) = next
+                && let Some(input) = this.perform(io).await
+            {
                 next = this.handle(this.lock(), input).io;
             }
         });
     }
 
-    async fn perform(&self, io: Io) -> Input {
-        match io {
+    /// Returns the machine's next input, if the effect has one.
+    async fn perform(&self, io: Io) -> Option<Input> {
+        Some(match io {
+            Io::Wake(grain, due) => return wake(self.cluster.clone(), grain, &due).map(|()| None).await,
             Io::Flush => Input::Flush,
             Io::Sleep(delay) => sleep(delay).map(|()| Input::Timer).await,
             Io::Commit(write) => Input::Committed(self.commit(write).await),
@@ -63,7 +69,7 @@ impl Driver {
                 let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing);
                 Input::Loaded(purpose, record.map(|record| record.map(|record| record.version)))
             }
-        }
+        })
     }
 
     async fn commit(

@@ -107,6 +107,10 @@ impl<S> Transaction<S> {
         if self.calls.len() >= MAX_CALLS {
             return Err(Limit::Calls);
         }
+        if self.calls.is_empty() {
+            // Most turns send one call, and room for four would be a large allocation.
+            self.calls.reserve_exact(1);
+        }
         self.calls.push(call);
         Ok(self.calls.len() - 1)
     }

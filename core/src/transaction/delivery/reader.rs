@@ -120,6 +120,7 @@ impl Reader {
             Some(0) => self.admit_suspect(&page.remove(0), member, environment, pipeline).then_some(page),
             position => {
                 let rest = page.split_off(position.unwrap_or(page.len()));
+                self.ready.reserve_exact(page.len());
                 self.ready.extend(page);
                 Some(rest)
             }

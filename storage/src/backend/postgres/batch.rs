@@ -183,6 +183,10 @@ impl<B: Batching> Sender<B> {
     async fn run(self) {
         let Self { batcher, id } = &self;
         loop {
+            let linger = batcher.lock().linger(batcher.database.connections.members());
+            if !linger.is_zero() {
+                sleep(linger).await;
+            }
             match batcher.database.connections.try_get(B::ACCESS).await {
                 Ok(lease) => {
                     let mut batch = batcher.lock().take(*id, Instant::now());

@@ -76,7 +76,9 @@ impl Database {
     pub(super) async fn send<J: Job>(self: &Arc<Self>, lease: Lease, job: &J) -> Result<J::Response, Fault> {
         let abandoned = &self.connections.abandoned;
         let response = async {
-            abandoned.check(lease.session()).await.map_err(Failure::before_changes)?;
+            if !abandoned.is_empty() {
+                Box::pin(abandoned.check(lease.session())).await.map_err(Failure::before_changes)?;
+            }
             job.run(lease.session()).await
         };
         let mut response = response.await;

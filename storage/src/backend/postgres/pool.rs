@@ -12,7 +12,7 @@ mod permits;
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -51,6 +51,8 @@ pub(super) struct ConnectionPool {
     source: PoolSource,
     /// `Some` if the size follows the number of members. Serializes the changes.
     resizing: Option<Mutex<()>>,
+    /// The number of members that share the database.
+    members: AtomicUsize,
     slots: Limit,
     writers: Limit,
     /// Limits background work, so that a quarter of the connections remain for callers.
@@ -107,11 +109,21 @@ impl ConnectionPool {
         let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
         let ([slots, writers, background, queries], resizing) =
             (limits(size).map(Limit::new), max_size.is_none().then(Mutex::default));
-        Self { source, resizing, slots, writers, background, queries, abandoned: AbandonedTransactions::new() }
+        Self {
+            source,
+            resizing,
+            members: AtomicUsize::new(1),
+            slots,
+            writers,
+            background,
+            queries,
+            abandoned: AbandonedTransactions::new(),
+        }
     }
 
     /// Adapts the default size to the number of members. It may take several calls to shrink a busy pool.
     pub(super) fn set_cluster_size(&self, members: usize) {
+        self.members.store(members, Ordering::Relaxed);
         // Abandoned transactions must not be left with all connections.
         let Some(_resizing) = self.resizing.as_ref().filter(|_| self.abandoned.is_empty()).map(lock) else { return };
         let size = (CLUSTER_SIZE / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
@@ -122,6 +134,10 @@ impl ConnectionPool {
         }
         let all = [&self.slots, &self.writers, &self.background, &self.queries];
         all.into_iter().zip(limits(size)).for_each(|(limit, size)| limit.resize(size));
+    }
+
+    pub(super) fn members(&self) -> usize {
+        self.members.load(Ordering::Relaxed)
     }
 
     /// Returns the maximum number of connections.

@@ -109,7 +109,7 @@ impl Statement {
             return Ok(Some(prepared.clone()));
         }
         if cache.is_direct.get().is_none() {
-            let is_direct = before_changes(is_direct(session.client, session.comment)).await?;
+            let is_direct = before_changes(Box::pin(is_direct(session.client, session.comment))).await?;
             cache.is_direct.get_or_init(|| is_direct);
         }
         if !session.is_direct() {
@@ -117,7 +117,7 @@ impl Statement {
         }
         let text = format!("{}{}", session.comment, self.text);
         let types: Vec<_> = self.values.iter().map(|(_, kind)| kind.clone()).collect();
-        let prepared = before_changes(session.client.prepare_typed(&text, &types)).await?;
+        let prepared = before_changes(Box::pin(session.client.prepare_typed(&text, &types))).await?;
         lock(&cache.statements).push((self.text, prepared.clone()));
         Ok(Some(prepared))
     }
@@ -158,7 +158,7 @@ impl Job for Statement {
     }
 }
 
-/// Runs a request that changes nothing.
+/// Runs a request that changes nothing. Callers box it, so that this rare path does not enlarge their futures.
 async fn before_changes<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
     let response = with_timeout(RESPONSE_TIMEOUT, request).await.and_then(|response| Ok(response?));
     response.map_err(|failure| match failure.fault {

@@ -14,7 +14,7 @@ use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::snapshots::SnapshotMonitor;
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
-use crate::commit::{Commit, NewState, RowChange};
+use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
 const MAX_COMMITS: usize = 256;
 const MAX_BYTES: usize = 1 << 20;
@@ -26,7 +26,10 @@ const ROW_BYTES: usize = 256;
 const COMMIT: &str = "SELECT gristmill_commit_2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15),
     set_config('client_min_messages', 'warning', TRUE)";
 
-/// The same for a database that has only the function of version 0.1.1.
+const COMMIT_SMALL: &str = "SELECT gristmill_commit_small_1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12),
+    set_config('client_min_messages', 'warning', TRUE)";
+
+/// For a database that has only the function of version 0.1.1.
 const COMMIT_1: &str = "SELECT NULL::bigint[], set_config('client_min_messages', 'warning', TRUE), gristmill_commit_1(
         $1, $2, $3, $4, $5, $6,
         concat(
@@ -63,6 +66,12 @@ impl Commits {
     /// # Errors
     /// Fails if two commits change the same record or row, so that they have to be sent separately.
     pub(super) fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
+        let size = commits.iter().map(size).sum();
+        if let ([commit], true) = (commits, self.objects.has_functions())
+            && let Some(values) = self.small(commit)
+        {
+            return Ok(Statement::write(COMMIT_SMALL, values, size).prepared());
+        }
         if overlap(commits) {
             let fault = Fault::Retryable("two commits of a batch change the same row".into());
             return Err(Failure { fault, closes_connection: false });
@@ -81,14 +90,51 @@ impl Commits {
             keys.push(Bytea(key.clone()));
             value.into_iter().for_each(|(values, value)| values.push(Bytea(value.clone())));
         }
-        // Beside an old snapshot, a probe would visit every row that its inbox has had since.
         let [.., prefixes, _] = &columns;
-        let probes = !prefixes.is_empty() && !self.snapshots.is_old();
+        let probes = !prefixes.is_empty() && self.probes();
         let array = |column: Vec<Bytea>| (Box::new(Some(column).filter(|it| !it.is_empty())) as _, Type::BYTEA_ARRAY);
         values.extend(columns.map(array));
         values.push((Box::new(probes), Type::BOOL));
         let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
-        Ok(Statement::write(text, values, commits.iter().map(size).sum()).prepared())
+        Ok(Statement::write(text, values, size).prepared())
+    }
+
+    /// Returns the values for `COMMIT_SMALL`, if the commit has that form.
+    fn small(&self, Commit { state, rows, .. }: &Commit) -> Option<Values> {
+        let StateChange { grain, old, new } = state.as_ref()?;
+        let (old, (version, record)) = ((*old)?, parts(new));
+        let (mut removed, mut added, mut appended) = (None, None, None);
+        for (key, change) in rows {
+            let is_first = match change {
+                RowChange::Remove => removed.replace(key).is_none(),
+                RowChange::Add(value) => added.replace((key, value)).is_none(),
+                RowChange::Append(value) => appended.replace((key, value)).is_none(),
+                RowChange::Set(_) | RowChange::Clear => false,
+            };
+            is_first.then_some(())?;
+        }
+        let bytea = |bytes: Option<&Bytes>| (Box::new(bytes.cloned().map(Bytea)) as _, Type::BYTEA);
+        let ((added, added_value), (prefix, appended_value)) = (added.unzip(), appended.unzip());
+        Some(vec![
+            (Box::new(grain.kind.clone()), Type::TEXT),
+            (Box::new(grain.identity.clone()), Type::TEXT),
+            (Box::new(old.cast_signed()), Type::INT8),
+            (Box::new(version?), Type::INT8),
+            (Box::new(record.map(|record| record.schema.cast_signed())), Type::INT4),
+            bytea(record.map(|record| &record.data)),
+            bytea(removed),
+            bytea(added),
+            bytea(added_value),
+            bytea(prefix),
+            bytea(appended_value),
+            (Box::new(prefix.is_some() && self.probes()), Type::BOOL),
+        ])
+    }
+
+    /// Returns whether to check if an appended row is the first. Beside an old snapshot, that would visit every row
+    /// that its inbox has had since.
+    fn probes(&self) -> bool {
+        !self.snapshots.is_old()
     }
 }
 
@@ -120,19 +166,24 @@ fn overlap(commits: &[Commit]) -> bool {
         || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key))
 }
 
+/// Returns the new version and the new record, each if there is one.
+const fn parts(new: &NewState) -> (Option<i64>, Option<&Record>) {
+    match new {
+        NewState::Record(record) => (Some(record.version.cast_signed()), Some(record)),
+        NewState::Version(version) => (Some(version.cast_signed()), None),
+        NewState::Nothing => (None, None),
+    }
+}
+
 fn states(commits: &[Commit]) -> Values {
     let (mut kinds, mut identities, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let (mut schemas, mut data) = (Vec::new(), Vec::new());
     for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
-        let (version, record) = match &state.new {
-            NewState::Record(record) => (Some(record.version), Some(record)),
-            NewState::Version(version) => (Some(*version), None),
-            NewState::Nothing => (None, None),
-        };
+        let (version, record) = parts(&state.new);
         kinds.push(state.grain.kind.clone());
         identities.push(state.grain.identity.clone());
         old.push(state.old.map(u64::cast_signed));
-        new.push(version.map(u64::cast_signed));
+        new.push(version);
         schemas.push(record.map(|record| record.schema.cast_signed()));
         data.push(record.map(|record| Bytea(record.data.clone())));
     }

@@ -18,6 +18,10 @@ pub(super) const FULL: usize = 1 << 12;
 /// The time after which a sender that waits for a connection or a response no longer holds up the queue.
 pub(super) const STALL: Duration = Duration::from_millis(50);
 
+/// For each this many members, a sender lingers as long as a batch waits in the database, up to a limit.
+const MEMBERS_PER_LINGER: usize = 6;
+const MAX_LINGER_FACTOR: u32 = 3;
+
 pub(super) struct Queued<T> {
     pub(super) item: T,
     pub(super) weight: usize,
@@ -34,6 +38,9 @@ pub(super) struct BatchQueue<T> {
     weight: usize,
     senders: Vec<SenderState>,
     next_sender: u64,
+    latency: Latency,
+    /// The last batch had several requests, or others arrived while it was in flight.
+    is_busy: bool,
     /// A task is enforcing the deadlines.
     pub(super) is_watched: bool,
     /// Why the last attempt to connect has failed.
@@ -47,6 +54,20 @@ struct SenderState {
     has_batch: bool,
 }
 
+/// The recent response times of batches.
+struct Latency {
+    average: Duration,
+    /// Rises slowly, in case the database has moved.
+    lowest: Duration,
+}
+
+impl Latency {
+    fn record(&mut self, time: Duration) {
+        self.average = (self.average * 7 + time.min(STALL)) / 8;
+        self.lowest = (self.lowest + self.lowest / 256).min(time).min(STALL);
+    }
+}
+
 impl<T> Default for BatchQueue<T> {
     fn default() -> Self {
         let (retries, foreground, background, senders) = Default::default();
@@ -57,6 +78,8 @@ impl<T> Default for BatchQueue<T> {
             weight: 0,
             senders,
             next_sender: 0,
+            latency: Latency { average: Duration::ZERO, lowest: STALL },
+            is_busy: false,
             is_watched: false,
             last_error: None,
         }
@@ -96,7 +119,7 @@ impl<T> BatchQueue<T> {
                 batch.push(request);
             }
         }
-        self.weight -= weight;
+        (self.weight, self.is_busy) = (self.weight - weight, batch.len() > 1);
         batch
     }
 
@@ -130,10 +153,26 @@ impl<T> BatchQueue<T> {
 
     /// Returns whether a sender that has finished its batch is needed for another. If not, it is removed.
     pub(super) fn keeps_sender(&mut self, id: u64, now: Instant) -> bool {
+        if let Some(sender) = self.senders.iter().find(|sender| sender.id == id && sender.has_batch) {
+            self.latency.record(now - sender.since);
+        }
+        self.is_busy |= !self.is_empty();
         self.remove_sender(id);
         let is_needed = self.needs_sender(now);
         self.senders.extend(is_needed.then_some(SenderState { id, since: now, has_batch: false }));
         is_needed
+    }
+
+    /// Returns how long a sender waits for more requests before it takes the next batch.
+    ///
+    /// The more members share a load, the smaller are their batches, and the more it costs the database. So they wait
+    /// while it responds more slowly than it can, provided that there are concurrent requests to wait for.
+    pub(super) fn linger(&self, members: usize) -> Duration {
+        let factor = u32::try_from(members / MEMBERS_PER_LINGER).unwrap_or(u32::MAX).min(MAX_LINGER_FACTOR);
+        let linger = (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL / 2);
+        let is_useful = self.is_busy && self.weight < FULL / 8 && self.retries.is_empty();
+        // Tokio's timers cannot wait for less.
+        if is_useful && linger >= Duration::from_millis(1) { linger } else { Duration::ZERO }
     }
 
     pub(super) fn remove_sender(&mut self, id: u64) {
@@ -162,4 +201,67 @@ fn extract<T>(queue: &mut VecDeque<T>, condition: impl Fn(&T) -> bool) -> VecDeq
     let (extracted, rest) = queue.drain(..).partition(condition);
     *queue = rest;
     extracted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
+    /// Queues requests of which 16 fill a batch.
+    fn push(queue: &mut BatchQueue<usize>, items: std::ops::Range<usize>, background: Option<&Arc<Priority>>) {
+        for item in items {
+            queue.push(Queued { item, weight: FULL / 16, budget: Budget::current(), background: background.cloned() });
+        }
+    }
+
+    fn take(queue: &mut BatchQueue<usize>, sender: u64, now: Instant) -> Vec<usize> {
+        queue.take(sender, now).into_iter().map(|request| request.item).collect()
+    }
+
+    #[test]
+    fn second_sender_needs_a_full_batch_or_a_stall() {
+        let (mut queue, now) = (BatchQueue::default(), Instant::now());
+        push(&mut queue, 0..1, None);
+        assert_eq!(queue.add_sender(now, 3), Some(1));
+        assert_eq!(take(&mut queue, 1, now), [0]);
+        push(&mut queue, 1..16, None);
+        assert_eq!(queue.add_sender(now, 3), None);
+        push(&mut queue, 16..18, None);
+        assert_eq!([queue.add_sender(now, 3), queue.add_sender(now, 3)], [Some(2), None]);
+        assert_eq!(take(&mut queue, 2, now), Vec::from_iter(1..17));
+        assert!(!queue.keeps_sender(2, now), "the first sender takes the rest");
+        assert_eq!([queue.add_sender(now + STALL, 1), queue.add_sender(now + STALL, 3)], [None, Some(3)]);
+    }
+
+    #[test]
+    fn backlog_neither_starves_nor_delays_callers() {
+        let (mut queue, now) = (BatchQueue::default(), Instant::now());
+        let (backlog, awaited) = (Arc::default(), Arc::<Priority>::default());
+        push(&mut queue, 100..200, Some(&backlog));
+        push(&mut queue, 200..201, Some(&awaited));
+        push(&mut queue, 0..10, None);
+        assert_eq!(take(&mut queue, 0, now), Vec::from_iter((100..108).chain(0..8)));
+        awaited.raise();
+        queue.promote();
+        assert_eq!(take(&mut queue, 0, now), Vec::from_iter((108..116).chain([8, 9, 200]).chain(116..121)));
+    }
+
+    #[test]
+    fn only_busy_members_of_a_slowed_database_linger() {
+        let linger = |members, requests, latencies: [u32; 2]| {
+            let (mut queue, mut now) = (BatchQueue::default(), Instant::now());
+            for round in 0..40 {
+                push(&mut queue, 0..requests, None);
+                let sender = queue.add_sender(now, 1).unwrap();
+                take(&mut queue, sender, now);
+                now += MILLISECOND * latencies[usize::from(round > 0)];
+                queue.keeps_sender(sender, now);
+            }
+            queue.linger(members).as_millis()
+        };
+        assert_eq!(linger(20, 2, [1, 4]), 8);
+        assert_eq!([linger(3, 2, [1, 4]), linger(20, 1, [1, 4]), linger(20, 2, [4, 4])], [0; 3]);
+    }
 }

@@ -84,7 +84,7 @@ impl AbandonedTransactions {
         state.is_monitored
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::backend::postgres) fn is_empty(&self) -> bool {
         lock(&self.state).entries.is_empty()
     }
 

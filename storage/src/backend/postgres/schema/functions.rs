@@ -4,19 +4,23 @@
 //! The settings keep a plan that was made for a small table from reading all of a large one. The number in a name
 //! changes with the definition, so that members of other versions keep working.
 
-/// The parameters and body of `gristmill_commit_2`. It has one statement for each kind of change, so no grain or key may
-/// occur twice. It returns the sequence numbers of the appended rows, negated unless `probes` found the prefix empty.
+/// The name of each function, with its parameters and body.
+pub(super) const ALL: [(&str, &str); 3] =
+    [("gristmill_commit_2", COMMIT), ("gristmill_commit_small_1", COMMIT_SMALL), ("gristmill_scan_1", SCAN)];
+
+/// Applies a batch with one statement for each kind of change, so no grain or key may occur twice.
+/// Returns the sequence numbers of the appended rows, negated unless `probes` found the prefix empty.
 ///
 /// The short `lock_timeout` makes a grain whose row is locked by another program retry instead of tying up a
 /// connection. It is raised before the inserts, which may have to wait while another session extends the table.
-pub(super) const COMMIT: &str = "(
+const COMMIT: &str = "(
         kinds TEXT[], identities TEXT[], old_versions BIGINT[], new_versions BIGINT[], schemas INT[], new_data BYTEA[],
         removed BYTEA[], cleared BYTEA[], set_keys BYTEA[], set_values BYTEA[], added BYTEA[], added_values BYTEA[],
         prefixes BYTEA[], appended_values BYTEA[], probes BOOLEAN
     ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
     SET plan_cache_mode = force_generic_plan SET lock_timeout = '10ms' AS $$
     DECLARE
-        updates INT;
+        updates INT := 0;
         inserts INT[];
         new_at INT;
         changed INT;
@@ -26,23 +30,17 @@ pub(super) const COMMIT: &str = "(
         FOR at IN 1 .. cardinality(kinds) LOOP
             IF old_versions[at] IS NULL THEN
                 inserts := array_append(inserts, at);
-                CONTINUE;
             ELSIF new_versions[at] IS NULL THEN
                 DELETE FROM gristmill_state
                 WHERE kind = kinds[at] AND identity = identities[at] AND version = old_versions[at];
-            ELSIF cardinality(kinds) = 1 THEN
-                UPDATE gristmill_state SET
-                    version = new_versions[1], schema = COALESCE(schemas[1], schema), data = COALESCE(new_data[1], data)
-                WHERE kind = kinds[1] AND identity = identities[1] AND version = old_versions[1];
+                IF NOT FOUND THEN
+                    RAISE SQLSTATE 'GM001';
+                END IF;
             ELSE
-                updates := COALESCE(updates, 0) + 1;
-                CONTINUE;
-            END IF;
-            IF NOT FOUND THEN
-                RAISE SQLSTATE 'GM001';
+                updates := updates + 1;
             END IF;
         END LOOP;
-        IF updates IS NOT NULL THEN
+        IF updates > 0 THEN
             UPDATE gristmill_state SET version = next, schema = COALESCE(s, schema), data = COALESCE(d, data)
             FROM (
                 SELECT unnest(kinds), unnest(identities), unnest(old_versions), unnest(new_versions), unnest(schemas),
@@ -109,9 +107,42 @@ pub(super) const COMMIT: &str = "(
         RETURN numbers;
     END $$";
 
-/// The parameters and body of `gristmill_scan_1`. The planner expects each range to cover a share of the table, so on a
+/// Does the same as [`COMMIT`] for the most common commit: one that updates a record, and removes, adds and appends at
+/// most one row each. Without arrays and joins it has a quarter less overhead, which matters when there is no batch.
+const COMMIT_SMALL: &str = "(
+        k TEXT, i TEXT, expected BIGINT, next BIGINT, s INT, d BYTEA,
+        removed BYTEA, added BYTEA, added_value BYTEA, prefix BYTEA, appended_value BYTEA, probes BOOLEAN
+    ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '10ms' AS $$
+    DECLARE
+        setting TEXT;
+        number BIGINT;
+    BEGIN
+        UPDATE gristmill_state SET version = next, schema = COALESCE(s, schema), data = COALESCE(d, data)
+        WHERE kind = k AND identity = i AND version = expected;
+        IF FOUND AND removed IS NOT NULL THEN
+            DELETE FROM gristmill_rows WHERE key = removed;
+        END IF;
+        IF NOT FOUND THEN
+            RAISE SQLSTATE 'GM001';
+        END IF;
+        setting := set_config('lock_timeout', '1s', TRUE);
+        IF added IS NOT NULL THEN
+            INSERT INTO gristmill_rows VALUES (added, added_value);
+        END IF;
+        IF prefix IS NULL THEN
+            RETURN NULL;
+        END IF;
+        INSERT INTO gristmill_rows VALUES (prefix || int8send(nextval('gristmill_appended')), appended_value)
+        RETURNING CASE WHEN probes AND (
+            SELECT TRUE FROM gristmill_rows AS other
+            WHERE other.key > prefix AND other.key < prefix || decode('80', 'hex') ORDER BY other.key LIMIT 1
+        ) IS NULL THEN 1 ELSE -1 END * currval('gristmill_appended') INTO number;
+        RETURN ARRAY[number];
+    END $$";
+
+/// Reads the first rows of each range. The planner expects each range to cover a share of the table, so on a
 /// large one it would start the JIT compiler for a few rows.
-pub(super) const SCAN: &str = "(starts BYTEA[], ends BYTEA[], limits BIGINT[])
+const SCAN: &str = "(starts BYTEA[], ends BYTEA[], limits BIGINT[])
     RETURNS TABLE (scan BIGINT, row_key BYTEA, row_value BYTEA) LANGUAGE plpgsql STABLE
     SET enable_seqscan = off SET enable_bitmapscan = off SET plan_cache_mode = force_generic_plan SET jit = off AS $$
     BEGIN

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
 use super::{functions, read_one};
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::index::{ANSWERED, Index, QUEUED};
+use crate::backend::postgres::statement::Statement;
 use crate::backend::postgres::user_sql::session::Script;
 use crate::error::StorageError;
 
@@ -23,9 +25,8 @@ const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ide
         has_schema_privilege(relnamespace, 'CREATE') AS may_create, pg_has_role(relowner, 'USAGE') AS is_owner,
         reloptions IS NULL AS has_defaults,
         (
-            SELECT CASE WHEN count(*) = 2 THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END FROM pg_proc
-            WHERE oid IN (to_regproc('gristmill_commit_2'), to_regproc('gristmill_scan_1'))
-                AND pronamespace = relnamespace
+            SELECT CASE WHEN count(*) = cardinality($1) THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END FROM pg_proc
+            WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
         ) AS may_execute,
         ARRAY(
             SELECT index.relname::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
@@ -51,13 +52,14 @@ impl OptionalObjects {
 
     /// Creates the missing objects as far as that is allowed and quick.
     pub(in crate::backend::postgres) async fn create(&self, database: &Arc<Database>) -> Result<(), StorageError> {
-        let found = read_one(database, FIND).await?;
+        let found = find(database).await?;
         let (schema, may_create): (&str, bool) = (found.get("schema"), found.get("may_create"));
         let mut scripts = Vec::new();
         if may_create && found.get::<_, Option<bool>>("may_execute").is_none() {
-            let functions = [("gristmill_commit_2", functions::COMMIT), ("gristmill_scan_1", functions::SCAN)];
             scripts.push(
-                functions.map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};")).concat(),
+                functions::ALL
+                    .map(|(name, rest)| format!("CREATE OR REPLACE FUNCTION {schema}.{name}{rest};"))
+                    .concat(),
             );
         }
         if may_create && found.get("is_owner") && missing(&found).next().is_some() && is_small(database).await? {
@@ -82,7 +84,7 @@ impl OptionalObjects {
         &self,
         database: &Arc<Database>,
     ) -> Result<Vec<String>, StorageError> {
-        let found = read_one(database, FIND).await?;
+        let found = find(database).await?;
         let (schema, member): (&str, &str) = (found.get("schema"), found.get("member"));
         let may_execute: Option<bool> = found.get("may_execute");
         self.has_functions.store(may_execute == Some(true), Ordering::Relaxed);
@@ -91,8 +93,8 @@ impl OptionalObjects {
         match may_execute {
             Some(true) => {}
             Some(false) => warnings.push(format!(
-                "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION \
-                 {schema}.gristmill_commit_2, {schema}.gristmill_scan_1 TO {member}"
+                "commits are slower than they could be. As the owner, run: GRANT EXECUTE ON FUNCTION {} TO {member}",
+                functions::ALL.map(|(name, _)| format!("{schema}.{name}")).join(", ")
             )),
             None => warnings.push(format!(
                 "commits are slower than they could be, because functions are missing in the schema {schema}: connect \
@@ -113,6 +115,12 @@ impl OptionalObjects {
         }
         Ok(warnings)
     }
+}
+
+async fn find(database: &Arc<Database>) -> Result<Row, StorageError> {
+    let names = Vec::from(functions::ALL.map(|(name, _)| name));
+    let (mut rows, _) = database.run(Statement::read(FIND, vec![(Box::new(names), Type::TEXT_ARRAY)])).await?;
+    rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }
 
 fn missing(found: &Row) -> impl Iterator<Item = &'static Index> {

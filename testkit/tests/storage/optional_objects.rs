@@ -1,0 +1,139 @@
+//! The PostgreSQL functions and indexes that a database of an earlier version lacks.
+
+use std::sync::Arc;
+
+use gristmill::{Commit, GrainStorage, Order, PostgresStorage, RowChange, Sql};
+use gristmill_core::transaction::{IndexScan, StoredAnswer};
+use prost::Message as _;
+
+use crate::databases::save;
+use crate::postgres::Server;
+use crate::replication::{count, until};
+use crate::suite;
+
+const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1;
+    DROP INDEX gristmill_answered, gristmill_queued; ALTER TABLE gristmill_rows RESET (autovacuum_vacuum_scale_factor)";
+
+const ALL_ANSWERS: IndexScan = IndexScan::Answers { slot: 0, times: 0..u64::MAX, limit: 10 };
+
+async fn connect(url: &str) -> PostgresStorage {
+    PostgresStorage::connect(url).await.unwrap().without_durability_warnings()
+}
+
+/// Creates a user that may use the existing tables, and returns its connection string.
+async fn limited_user(server: &Server, database: &str) -> String {
+    let grants = format!(
+        "CREATE ROLE {database} LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
+        GRANT ALL ON ALL TABLES IN SCHEMA public TO {database}; GRANT ALL ON gristmill_appended TO {database}"
+    );
+    server.session(database).await.batch_execute(&grants).await.unwrap();
+    server.url(database).replace("test@", &format!("{database}@"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_works_without_them_until_the_owner_connects() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("unimproved", "").await;
+    connect(&url).await.execute_batch(AS_IN_0_1_1).await.unwrap();
+    let member = connect(&limited_user(&server, "unimproved").await).await;
+    suite(Arc::new(member.clone())).await;
+    assert_eq!(member.scan_index(&ALL_ANSWERS).await, Ok(None));
+    let warnings = member.check_configuration().await.unwrap();
+    assert!(
+        matches!(&warnings[..], [one, two] if one.contains("functions") && two.contains("indexes")),
+        "{warnings:?}"
+    );
+
+    connect(&url).await;
+    assert_eq!(member.check_configuration().await, Ok(vec![]));
+    assert_eq!(member.scan_index(&ALL_ANSWERS).await, Ok(Some(vec![])));
+    save(&member, "after").await.unwrap();
+}
+
+#[tokio::test]
+async fn warnings_name_the_statements_that_resolve_them() {
+    let Some(server) = Server::shared().await else { return };
+    let (url, admin) = (server.create("large_table", "").await, server.session("large_table").await);
+    connect(&url).await.execute_batch(AS_IN_0_1_1).await.unwrap();
+    let large = "ALTER TABLE gristmill_rows ALTER value SET STORAGE PLAIN;
+        INSERT INTO gristmill_rows SELECT int4send(n), repeat('x', 5000)::bytea FROM generate_series(1, 4200) AS n;
+        ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC";
+    admin.batch_execute(large).await.unwrap();
+    connect(&url).await;
+    let member = connect(&limited_user(&server, "large_table").await).await;
+    save(&member, "before").await.unwrap();
+    let warnings = member.check_configuration().await.unwrap();
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    for statement in warnings.iter().flat_map(|warning| warning.split_once("run: ").unwrap().1.split("; ")) {
+        admin.batch_execute(statement).await.unwrap();
+    }
+    assert_eq!(member.check_configuration().await, Ok(vec![]));
+    save(&member, "after").await.unwrap();
+}
+
+/// The policy hides all rows from a statement that may use the JIT compiler.
+#[tokio::test]
+async fn scans_run_without_jit() {
+    let Some(server) = Server::shared().await else { return };
+    let owner = connect(&server.create("compiled", "SET jit = on").await).await;
+    let policy = "INSERT INTO gristmill_rows VALUES ('a', ''); ALTER TABLE gristmill_rows ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY interpreted ON gristmill_rows USING (current_setting('jit') = 'off')";
+    owner.execute_batch(policy).await.unwrap();
+    let member = connect(&limited_user(&server, "compiled").await).await;
+    assert_eq!(member.count_rows(b"a"..b"b").await, Ok(0));
+    assert_eq!(member.scan(b"a"..b"b", Order::Ascending, 1).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn index_returns_the_answers_of_a_slot_by_time() {
+    const STEP: u64 = IndexScan::TIME_STEP;
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server.create("answered", "").await).await;
+    // The times cross a carry in each indexed byte.
+    let base = 52 << 35;
+    let times = [base - STEP, base - 1, base, base + STEP, base + (1 << 21), base + (1 << 28), base + (1 << 35)];
+    let row = |slot, name, answered| {
+        let answer = StoredAnswer { answered, hash: 7, data: vec![1; 100].into(), ..StoredAnswer::default() };
+        (vec![b'A', slot, name].into(), RowChange::Set(answer.encode_to_vec().into()))
+    };
+    let rows = (0..7).rev().zip(times).flat_map(|(name, time)| [row(3, name, time), row(4, name, time)]);
+    let malformed = (vec![b'A', 2].into(), RowChange::Set("".into()));
+    storage.commit(&Commit::new(None, rows.chain([malformed]).collect())).await.unwrap();
+    for (range, limit, expected) in [(base..u64::MAX, 3, &times[2..5]), (base + STEP..times[6], 9, &times[3..6])] {
+        let rows = storage.scan_index(&IndexScan::Answers { slot: 3, times: range, limit }).await.unwrap().unwrap();
+        let found = rows.into_iter().map(|(key, value)| (key[1], StoredAnswer::decode(value).unwrap().answered));
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(expected.iter().map(|time| (3, *time))));
+    }
+}
+
+#[tokio::test]
+async fn horizon_stays_behind_an_uncommitted_row() {
+    let Some(server) = Server::start("horizon").await else { return };
+    let (storage, backup) = (connect(&server.url("postgres")).await, server.session("postgres").await);
+    let append = async |rows| {
+        let commit = Commit::new(None, vec![("Q".into(), RowChange::Append("x".into())); rows]);
+        storage.commit_and_locate(&commit).await.unwrap().pop().unwrap().number
+    };
+    backup.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT").await.unwrap();
+    until("the snapshot is old", async || append(50).await > 0 && storage.append_horizon().is_some()).await;
+    let before = append(1).await;
+    until("the horizon follows", async || storage.append_horizon() == Some(before)).await;
+
+    let slow = server.session("postgres").await;
+    slow.batch_execute("BEGIN; SELECT nextval('gristmill_appended')").await.unwrap();
+    let after = append(1).await;
+    let sampled = "pg_stat_activity WHERE query LIKE '/* gristmill%pg_locks%' AND state = 'idle' AND query_start >";
+    let admin = server.session("postgres").await;
+    for _ in 0..3 {
+        let now: String = storage.select(&Sql::new("SELECT now()")).await.unwrap()[0].get("now").unwrap();
+        let has_sampled = async || {
+            assert_eq!(storage.append_horizon(), Some(before));
+            count(&admin, &format!("{sampled} '{now}'")).await > 0
+        };
+        until("the locks were read again", has_sampled).await;
+    }
+    slow.batch_execute("COMMIT").await.unwrap();
+    until("the horizon follows again", async || storage.append_horizon() == Some(after)).await;
+    backup.batch_execute("COMMIT").await.unwrap();
+    until("the snapshot is gone", async || storage.append_horizon().is_none()).await;
+}
