@@ -179,10 +179,10 @@ impl GrainRef {
 
     /// Sets an idempotency key, so that a call runs only once.
     ///
-    /// A duplicate sent within a day gets the stored reply. The call is therefore retried until its deadline, and a
-    /// client can safely repeat it later, even after a restart. A key belongs to one grain, one method and one message.
-    /// Messages are compared regardless of the order of their map entries, except with
-    /// [`request_encoded`](Self::request_encoded), which compares bytes.
+    /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored reply. The call is therefore
+    /// retried until its deadline, and a client can safely repeat it later, even after a restart. A key belongs to one
+    /// grain, one method and one message. Messages are compared regardless of the order of their map entries, except
+    /// with [`request_encoded`](Self::request_encoded), which compares bytes.
     ///
     /// The grain's member needs a storage backend that supports [transactions](crate::Turn).
     #[doc(alias = "idempotency key")]

@@ -163,7 +163,7 @@ pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenS
 /// Provides `once` on the client without an inherent method, which would conflict with one that the user defines.
 fn once(client: &Ident, visibility: &syn::Visibility) -> TokenStream {
     quote! {
-        /// Provides `once(key)`, which returns a client whose calls are deduplicated by this idempotency key for a day.
+        /// Provides `once(key)`, which returns a client whose calls are deduplicated by this idempotency key.
         impl ::core::ops::Deref for #client {
             type Target = dyn ::gristmill::generated::Keyed<Self>;
 

@@ -292,7 +292,8 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// How long the reply to a call with an idempotency key is kept; default one day. Use the same value on all members.
+    /// How long the reply to a call with an idempotency key is kept; default one day. Use the same value on all
+    /// members.
     ///
     /// A duplicate that arrives later runs again, so the retention must exceed the longest time for which any client
     /// retries. Each stored reply takes about 250 bytes plus its message. A change also applies to existing replies.

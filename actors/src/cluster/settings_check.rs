@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn shared_defaults_never_change() {
-        let defaults = "downing=KeepMajority idempotency_retention=86400s probe_interval=1s probe_timeout=500ms indirect_probes=3 \
+        let defaults = "downing=KeepMajority idempotency_retention=86400s \
+            probe_interval=1s probe_timeout=500ms indirect_probes=3 \
             suspicion_multiplier=4 suspicion_stretch=6 isolated_after=5s halt_at_one_in=3 halt_above=3 \
             gossip_interval=200ms quarantine_ttl=60s max_members=10000 frame_limit=16777216 window=16384";
         assert_eq!(shared_settings(&ClusterConfig::builder("shop").build().unwrap()).replace('\n', " "), defaults);

@@ -91,7 +91,8 @@ pub trait Keyed<C>: Send + Sync {
 }
 
 impl<C> dyn Keyed<C> {
-    /// Returns a client whose calls run once for this idempotency key, however often they are sent within a day.
+    /// Returns a client whose calls run once for this idempotency key, however often they are sent while its reply is
+    /// kept, by default for a day.
     pub fn once(&self, key: impl AsRef<str>) -> C {
         self.__with_key(key.as_ref())
     }

@@ -198,8 +198,8 @@ impl PostgresStorage {
 }
 
 impl PostgresBuilder {
-    /// Sets the maximum number of connections that this member opens. The default is 10 in a cluster of up to 8 members,
-    /// and falls to 4 with 20 members or more.
+    /// Sets the maximum number of connections that this member opens. The default is 10 in a cluster of up to 8
+    /// members, and falls to 4 with 20 members or more.
     ///
     /// Commits and reads are batched, and usually need two connections. More help if your own statements or queries
     /// are slow. Each connection is a server process, and the total for all members must fit within the server's

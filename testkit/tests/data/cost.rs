@@ -127,6 +127,7 @@ async fn old_snapshot_at_most_triples_calls_and_polls() {
             done += 1_000;
             member.until_done(done).await;
         }
+        member.admin.batch_execute("VACUUM gristmill_rows").await.unwrap();
         // A new snapshot is noticed, the slots are read once more, and the deleted due rows are left behind.
         member.cluster.jump(Duration::from_secs(5));
         for _ in 0..3 {

@@ -1,7 +1,8 @@
 //! A TCP proxy in front of PostgreSQL that injects faults into commits.
 //!
 //! The proxy does not parse the protocol. A request is a commit of the workload if it contains the name of a grain, and
-//! that of the commit function or of a statement that was prepared for it. If that stops being true, the test fails because no fault has occurred.
+//! that of the commit function or of a statement that was prepared for it. If that stops being true, the test fails
+//! because no fault has occurred.
 
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,8 @@
 //! Batches concurrent requests into one transaction (group commit).
 //!
 //! A few tasks take the requests from a [queue] and send them, so the busier the database is, the more requests share
-//! the cost of a round trip and a commit. If the connection breaks, the outcome of the whole batch is unknown. After any
-//! other failure nothing was changed, and the batch is bisected to find the request that caused it.
+//! the cost of a round trip and a commit. If the connection breaks, the outcome of the whole batch is unknown. After
+//! any other failure nothing was changed, and the batch is bisected to find the request that caused it.
 
 pub(super) mod commit;
 pub(super) mod load;
@@ -33,7 +33,8 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
 
     const ACCESS: Access;
 
-    /// Returns the share of a batch that a request takes, in parts of [`FULL`]. One that takes more than half runs alone.
+    /// Returns the share of a batch that a request takes, in parts of [`FULL`]. One that takes more than half runs
+    /// alone.
     fn weight(&self, request: &Self::Request) -> usize;
 
     /// See [`Job::changes_session`].

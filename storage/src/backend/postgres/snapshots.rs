@@ -1,9 +1,9 @@
 //! Detects an old snapshot, such as that of `pg_dump`, and tracks the horizon of appended rows while there is one.
 //!
 //! PostgreSQL cannot remove a row that was deleted after the oldest snapshot was taken, and each scan of its range has
-//! to visit it. To skip such a range, a reader must know that no commit in flight will append to it. `nextval` locks its
-//! sequence until the end of the transaction, so all numbers up to the current one are final once the transactions that
-//! now hold this lock have ended.
+//! to visit it. To skip such a range, a reader must know that no commit in flight will append to it. `nextval` locks
+//! its sequence until the end of the transaction, so all numbers up to the current one are final once the transactions
+//! that now hold this lock have ended.
 //!
 //! Both are sampled in the background, and only while someone asks for them.
 

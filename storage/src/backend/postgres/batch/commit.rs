@@ -1,6 +1,6 @@
 //! Encodes a batch of commits as one call of a commit function.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -91,10 +91,10 @@ impl Commits {
             value.into_iter().for_each(|(values, value)| values.push(Bytea(value.clone())));
         }
         let [.., prefixes, _] = &columns;
-        let probes = !prefixes.is_empty() && self.probes();
+        let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
         let array = |column: Vec<Bytea>| (Box::new(Some(column).filter(|it| !it.is_empty())) as _, Type::BYTEA_ARRAY);
         values.extend(columns.map(array));
-        values.push((Box::new(probes), Type::BOOL));
+        values.push((Box::new(probes), Type::BOOL_ARRAY));
         let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
         Ok(Statement::write(text, values, size).prepared())
     }
@@ -154,6 +154,13 @@ fn size(commit: &Commit) -> usize {
         _ => 0,
     };
     record + rows.sum::<usize>()
+}
+
+/// An inbox that gets several calls at once is busy, so that a probe would be wasted.
+fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
+    let mut is_once = HashMap::with_capacity(prefixes.len());
+    prefixes.iter().for_each(|prefix| _ = is_once.entry(&prefix.0).and_modify(|it| *it = false).or_insert(true));
+    prefixes.iter().map(|prefix| is_once.get(&prefix.0) == Some(&true)).collect()
 }
 
 fn overlap(commits: &[Commit]) -> bool {

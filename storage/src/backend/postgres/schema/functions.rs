@@ -9,14 +9,16 @@ pub(super) const ALL: [(&str, &str); 3] =
     [("gristmill_commit_2", COMMIT), ("gristmill_commit_small_1", COMMIT_SMALL), ("gristmill_scan_1", SCAN)];
 
 /// Applies a batch with one statement for each kind of change, so no grain or key may occur twice.
-/// Returns the sequence numbers of the appended rows, negated unless `probes` found the prefix empty.
+///
+/// Returns the sequence numbers of the appended rows, each negated unless its probe has found the prefix empty. A probe
+/// reads backwards, because the entries of handled calls stay at the start of an inbox until the next vacuum.
 ///
 /// The short `lock_timeout` makes a grain whose row is locked by another program retry instead of tying up a
 /// connection. It is raised before the inserts, which may have to wait while another session extends the table.
 const COMMIT: &str = "(
         kinds TEXT[], identities TEXT[], old_versions BIGINT[], new_versions BIGINT[], schemas INT[], new_data BYTEA[],
         removed BYTEA[], cleared BYTEA[], set_keys BYTEA[], set_values BYTEA[], added BYTEA[], added_values BYTEA[],
-        prefixes BYTEA[], appended_values BYTEA[], probes BOOLEAN
+        prefixes BYTEA[], appended_values BYTEA[], probes BOOLEAN[]
     ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off
     SET plan_cache_mode = force_generic_plan SET lock_timeout = '10ms' AS $$
     DECLARE
@@ -92,15 +94,15 @@ const COMMIT: &str = "(
         END IF;
         IF prefixes IS NOT NULL THEN
             WITH given AS (
-                SELECT prefix, value, nextval('gristmill_appended') AS number
-                FROM (SELECT unnest(prefixes), unnest(appended_values)) AS calls (prefix, value)
+                SELECT prefix, value, probe, nextval('gristmill_appended') AS number
+                FROM (SELECT unnest(prefixes), unnest(appended_values), unnest(probes)) AS calls (prefix, value, probe)
             ), inserted AS (
                 INSERT INTO gristmill_rows SELECT prefix || int8send(number), value FROM given
             )
             SELECT ARRAY(
-                SELECT CASE WHEN probes AND (
+                SELECT CASE WHEN probe AND (
                     SELECT key FROM gristmill_rows WHERE key > prefix AND key < prefix || decode('80', 'hex')
-                    ORDER BY key LIMIT 1
+                    ORDER BY key DESC LIMIT 1
                 ) IS NULL THEN number ELSE -number END FROM given
             ) INTO numbers;
         END IF;
@@ -111,7 +113,7 @@ const COMMIT: &str = "(
 /// most one row each. Without arrays and joins it has a quarter less overhead, which matters when there is no batch.
 const COMMIT_SMALL: &str = "(
         k TEXT, i TEXT, expected BIGINT, next BIGINT, s INT, d BYTEA,
-        removed BYTEA, added BYTEA, added_value BYTEA, prefix BYTEA, appended_value BYTEA, probes BOOLEAN
+        removed BYTEA, added BYTEA, added_value BYTEA, prefix BYTEA, appended_value BYTEA, probe BOOLEAN
     ) RETURNS BIGINT[] LANGUAGE plpgsql SET enable_seqscan = off SET lock_timeout = '10ms' AS $$
     DECLARE
         setting TEXT;
@@ -133,9 +135,9 @@ const COMMIT_SMALL: &str = "(
             RETURN NULL;
         END IF;
         INSERT INTO gristmill_rows VALUES (prefix || int8send(nextval('gristmill_appended')), appended_value)
-        RETURNING CASE WHEN probes AND (
+        RETURNING CASE WHEN probe AND (
             SELECT TRUE FROM gristmill_rows AS other
-            WHERE other.key > prefix AND other.key < prefix || decode('80', 'hex') ORDER BY other.key LIMIT 1
+            WHERE other.key > prefix AND other.key < prefix || decode('80', 'hex') ORDER BY other.key DESC LIMIT 1
         ) IS NULL THEN 1 ELSE -1 END * currval('gristmill_appended') INTO number;
         RETURN ARRAY[number];
     END $$";

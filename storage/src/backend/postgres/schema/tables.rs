@@ -21,8 +21,8 @@ pub(super) const STATE: &str = "
     );
     CREATE INDEX IF NOT EXISTS gristmill_reminders_due ON gristmill_reminders (taken_until)";
 
-/// `gristmill_commit_1` is for version 0.1.1, and for members that cannot use the [newer functions](super::functions). Its
-/// existence shows that the database supports transactions.
+/// `gristmill_commit_1` is for version 0.1.1, and for members that cannot use the [newer functions](super::functions).
+/// Its existence shows that the database supports transactions.
 pub(super) const ROWS: &str = "
     CREATE TABLE IF NOT EXISTS gristmill_rows (key BYTEA PRIMARY KEY, value BYTEA NOT NULL);
     CREATE SEQUENCE IF NOT EXISTS gristmill_appended;
