@@ -199,7 +199,12 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
     for account in 0..ACCOUNTS {
         let opening = if account == ACCOUNTS - 1 { 1_000_000 } else { OPENING };
         let account = AccountClient::new(cluster.member(0).context(), name(account));
-        while account.once("opening").deposit(opening).await.is_err() {}
+        while let Err(error) = account.once("opening").deposit(opening).await {
+            if matches!(error, RequestError::Rejected(error) if error.code == gristmill::ErrorCode::FailedPrecondition)
+            {
+                return Err("the full account was opened twice".into());
+            }
+        }
         expected.insert(account.grain().identity().identity.clone(), opening);
     }
     let (cut, crash) = (random.random_range(0..50), random.random_range(0..120));
