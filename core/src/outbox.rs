@@ -30,6 +30,7 @@ impl<Effect, Event> Outbox<Effect, Event> {
     }
 
     /// The effects, oldest first.
+    #[doc(hidden)]
     #[must_use]
     pub fn effects(&self) -> &[Effect] {
         &self.effects

@@ -11,7 +11,7 @@
 //!   activation that has seen another version makes no further commits.
 //!
 //! ```text
-//!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob scans his inbox and runs the call
+//!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob runs the call
 //!                                                                           └─commit─► bob's state, the row removed
 //! ```
 //!
@@ -52,8 +52,7 @@ pub use self::retry::MAX_DEATHS;
 pub use self::slot::sweeper::{Request, Response, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
-pub use self::stored::commit::{
-    Appended, IndexScan, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write,
-};
+pub use self::stored::commit::{Appended, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
 pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
+pub use self::stored::index_scan::IndexScan;
 pub use self::stored::keys;

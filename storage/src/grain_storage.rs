@@ -201,7 +201,7 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     }
 
     // The remaining methods are optimisations of the built-in backends, and not a stable API. Their defaults are always
-    // correct, so a backend that wraps another one need not forward them.
+    // correct, but a backend that wraps a built-in one loses the optimisations.
 
     /// Like [`commit`](Self::commit), but returns the position of each appended row, in order, or none of them.
     #[doc(hidden)]
@@ -223,7 +223,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Tells the backend how many members share its database. A member calls this every few seconds.
+    /// Tells the backend how many members share its database. A member calls this when that changes, and every few
+    /// seconds.
     #[doc(hidden)]
     fn set_cluster_size(&self, members: usize) {
         let _ = members;

@@ -13,7 +13,7 @@ use crate::ACCOUNTS;
 use crate::http::{Connection, Request};
 
 /// The time after which an operation counts as lost.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The durable calls of a chain.
 const HOPS: i64 = 10;
 
@@ -109,7 +109,9 @@ impl Load {
                     }
                     _ => return,
                 };
-                timeout(PATIENCE, self.operate(connection, workload, number)).await.expect("an operation is lost");
+                timeout(OPERATION_TIMEOUT, self.operate(connection, workload, number))
+                    .await
+                    .expect("an operation is lost");
                 self.completed.borrow_mut().latencies.push(start.elapsed());
             }
         };

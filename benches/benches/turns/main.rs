@@ -26,9 +26,9 @@ mod database;
 mod http;
 mod load;
 mod member;
-mod members;
 mod plain;
 mod process;
+mod scaling;
 mod soak;
 mod system;
 
@@ -51,7 +51,7 @@ fn main() {
     // No caller is a task of its own, so every panic unwinds through the owners of the server and the services.
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         match std::env::var("ONLY").as_deref() {
-            Ok("members") => members::run().await,
+            Ok("members") => scaling::run().await,
             Ok("backlog") => backlog::run().await,
             Ok("soak") => soak::run().await,
             _ => comparison::run().await,

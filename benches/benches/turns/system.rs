@@ -7,7 +7,7 @@ use prost::Message as _;
 use tokio::net::UdpSocket;
 
 use crate::database::Database;
-use crate::load::{Load, PATIENCE, Pace, Workload};
+use crate::load::{Load, OPERATION_TIMEOUT, Pace, Workload};
 use crate::member::{Balance, KIND};
 use crate::postgres::free_port;
 use crate::{ACCOUNTS, plain, process};
@@ -149,7 +149,7 @@ impl System {
         };
         let began = Instant::now();
         while self.database.number(&pending).await > 0 {
-            assert!(began.elapsed() < PATIENCE, "durable calls are not handled");
+            assert!(began.elapsed() < OPERATION_TIMEOUT, "durable calls are not handled");
             tokio::time::sleep(began.elapsed() / 50).await;
         }
     }

@@ -2,5 +2,5 @@
 
 mod expiry;
 pub(super) mod sweeper;
-mod tracking;
+mod tracker;
 pub(super) mod upkeep;

@@ -3,5 +3,6 @@
 pub(super) mod canonical;
 pub(super) mod commit;
 pub(super) mod format;
+pub(super) mod index_scan;
 pub mod keys;
 pub(super) mod version;

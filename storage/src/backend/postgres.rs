@@ -201,9 +201,9 @@ impl PostgresBuilder {
     /// Sets the maximum number of connections that this member opens. The default is 10 in a cluster of up to 8
     /// members, and falls to 4 with 20 members or more.
     ///
-    /// Commits and reads are batched, and usually need two connections. More help if your own statements or queries
-    /// are slow. Each connection is a server process, and the total for all members must fit within the server's
-    /// `max_connections`.
+    /// Commits and reads are batched, and usually need two or three connections. More help if your own statements or
+    /// queries are slow. Each connection is a server process, and the total for all members must fit within the
+    /// server's `max_connections`.
     ///
     /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
     /// stalled.

@@ -10,7 +10,7 @@
 //! | rule | invariant |
 //! | --- | --- |
 //! | T1 | a durable call takes effect once: it is applied, or its fallback is sent, or it becomes a dead letter |
-//! | T2 | calls from one grain to another are applied in send order, except those whose method has failed |
+//! | T2 | calls from one grain to another are applied in send order, except those whose method has failed, or that different activations of a grain without state have sent |
 //! | T3 | no reply precedes the commits that it depends on, and a turn that was reported as not stored is never stored |
 //! | T4 | an idempotency key has one answer |
 //! | T5 | a read sees every write that was acknowledged before it began, unless activations overlap |

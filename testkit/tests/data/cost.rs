@@ -120,7 +120,7 @@ impl Measured {
 async fn old_snapshot_at_most_triples_calls_and_polls() {
     let Some(member) = Measured::start("snapshot").await else { return };
     let mut done = 0;
-    let mut measure = async || {
+    let mut measure = async |is_old| {
         for sender in 0..8 {
             member.worker("sender").send(900).await.unwrap();
             member.worker(&sender.to_string()).schedule(100).await.unwrap();
@@ -128,7 +128,8 @@ async fn old_snapshot_at_most_triples_calls_and_polls() {
             member.until_done(done).await;
         }
         member.admin.batch_execute("VACUUM gristmill_rows").await.unwrap();
-        // A new snapshot is noticed, the slots are read once more, and the deleted due rows are left behind.
+        eventually("the snapshot is noticed", async || member.storage.append_horizon().is_some() == is_old).await;
+        // Each slot is read in full twice more, until the horizon is known and the deleted due rows are left behind.
         member.cluster.jump(Duration::from_secs(5));
         for _ in 0..3 {
             member.pages_per_poll().await;
@@ -136,12 +137,12 @@ async fn old_snapshot_at_most_triples_calls_and_polls() {
         done += 200;
         [member.pages_per_call().await, member.pages_per_poll().await]
     };
-    let normal = measure().await;
+    let normal = measure(false).await;
     let backup = member.server.session("postgres").await;
     backup.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT").await.unwrap();
-    let beside = measure().await;
-    println!("pages for a call and a poll: {normal:.1?} normally, {beside:.1?} beside an old snapshot");
-    assert!(beside[0] <= 3.0 * normal[0] && beside[1] <= 3.0 * normal[1], "{beside:?} against {normal:?}");
+    let retained = measure(true).await;
+    println!("pages for a call and a poll: {normal:.1?} normally, {retained:.1?} with an old snapshot");
+    assert!(retained[0] <= 3.0 * normal[0] && retained[1] <= 3.0 * normal[1], "{retained:?} against {normal:?}");
 
     // The sweeper still finds a call whose wake was lost.
     let busy = ("worker", "busy").into();
@@ -162,8 +163,9 @@ async fn durable_calls_arrive_without_a_read() {
         member.until_done(call).await;
     }
     let found = "SELECT sum(rows)::float8 FROM pg_stat_statements WHERE query ~ 'gristmill_scan'";
-    let found: Option<f64> = member.admin.query_one(found, &[]).await.unwrap().get(0);
-    assert!(found.unwrap_or_default() < 100.0, "{found:?} calls were read");
+    eventually("the sweeper has scanned", async || member.usage("gristmill_scan").await.0 > 0.0).await;
+    let found: f64 = member.admin.query_one(found, &[]).await.unwrap().get(0);
+    assert!(found < 100.0, "{found} calls were read");
 }
 
 #[tokio::test]
@@ -185,6 +187,19 @@ async fn expiry_reads_only_what_has_expired() {
     let table = member.admin.query_one("SELECT relpages FROM pg_class WHERE relname = 'gristmill_rows'", &[]).await;
     let read = member.usage("^(/\\*.*\\*/ )?SELECT key, substr").await;
     assert!(read.0 > 0.0 && read.1 < f64::from(table.unwrap().get::<_, i32>(0)) / 4.0, "{read:?}");
+}
+
+#[tokio::test]
+async fn members_report_the_cluster_size_to_the_backend() {
+    let Some(database) = Database::postgres("cluster_size_report").await else { return };
+    let Storage::Postgres(storage) = &database.storage else { return };
+    eventually("the limit is lowered", async || {
+        storage.set_cluster_size(20);
+        format!("{storage:?}").contains("at_most: 4")
+    })
+    .await;
+    let _cluster = database.member(Jobs::kind(Jobs::default)).await;
+    eventually("one member raises it", async || format!("{storage:?}").contains("at_most: 10")).await;
 }
 
 async fn concurrent_large_turns_are_all_stored(database: &Database) {

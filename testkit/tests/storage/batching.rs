@@ -174,7 +174,7 @@ async fn local_setting_does_not_reach_another_turn() {
 
 /// In one transaction, these statements would outlast the timeout of a commit.
 #[tokio::test]
-async fn slow_statements_get_transactions_of_their_own() {
+async fn slow_statements_do_not_time_out_their_batch() {
     let Some((_server, storage, session)) = database("shared_slow").await else { return };
     let slow = |id: i64| Sql::new("INSERT INTO entries (id) SELECT $1::bigint FROM pg_sleep(0.1)").bind(id);
     assert_eq!(commit_all(&storage, (0..40).map(|id| create(id, [slow(id)]))).await, vec![Ok(()); 40]);
@@ -241,18 +241,20 @@ async fn commits_recover_from_deallocated_statements() {
 #[tokio::test]
 async fn default_connection_limit_follows_the_cluster_size() {
     let Some((server, _, session)) = database("cluster_size").await else { return };
+    session.batch_execute("CREATE TABLE pids (name TEXT, pid INT)").await.unwrap();
     for (name, configured, members, expected) in [("few", None, 8, 9), ("many", None, 20, 3), ("set", Some(6), 20, 5)] {
-        let builder = PostgresStorage::builder(&format!("{}?application_name={name}", server.url("cluster_size")));
+        let builder = PostgresStorage::builder(&server.url("cluster_size"));
         let storage = configured.into_iter().fold(builder, |it, limit| it.connections(limit)).connect().await.unwrap();
+        let storage = storage.without_shared_transactions();
         storage.set_cluster_size(members);
         let commit = async |_| {
             let mut commit = Commit::default();
-            commit.sql.push(Sql::new("SELECT pg_sleep(0.2)"));
+            commit.sql.push(Sql::new("INSERT INTO pids SELECT $1, pg_backend_pid() FROM pg_sleep(0.2)").bind(name));
             storage.commit(&commit).await.unwrap();
         };
         // Writes leave one connection free.
-        let connections = format!("pg_stat_activity WHERE application_name = '{name}'");
         join_all((0..2 * expected).map(commit)).await;
-        assert_eq!(count(&session, &connections).await, expected, "{name}");
+        let used = format!("(SELECT DISTINCT pid FROM pids WHERE name = '{name}') AS it");
+        assert_eq!(count(&session, &used).await, expected, "{name}");
     }
 }

@@ -29,6 +29,7 @@ fn an_invalid_field_is_named() {
     assert_eq!(field(good().kind(Kind::new("topic", Nothing::default))), "kind");
     assert_eq!(field(good().kind(Kind::new("a", Nothing::default)).kind(Kind::new("a", Nothing::default))), "kind");
     assert_eq!(field(good().request_timeout(Duration::ZERO)), "request_timeout");
+    assert_eq!(field(good().idempotency_retention(Duration::ZERO)), "idempotency_retention");
 }
 
 #[test]
@@ -105,7 +106,7 @@ fn documented_limits_match_the_code() {
         ("activations of one node", &[activations.max_activations, activations.max_waiters]),
         ("lookups in flight", &[lookups.max_lookups, lookups.max_waiters]),
         ("the state of a grain", &[config.settings.max_state_size]),
-        ("turns of a grain that wait", &[turns, bytes]),
+        ("turns of a grain that wait", &[turns, gristmill_core::transaction::MAX_ROWS, bytes]),
         ("durable calls sent by one turn", &[calls, crate::grain::durable::turn::MAX_CALL_BYTES, key]),
         ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::MAX_ROW_KEY_BYTES]),
         ("grains on a page", &[crate::persistence::query::MAX_PAGE_SIZE]),

@@ -57,6 +57,8 @@ impl Actor for StorageActor {
         tasks.spawn("storage ownership renewal", renewal, &myself, StorageMessage::Panicked);
         let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
         tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);
+        let sizes = configuration::report_cluster_size(Arc::clone(&node), storage.clone());
+        tasks.spawn("cluster size report", sizes, &myself, StorageMessage::Panicked);
         Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default() })
     }
 

@@ -1,4 +1,5 @@
-//! Keeps the warnings about the storage backend's configuration up to date. A failover or a reload can change it.
+//! Keeps the storage backend's configuration, and the warnings about it, up to date. A failover or a reload can change
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 /// Returns the reason that the backend cannot work, which is also recorded as a warning.
 pub(super) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
-    storage.set_cluster_size(node.view.load().topology().members().len());
     let (warnings, works) = match timeout(CHECK_TIMEOUT, storage.check_configuration()).await {
         Ok(Ok(warnings)) => (Arc::new(warnings), Ok(())),
         Ok(Err(StorageError::Invalid(problem))) => (Arc::new(vec![problem.clone()]), Err(problem)),
@@ -33,6 +33,15 @@ pub(super) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
         tracing::warn!("{warning}");
     }
     works
+}
+
+/// Tells the backend the number of members. It also does so periodically, since a busy backend adapts in steps.
+pub(super) async fn report_cluster_size(node: Arc<Node>, storage: Store) {
+    let mut changes = node.view_applied.subscribe();
+    loop {
+        storage.set_cluster_size(node.view.load().topology().members().len());
+        drop(timeout(CHECK_INTERVAL, changes.changed()).await);
+    }
 }
 
 pub(super) async fn keep_checking(node: Arc<Node>, storage: Store) {

@@ -39,9 +39,16 @@ pub(crate) struct AnswerLookups {
     asked: BTreeMap<Bytes, usize>,
     /// The results of the last lookup: the answer, and the number of calls that may still use it.
     found: BTreeMap<Bytes, (Option<Bytes>, usize)>,
-    /// The page that the lookup reads for the filter, and whether it reads nothing else.
-    page: Option<(Range<Bytes>, bool)>,
+    page: Option<FilterPage>,
     filter: Option<KeyFilter>,
+}
+
+/// The answers that a lookup reads to fill the filter.
+#[derive(Debug)]
+struct FilterPage {
+    range: Range<Bytes>,
+    /// The keys are not read separately. Those after the page need another lookup.
+    replaces_lookups: bool,
 }
 
 impl IdempotencyKey {
@@ -103,32 +110,35 @@ impl AnswerLookups {
 
     /// Records that a turn has added an answer.
     pub(crate) fn answered(&mut self, key: &IdempotencyKey) {
-        self.filter.iter_mut().for_each(|filter| filter.insert(&key.row));
+        if let Some(filter) = &mut self.filter {
+            filter.insert(&key.row);
+        }
     }
 
-    /// Forgets the last results, and returns the ranges to scan. `grain` is given if the filter may be filled, with the
-    /// answers that are not known to be stored.
-    pub(crate) fn begin<'a>(
-        &mut self,
-        keys: Vec<IdempotencyKey>,
-        grain: Option<(&ClusterIdentity, impl Iterator<Item = &'a Bytes>)>,
-    ) -> Vec<Range<Bytes>> {
+    /// Adds a page for the filter to the next lookup. `unstored` are the answers that are not known to be stored.
+    pub(crate) fn fill_filter<'a>(&mut self, grain: &ClusterIdentity, unstored: impl Iterator<Item = &'a Bytes>) {
+        // Most grains have few answers, so the first page usually covers all keys.
+        let replaces_lookups = self.filter.is_none();
+        let range = self.filter.get_or_insert_with(KeyFilter::new).next_page(grain, unstored);
+        self.page = range.map(|range| FilterPage { range, replaces_lookups });
+    }
+
+    /// Forgets the last results, and returns the ranges to scan.
+    pub(crate) fn begin(&mut self, keys: Vec<IdempotencyKey>) -> Vec<Range<Bytes>> {
         (self.asked, self.found) = (BTreeMap::new(), BTreeMap::new());
         keys.into_iter().for_each(|key| *self.asked.entry(key.row).or_default() += 1);
-        // Most grains have few answers, so the first page usually settles all keys.
-        let is_first = self.filter.is_none();
-        let page = grain
-            .and_then(|(grain, unstored)| self.filter.get_or_insert_with(KeyFilter::new).next_page(grain, unstored));
-        self.page = page.clone().map(|page| (page, is_first));
-        let keys = self.asked.keys().filter(|_| page.is_none() || !is_first).cloned().map(keys::only);
-        keys.chain(page.clone()).collect()
+        let mut ranges = Vec::from_iter(self.page.as_ref().map(|page| page.range.clone()));
+        if !self.page.as_ref().is_some_and(|page| page.replaces_lookups) {
+            ranges.extend(self.asked.keys().cloned().map(keys::only));
+        }
+        ranges
     }
 
     pub(crate) fn scanned(&mut self, rows: Rows) {
         let (mut answers, mut asked) = (BTreeMap::from_iter(rows), take(&mut self.asked));
-        if let (Some((page, is_alone)), Some(filter)) = (self.page.take(), &mut self.filter) {
-            let covered = filter.scanned(page, &answers);
-            asked.retain(|row, _| !is_alone || covered.contains(row));
+        if let (Some(page), Some(filter)) = (self.page.take(), &mut self.filter) {
+            let covered = filter.scanned(page.range, &answers);
+            asked.retain(|row, _| !page.replaces_lookups || covered.contains(row));
         }
         for (row, calls) in asked {
             let answer = answers.remove(&row);

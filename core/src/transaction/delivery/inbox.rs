@@ -4,8 +4,8 @@
 //! that expensive, it skips the numbers that an earlier scan has found empty and that are behind the backend's horizon.
 //!
 //! A wake carries its call if the sender's commit found the inbox empty, so that no earlier call of that sender is
-//! left. The grain then runs it without a scan, unless it may have been handled already. A mistake in that is safe,
-//! since the commit fails if the row is gone, but it would cost the activation.
+//! left. The grain then runs it without a scan, unless it may have been handled already. A duplicate would be safe, but
+//! its commit would fail and deactivate the grain.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -53,16 +53,16 @@ impl Inbox {
             self.scanning = self.scanning.map(|floor| floor.min(number));
         }
         let is_idle = !self.has_more && self.scanning.is_none() && self.reader.is_done(pipeline);
-        let carried = (is_idle && number > self.highest && !call.is_empty())
-            .then(|| Entry::all(vec![(Table::Inbox.key(grain, &[&number.to_be_bytes()]), call)]).next());
         let is_new =
-            |entry: &Entry| entry.call.sent >= activated && environment.now.abs_diff(entry.call.sent) <= SUSPECT_AGE;
-        match carried.flatten().filter(is_new) {
-            Some(entry) => {
-                self.highest = number;
-                self.reader.admit(vec![entry], member, environment, pipeline);
-            }
-            None => self.has_more = true,
+            |Entry { call, .. }: &Entry| call.sent >= activated && environment.now.abs_diff(call.sent) <= SUSPECT_AGE;
+        if is_idle
+            && number > self.highest
+            && let Some(entry) = carried(grain, number, call).filter(is_new)
+        {
+            self.highest = number;
+            self.reader.admit(vec![entry], member, environment, pipeline);
+        } else {
+            self.has_more = true;
         }
     }
 
@@ -124,4 +124,9 @@ impl Inbox {
     pub(crate) fn is_unfinished<W, S>(&mut self, pipeline: &Pipeline<W, S>) -> bool {
         self.reader.has_run && (self.has_more || self.scanning.is_some() || !self.reader.is_done(pipeline))
     }
+}
+
+/// The call in a wake, if it has a valid one.
+fn carried(grain: &ClusterIdentity, number: u64, call: Bytes) -> Option<Entry> {
+    Entry::all(vec![(Table::Inbox.key(grain, &[&number.to_be_bytes()]), call)]).next()
 }

@@ -48,11 +48,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     pub(super) fn look_up(&mut self, mut keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
         keys.retain(|key| self.may_be_stored(key));
-        let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
+        let lookups = self.lookups.get_or_insert_default();
         // A page is valid for as long as the version that was read before it.
-        let grain = self.version.is_known().then(|| (&*self.grain, unstored.filter(|row| Table::Answers.has(row))));
-        let ranges = self.lookups.get_or_insert_default().begin(keys, grain);
-        out.effect(Effect::Scan(Scan::Answers, ranges, key_filter::PAGE));
+        if self.version.is_known() {
+            let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
+            lookups.fill_filter(&self.grain, unstored.filter(|row| Table::Answers.has(row)));
+        }
+        out.effect(Effect::Scan(Scan::Answers, lookups.begin(keys), key_filter::PAGE));
     }
 
     pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::transaction::stored::commit::{IndexScan, Rows};
+use crate::transaction::stored::commit::Rows;
 use crate::transaction::stored::format::StoredAnswer;
+use crate::transaction::stored::index_scan::IndexScan;
 
 /// The interval at which the index is read from its start, for answers that were stored with an earlier time.
 const RESTART_INTERVAL: u64 = 30 * 60 * 1_000;
@@ -24,22 +25,18 @@ impl Expiry {
         if now.abs_diff(self.restarted) >= RESTART_INTERVAL {
             (self.from, self.restarted) = (0, now);
         }
-        self.until = round_down(now.saturating_sub(retention));
+        self.until = IndexScan::round_down(now.saturating_sub(retention));
         (self.from < self.until).then_some(IndexScan::Answers { slot, times: self.from..self.until, limit })
     }
 
     /// The value of `from` once the expired answers among these rows are removed.
     pub(super) fn next(&self, rows: &Rows, is_full: bool) -> u64 {
         let last = rows.iter().rev().filter_map(|(_, value)| answered(value)).find(|time| *time < self.until);
-        last.filter(|_| is_full).map_or(self.until, round_down)
+        last.filter(|_| is_full).map_or(self.until, IndexScan::round_down)
     }
 }
 
 /// The time of a stored answer.
 pub(super) fn answered(value: &Bytes) -> Option<u64> {
     StoredAnswer::decode(value.clone()).ok().map(|answer| answer.answered)
-}
-
-const fn round_down(time: u64) -> u64 {
-    time - time % IndexScan::TIME_STEP
 }

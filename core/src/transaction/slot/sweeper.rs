@@ -3,7 +3,7 @@
 //! The sweeper modifies no calls, so two sweepers of one slot are harmless. Its work per tick is bounded regardless of
 //! the backlog: one cursor moves through the inboxes and one through the overdue `D` rows, and both wrap around. A
 //! third cursor reads each `D` row once when it becomes due, so that a backlog does not delay newly due calls.
-//! While the backend has an old snapshot, the first two start from what [`Tracking`] remembers.
+//! While the backend has an old snapshot, the first two start from what [`SlotTracker`] remembers.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,11 +16,12 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
-use super::tracking::{MAX_INBOXES, Tracking};
+use super::tracker::{MAX_INBOXES, SlotTracker};
 use crate::outbox::Outbox;
 use crate::transaction::outcome::CallEvent;
-use crate::transaction::stored::commit::{IndexScan, Record, RowChange, Rows, Write};
+use crate::transaction::stored::commit::{Record, RowChange, Rows, Write};
 use crate::transaction::stored::format::{Due, DueCall, StoredCall};
+use crate::transaction::stored::index_scan::IndexScan;
 use crate::transaction::stored::keys::{self, Table};
 
 /// The number of inboxes, and of overdue rows, that a tick visits.
@@ -89,7 +90,7 @@ pub struct Sweeper {
     /// `D` rows that belong to no grain.
     orphans: Vec<(Bytes, RowChange)>,
     /// `Some` while the backend has an old snapshot.
-    tracking: Option<Box<Tracking>>,
+    tracker: Option<Box<SlotTracker>>,
 }
 
 #[derive(Debug)]
@@ -108,7 +109,7 @@ impl Sweeper {
     pub fn new(slot: u8) -> Self {
         let seen = Table::Due.of_slot(slot).start;
         let (step, orphans) = (SweepStep::Idle, Vec::new());
-        Self { slot, step, inboxes: None, overdue: None, seen, oldest: None, orphans, tracking: None }
+        Self { slot, step, inboxes: None, overdue: None, seen, oldest: None, orphans, tracker: None }
     }
 
     /// The time since which the oldest call seen in the last tick has been waiting.
@@ -122,9 +123,9 @@ impl Sweeper {
         match (response, core::mem::replace(&mut self.step, SweepStep::Idle)) {
             (Response::Tick(horizon), _) => {
                 self.oldest = None;
-                self.tracking.take_if(|_| horizon.is_none());
+                self.tracker.take_if(|_| horizon.is_none());
                 let track =
-                    |horizon| self.tracking.get_or_insert_with(|| Box::new(Tracking::new(now))).tick(now, horizon);
+                    |horizon| self.tracker.get_or_insert_with(|| Box::new(SlotTracker::new(now))).tick(now, horizon);
                 let Some(after) = horizon.and_then(track) else { return self.scan_inboxes(FIRST_INBOX_PAGE, 0, out) };
                 out.effect(Request::ScanIndex(IndexScan::Inbox { slot: self.slot, after, limit: MAX_INBOXES }));
                 self.step = SweepStep::Appended;
@@ -137,13 +138,15 @@ impl Sweeper {
                 }
                 if is_last {
                     self.inboxes = None;
-                    self.tracking.iter_mut().for_each(|tracking| tracking.end_pass());
+                    if let Some(tracker) = &mut self.tracker {
+                        tracker.end_pass();
+                    }
                 }
                 self.scan_overdue(now, out);
             }
             (Response::NoIndex, _) => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
             (Response::Scanned(rows), SweepStep::Appended) => {
-                match self.tracking.as_mut().and_then(|tracking| tracking.appended(&rows)) {
+                match self.tracker.as_mut().and_then(|tracker| tracker.appended(&rows)) {
                     None => self.scan_inboxes(FIRST_INBOX_PAGE, 0, out),
                     Some(inboxes) if inboxes.is_empty() => self.scan_overdue(now, out),
                     Some(inboxes) => {
@@ -153,18 +156,23 @@ impl Sweeper {
                 }
             }
             (Response::Scanned(rows), SweepStep::KnownInboxes) => {
-                self.tracking.iter_mut().for_each(|tracking| tracking.checked(&rows));
+                if let Some(tracker) = &mut self.tracker {
+                    tracker.checked(&rows);
+                }
                 for (key, value) in rows {
-                    keys::parse(&key).into_iter().for_each(|(grain, _)| self.wake_inbox(grain, &key, &value, now, out));
+                    if let Some((grain, _)) = keys::parse(&key) {
+                        self.wake_inbox(grain, &key, &value, now, out);
+                    }
                 }
                 self.scan_overdue(now, out);
             }
             (Response::Scanned(rows), SweepStep::Overdue { until, is_first_page }) => {
                 let end = keys::due_until(self.slot, until).end;
-                self.tracking
-                    .iter_mut()
-                    .filter(|_| is_first_page)
-                    .for_each(|tracking| tracking.found_due(&rows, until));
+                if let Some(tracker) = &mut self.tracker
+                    && is_first_page
+                {
+                    tracker.found_due(&rows, until);
+                }
                 self.overdue = rows.get(PAGE - 1).map(behind_grain);
                 self.seen = self.seen.clone().max(self.overdue.clone().unwrap_or_else(|| end.clone()));
                 self.wake_due(rows, out);
@@ -182,7 +190,11 @@ impl Sweeper {
 
     fn scan_inboxes(&mut self, limit: usize, visited: usize, out: &mut SlotOut) {
         let Range { start, end } = Table::Inbox.of_slot(self.slot);
-        self.tracking.iter_mut().filter(|_| self.inboxes.is_none()).for_each(|tracking| tracking.begin_pass());
+        if let Some(tracker) = &mut self.tracker
+            && self.inboxes.is_none()
+        {
+            tracker.begin_pass();
+        }
         out.effect(Request::Scan(vec![self.inboxes.clone().unwrap_or(start)..end], limit));
         self.step = SweepStep::Inboxes { limit, visited };
     }
@@ -191,8 +203,8 @@ impl Sweeper {
         let Range { mut start, end } = keys::due_until(self.slot, now);
         // The clock may have been set back.
         self.seen = self.seen.clone().min(end.clone());
-        if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.due_from > 0) {
-            start = keys::due(&start, tracking.due_from.min(now));
+        if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.due_from > 0) {
+            start = keys::due(&start, tracker.due_from.min(now));
         }
         let cursor = self.overdue.take().filter(|cursor| *cursor < end);
         self.step = SweepStep::Overdue { until: now, is_first_page: cursor.is_none() };
@@ -222,7 +234,9 @@ impl Sweeper {
             };
             self.inboxes = key.get(..key.len() - rest.len()).map(keys::behind);
             grains += 1;
-            self.tracking.iter_mut().for_each(|tracking| tracking.found(&key));
+            if let Some(tracker) = &mut self.tracker {
+                tracker.found(&key);
+            }
             self.wake_inbox(grain, &key, &value, now, out);
         }
         grains

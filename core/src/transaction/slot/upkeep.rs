@@ -16,7 +16,7 @@ use prost::Message;
 
 use super::expiry::{Expiry, answered};
 use super::sweeper::{Request, Response, SlotOut};
-use super::tracking;
+use super::tracker;
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
@@ -32,7 +32,7 @@ const LONG_PASS: u64 = 5_000;
 /// A maintenance job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Job {
-    /// Removes expired answers. If the backend has no index of their times, reads them all every 30 minutes.
+    /// Removes expired answers. If the backend has no index of their times, reads them all, at least every 30 minutes.
     Answers {
         /// How long an answer is kept.
         retention: u64,
@@ -250,8 +250,8 @@ impl Upkeep {
         if self.tables().0.is_none() {
             let Some(first) = self.job.tables().first() else { return };
             let Checkpoint { started, counted, .. } = self.progress;
-            let pause = self.snapshot.map_or(0, |since| tracking::pause(since, started));
-            if now.abs_diff(started) < self.job.interval().max(pause) {
+            let deferred = self.snapshot.map_or(0, |since| tracker::pass_interval(since, started));
+            if now.abs_diff(started) < self.job.interval().max(deferred) {
                 return;
             }
             let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());

@@ -1,7 +1,6 @@
 //! The changes that a storage backend commits.
 
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
@@ -88,36 +87,6 @@ pub struct Appended {
     /// The prefix has no row left from a commit that had finished before this one began. A backend that has not checked
     /// this reports `false`.
     pub is_first: bool,
-}
-
-/// A read of rows through a secondary index, which a storage backend may lack.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IndexScan {
-    /// The answers of a slot by age, oldest first. The backend may round all times down to a multiple of
-    /// [`TIME_STEP`](Self::TIME_STEP), and cut each value off after its first field, the time.
-    Answers {
-        /// The slot.
-        slot: u8,
-        /// The times of the answers.
-        times: Range<u64>,
-        /// The maximum number of rows.
-        limit: usize,
-    },
-    /// The keys in the inboxes of a slot whose last 8 bytes are above a sequence number, in any order and without their
-    /// values. The key of a call that was rewritten ends with a much higher number than its own.
-    Inbox {
-        /// The slot.
-        slot: u8,
-        /// The sequence number.
-        after: u64,
-        /// The maximum number of rows.
-        limit: usize,
-    },
-}
-
-impl IndexScan {
-    /// The resolution of the times of [`Answers`](Self::Answers), in milliseconds.
-    pub const TIME_STEP: u64 = 1 << 14;
 }
 
 /// The state after a turn. The commit assigns its version.

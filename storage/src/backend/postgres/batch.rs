@@ -15,11 +15,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use self::queue::{BatchQueue, FULL, Queued, STALL};
-use super::connect::{ConnectError, ConnectErrorKind};
+use self::queue::{BATCH_WEIGHT, BatchQueue, Queued, STALL_TIMEOUT};
+use super::connect::ConnectError;
 use super::database::Database;
 use super::failure::{Failure, Fault};
-use super::pool::{Lease, RECONNECT_BACKOFF};
+use super::pool::{ALL_IN_USE, Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Job, Session};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -33,8 +33,8 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
 
     const ACCESS: Access;
 
-    /// Returns the share of a batch that a request takes, in parts of [`FULL`]. One that takes more than half runs
-    /// alone.
+    /// Returns the share of a batch that a request takes, in parts of [`BATCH_WEIGHT`]. One that takes more than half
+    /// runs alone.
     fn weight(&self, request: &Self::Request) -> usize;
 
     /// See [`Job::changes_session`].
@@ -93,7 +93,7 @@ impl<B: Batching> Batcher<B> {
     /// Runs a request like [`Database::run`], but in a batch.
     pub(super) async fn run(self: &Arc<Self>, mut request: B::Request) -> Result<B::Response, StorageError> {
         let weight = self.batching.weight(&request);
-        if weight <= FULL / 2 {
+        if weight <= BATCH_WEIGHT / 2 {
             let (caller, outcome) = oneshot::channel();
             let (item, background) = (Waiting { request, caller }, Caller::current().background);
             self.enqueue(Queued { item, weight, budget: Budget::current(), background });
@@ -123,7 +123,7 @@ impl<B: Batching> Batcher<B> {
         let sender = queue.add_sender(Instant::now(), self.max_senders());
         drop(queue);
         if needs_watch {
-            tokio::spawn(Watch(Some(Arc::clone(self))).run());
+            tokio::spawn(DeadlineTask(Some(Arc::clone(self))).run());
         }
         self.spawn_sender(sender);
     }
@@ -137,7 +137,7 @@ impl<B: Batching> Batcher<B> {
 
     fn spawn_sender(self: &Arc<Self>, id: Option<u64>) {
         if let Some(id) = id {
-            tokio::spawn(Sender { batcher: Arc::clone(self), id }.run());
+            tokio::spawn(SenderTask { batcher: Arc::clone(self), id }.run());
         }
     }
 
@@ -166,7 +166,7 @@ impl<B: Batching> Batcher<B> {
         let (is_single, mut rest) = (requests.len() == 1, Vec::new());
         for (request, Queued { item: caller, budget, background, .. }) in requests.into_iter().zip(callers) {
             match self.batching.weight(&request) {
-                weight if is_single || weight > FULL / 2 => drop(caller.send(BatchOutcome::Retry(request))),
+                weight if is_single || weight > BATCH_WEIGHT / 2 => drop(caller.send(BatchOutcome::Retry(request))),
                 weight => rest.push(Queued { item: Waiting { request, caller }, weight, budget, background }),
             }
         }
@@ -175,12 +175,12 @@ impl<B: Batching> Batcher<B> {
 }
 
 /// A task that sends one batch at a time, for as long as the queue needs it.
-struct Sender<B: Batching> {
+struct SenderTask<B: Batching> {
     batcher: Arc<Batcher<B>>,
     id: u64,
 }
 
-impl<B: Batching> Sender<B> {
+impl<B: Batching> SenderTask<B> {
     async fn run(self) {
         let Self { batcher, id } = &self;
         loop {
@@ -195,13 +195,7 @@ impl<B: Batching> Sender<B> {
                     if batch.is_empty() { lease.release() } else { batcher.send(lease, batch).await }
                 }
                 Err(ConnectError { kind, text }) => {
-                    let now = Instant::now();
-                    let gives_up = |budget: &Budget| match kind {
-                        ConnectErrorKind::TooManyConnections => false,
-                        ConnectErrorKind::Unreachable => budget.outage_deadline <= now,
-                        ConnectErrorKind::Rejected => true,
-                    };
-                    fail(batcher.lock().remove(gives_up), &text);
+                    fail(batcher.lock().remove(|budget| !kind.is_retried(budget)), &text);
                     batcher.lock().last_error = Some(text);
                     sleep(RECONNECT_BACKOFF).await;
                 }
@@ -214,22 +208,22 @@ impl<B: Batching> Sender<B> {
 }
 
 /// The task may also end by a panic, or with its runtime.
-impl<B: Batching> Drop for Sender<B> {
+impl<B: Batching> Drop for SenderTask<B> {
     fn drop(&mut self) {
         self.batcher.lock().remove_sender(self.id);
     }
 }
 
 /// A task that enforces the deadlines of queued requests, and starts another sender if all are stalled.
-struct Watch<B: Batching>(Option<Arc<Batcher<B>>>);
+struct DeadlineTask<B: Batching>(Option<Arc<Batcher<B>>>);
 
-impl<B: Batching> Watch<B> {
+impl<B: Batching> DeadlineTask<B> {
     async fn run(mut self) {
         while let Some(batcher) = &self.0 {
-            sleep(STALL / 2).await;
+            sleep(STALL_TIMEOUT / 2).await;
             let (mut queue, now) = (batcher.lock(), Instant::now());
             let expired = queue.remove(|budget| budget.deadline <= now);
-            fail(expired, queue.last_error.as_deref().unwrap_or("all connections to the database are in use"));
+            fail(expired, queue.last_error.as_deref().unwrap_or(ALL_IN_USE));
             queue.promote();
             let (sender, is_idle) = (queue.add_sender(now, batcher.max_senders()), queue.is_idle());
             queue.is_watched = !is_idle;
@@ -240,9 +234,11 @@ impl<B: Batching> Watch<B> {
     }
 }
 
-impl<B: Batching> Drop for Watch<B> {
+impl<B: Batching> Drop for DeadlineTask<B> {
     fn drop(&mut self) {
-        self.0.iter().for_each(|batcher| batcher.lock().is_watched = false);
+        if let Some(batcher) = &self.0 {
+            batcher.lock().is_watched = false;
+        }
     }
 }
 
@@ -254,5 +250,5 @@ fn fail<B: Batching>(requests: Vec<Queued<Waiting<B>>>, reason: &str) {
 
 /// Returns the weight of a request that has `amount` of something, of which a batch holds `capacity`.
 const fn share(amount: usize, capacity: usize) -> usize {
-    amount.saturating_mul(FULL).div_ceil(capacity)
+    amount.saturating_mul(BATCH_WEIGHT).div_ceil(capacity)
 }

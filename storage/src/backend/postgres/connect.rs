@@ -17,7 +17,7 @@ use std::sync::{Arc, Once};
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
@@ -26,6 +26,7 @@ use self::address::{Address, Endpoint, Route};
 use self::environment::Environment;
 use self::tls::{Handshake, HandshakeOutcome, TlsMode};
 use super::failure::error_chain;
+use crate::caller::budget::Budget;
 
 /// Finds the primary among the hosts of an address. The primary changes with a failover.
 pub(super) struct Connector {
@@ -70,6 +71,11 @@ pub(super) enum ConnectErrorKind {
 }
 
 impl ConnectErrorKind {
+    /// Returns whether an operation with this budget tries to connect again.
+    pub(super) fn is_retried(self, budget: &Budget) -> bool {
+        self == Self::TooManyConnections || self == Self::Unreachable && Instant::now() < budget.outage_deadline
+    }
+
     pub(super) fn of(error: &Error) -> Self {
         match error.code().map(|code| code.code().get(..2).unwrap_or_default()) {
             Some("53") => Self::TooManyConnections,

@@ -41,8 +41,10 @@ pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 /// The backoff after the server has rejected a connection because it has too many.
 const SERVER_FULL_BACKOFF: Duration = Duration::from_millis(250);
 
+pub(super) const ALL_IN_USE: &str = "all connections to the database are in use";
+
 /// Without a configured size, the members share this number of connections. PostgreSQL allows 100 by default.
-const CLUSTER_SIZE: usize = 80;
+const CLUSTER_CONNECTIONS: usize = 80;
 
 /// The limits of one member's share.
 const DEFAULT_SIZE: RangeInclusive<usize> = 4..=10;
@@ -126,7 +128,7 @@ impl ConnectionPool {
         self.members.store(members, Ordering::Relaxed);
         // Abandoned transactions must not be left with all connections.
         let Some(_resizing) = self.resizing.as_ref().filter(|_| self.abandoned.is_empty()).map(lock) else { return };
-        let size = (CLUSTER_SIZE / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
+        let size = (CLUSTER_CONNECTIONS / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
         if let PoolSource::BuiltIn(pool) = &self.source
             && size < self.max_size()
         {
@@ -169,19 +171,18 @@ impl ConnectionPool {
             loop {
                 match self.try_get(access).await {
                     Ok(lease) => return Ok(lease),
-                    Err(ConnectError { kind: ConnectErrorKind::TooManyConnections, text }) => last = Some(text),
-                    Err(ConnectError { kind: ConnectErrorKind::Unreachable, text })
-                        if Instant::now() < budget.outage_deadline =>
-                    {
+                    Err(ConnectError { kind, text }) if kind.is_retried(&budget) => {
                         last = Some(text);
-                        sleep(RECONNECT_BACKOFF).await;
+                        if kind == ConnectErrorKind::Unreachable {
+                            sleep(RECONNECT_BACKOFF).await;
+                        }
                     }
                     Err(ConnectError { text, .. }) => return Err(text),
                 }
             }
         };
         let found = timeout_at(budget.deadline, found).await;
-        found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| "all connections to the database are in use".into())))
+        found.unwrap_or_else(|_| Err(last.unwrap_or_else(|| ALL_IN_USE.into())))
     }
 
     /// Waits for the permits, and makes one attempt to connect if no connection is idle.

@@ -66,8 +66,10 @@ struct MonitorState {
 struct Horizon {
     /// All numbers up to this one are final.
     settled: u64,
-    /// The next value of `settled`, and the transactions that have to end first.
-    pending: (u64, Vec<String>),
+    /// The next value of `settled`.
+    next: u64,
+    /// The transactions that have to end first.
+    awaited: Vec<String>,
 }
 
 impl SnapshotMonitor {
@@ -88,7 +90,9 @@ impl SnapshotMonitor {
 
     /// See [`GrainStorage::append_horizon`](crate::GrainStorage::append_horizon).
     pub(super) fn horizon(self: &Arc<Self>) -> Option<u64> {
-        self.is_old();
+        if !self.is_old() {
+            return None;
+        }
         let mut state = lock(&self.state);
         let (settled, is_due) = (state.horizon.as_ref()?.settled, take_due(&mut state.next_horizon));
         drop(state);
@@ -105,7 +109,11 @@ impl SnapshotMonitor {
         let is_old = sample.is_some_and(|(last, row)| state.found(row.get(1), row.get(2), last));
         if is_old != state.horizon.is_some() {
             state.horizon = is_old.then(Horizon::default);
-            tracing::info!(is_old, "the age of the oldest snapshot changes how PostgreSQL is polled for durable calls");
+            if is_old {
+                tracing::info!("an old snapshot in PostgreSQL retains deleted rows, so maintenance is deferred");
+            } else {
+                tracing::info!("the old snapshot in PostgreSQL has ended");
+            }
         }
     }
 
@@ -156,11 +164,11 @@ impl Horizon {
     /// Handles the last sequence number and the transactions that may be using it or lower ones. Returns whether the
     /// horizon is moving.
     fn sampled(&mut self, last: u64, running: Vec<String>) -> bool {
-        let (before, (number, awaited)) = (self.settled, &mut self.pending);
-        awaited.retain(|transaction| running.contains(transaction));
-        if awaited.is_empty() {
-            self.settled = if running.is_empty() { last } else { last.min(*number) };
-            self.pending = (last, running);
+        let before = self.settled;
+        self.awaited.retain(|transaction| running.contains(transaction));
+        if self.awaited.is_empty() {
+            self.settled = if running.is_empty() { last } else { last.min(self.next) };
+            (self.next, self.awaited) = (last, running);
         }
         last != before
     }

@@ -81,7 +81,7 @@ fn scan_query() -> String {
 
 /// Rounds a time down to its step, and encodes it for a comparison with [`TIME`].
 fn bound(time: u64) -> String {
-    let time = time - time % IndexScan::TIME_STEP;
+    let time = IndexScan::round_down(time);
     if time == 0 {
         return String::new();
     }

@@ -88,7 +88,9 @@ impl Commits {
                 RowChange::Append(value) => (prefixes, Some((appended_values, value))),
             };
             keys.push(Bytea(key.clone()));
-            value.into_iter().for_each(|(values, value)| values.push(Bytea(value.clone())));
+            if let Some((values, value)) = value {
+                values.push(Bytea(value.clone()));
+            }
         }
         let [.., prefixes, _] = &columns;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
@@ -131,8 +133,8 @@ impl Commits {
         ])
     }
 
-    /// Returns whether to check if an appended row is the first. Beside an old snapshot, that would visit every row
-    /// that its inbox has had since.
+    /// Returns whether to check if an appended row is the first. While an old snapshot is open, that would visit
+    /// every row that its inbox has had since.
     fn probes(&self) -> bool {
         !self.snapshots.is_old()
     }

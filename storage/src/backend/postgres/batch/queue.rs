@@ -13,12 +13,12 @@ use crate::caller::budget::Budget;
 use crate::caller::priority::Priority;
 
 /// The weight of a full batch.
-pub(super) const FULL: usize = 1 << 12;
+pub(super) const BATCH_WEIGHT: usize = 1 << 12;
 
 /// The time after which a sender that waits for a connection or a response no longer holds up the queue.
-pub(super) const STALL: Duration = Duration::from_millis(50);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// For each this many members, a sender lingers as long as a batch waits in the database, up to a limit.
+/// The linger time is the queueing delay of the database, times the number of members divided by this, up to a limit.
 const MEMBERS_PER_LINGER: usize = 6;
 const MAX_LINGER_FACTOR: u32 = 3;
 
@@ -63,8 +63,8 @@ struct Latency {
 
 impl Latency {
     fn record(&mut self, time: Duration) {
-        self.average = (self.average * 7 + time.min(STALL)) / 8;
-        self.lowest = (self.lowest + self.lowest / 256).min(time).min(STALL);
+        self.average = (self.average * 7 + time.min(STALL_TIMEOUT)) / 8;
+        self.lowest = (self.lowest + self.lowest / 256).min(time).min(STALL_TIMEOUT);
     }
 }
 
@@ -78,7 +78,7 @@ impl<T> Default for BatchQueue<T> {
             weight: 0,
             senders,
             next_sender: 0,
-            latency: Latency { average: Duration::ZERO, lowest: STALL },
+            latency: Latency { average: Duration::ZERO, lowest: STALL_TIMEOUT },
             is_busy: false,
             is_watched: false,
             last_error: None,
@@ -112,7 +112,7 @@ impl<T> BatchQueue<T> {
             return batch;
         }
         let (mut batch, mut weight) = (Vec::new(), 0);
-        for (is_background, limit) in [(true, FULL / 2), (false, FULL), (true, FULL)] {
+        for (is_background, limit) in [(true, BATCH_WEIGHT / 2), (false, BATCH_WEIGHT), (true, BATCH_WEIGHT)] {
             let queue = if is_background { &mut self.background } else { &mut self.foreground };
             while let Some(request) = queue.pop_front_if(|request| weight + request.weight <= limit) {
                 weight += request.weight;
@@ -169,8 +169,8 @@ impl<T> BatchQueue<T> {
     /// while it responds more slowly than it can, provided that there are concurrent requests to wait for.
     pub(super) fn linger(&self, members: usize) -> Duration {
         let factor = u32::try_from(members / MEMBERS_PER_LINGER).unwrap_or(u32::MAX).min(MAX_LINGER_FACTOR);
-        let linger = (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL / 2);
-        let is_useful = self.is_busy && self.weight < FULL / 8 && self.retries.is_empty();
+        let linger = (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL_TIMEOUT / 2);
+        let is_useful = self.is_busy && self.weight < BATCH_WEIGHT / 8 && self.retries.is_empty();
         // Tokio's timers cannot wait for less.
         if is_useful && linger >= Duration::from_millis(1) { linger } else { Duration::ZERO }
     }
@@ -188,8 +188,8 @@ impl<T> BatchQueue<T> {
     }
 
     fn needs_sender(&self, now: Instant) -> bool {
-        let active = || self.senders.iter().filter(|sender| now - sender.since < STALL);
-        let full_batches = self.weight / FULL + self.retries.len() / 2;
+        let active = || self.senders.iter().filter(|sender| now - sender.since < STALL_TIMEOUT);
+        let full_batches = self.weight / BATCH_WEIGHT + self.retries.len() / 2;
         !self.is_empty() && (active().next().is_none() || full_batches > active().filter(|it| !it.has_batch).count())
     }
 }
@@ -212,7 +212,12 @@ mod tests {
     /// Queues requests of which 16 fill a batch.
     fn push(queue: &mut BatchQueue<usize>, items: std::ops::Range<usize>, background: Option<&Arc<Priority>>) {
         for item in items {
-            queue.push(Queued { item, weight: FULL / 16, budget: Budget::current(), background: background.cloned() });
+            queue.push(Queued {
+                item,
+                weight: BATCH_WEIGHT / 16,
+                budget: Budget::current(),
+                background: background.cloned(),
+            });
         }
     }
 
@@ -232,7 +237,10 @@ mod tests {
         assert_eq!([queue.add_sender(now, 3), queue.add_sender(now, 3)], [Some(2), None]);
         assert_eq!(take(&mut queue, 2, now), Vec::from_iter(1..17));
         assert!(!queue.keeps_sender(2, now), "the first sender takes the rest");
-        assert_eq!([queue.add_sender(now + STALL, 1), queue.add_sender(now + STALL, 3)], [None, Some(3)]);
+        assert_eq!(
+            [queue.add_sender(now + STALL_TIMEOUT, 1), queue.add_sender(now + STALL_TIMEOUT, 3)],
+            [None, Some(3)]
+        );
     }
 
     #[test]

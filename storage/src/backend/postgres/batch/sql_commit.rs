@@ -11,7 +11,7 @@ use std::time::Duration;
 use gristmill_core::transaction::Appended;
 
 use super::commit::{Commits, positions};
-use super::queue::FULL;
+use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::statement::{Access, Session};
@@ -32,7 +32,7 @@ const MAX_BYTES: usize = 1 << 20;
 /// What a violated constraint counts. A statement runs alone if this happens to more than a quarter of its executions.
 const VIOLATION_COST: Duration = Duration::from_millis(100);
 
-/// What any other failure counts. The statement runs alone until it has succeeded again.
+/// What any other failure counts. The statement runs alone until it has succeeded a few times.
 const FAILURE_COST: Duration = Duration::from_millis(500);
 
 /// The number of statements whose costs are remembered.
@@ -70,7 +70,7 @@ impl Batching for SqlCommits {
 
     fn weight(&self, commit: &Commit) -> usize {
         if !commit.sql.iter().all(session::may_share_transaction) {
-            return FULL;
+            return BATCH_WEIGHT;
         }
         let costs = lock(&self.costs);
         let cost = |sql: &Sql| costs.get(&costs.hasher().hash_one(sql.text())).map_or(0, |cost| *cost).max(MIN_COST);
@@ -93,14 +93,11 @@ impl Batching for SqlCommits {
         };
         let mut times = Vec::with_capacity(statements.len());
         let result = transaction.run(session, &mut times).await;
-        if let Err(Failure { fault, .. }) = &result {
+        // A failure counts once bisection has isolated it. Before that, it may be due to the shorter timeout of a
+        // batch.
+        if let (Err(Failure { fault, .. }), [_], Some(last)) = (&result, commits, times.last_mut()) {
             let is_violation = matches!(fault, Fault::Rejected(StorageError::Constraint { .. }));
-            match times.last_mut() {
-                // Bisection repeats a violation, so only the last time counts.
-                Some(_) if is_violation && commits.len() > 1 => {}
-                Some(last) => *last = if is_violation { VIOLATION_COST } else { FAILURE_COST },
-                None => {}
-            }
+            *last = if is_violation { VIOLATION_COST } else { FAILURE_COST };
         }
         self.record(statements.iter().copied().zip(times));
         Ok(positions(commits, &result?))

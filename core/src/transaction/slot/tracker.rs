@@ -22,11 +22,11 @@ pub(super) const MAX_INBOXES: usize = 256;
 /// How far before its time a `D` row may be stored and still be found at once. A grain sets a timer for earlier ones.
 const DUE_MARGIN: u64 = 2_000;
 
-const MIN_PAUSE: u64 = 10 * 60 * 1_000;
-const MAX_PAUSE: u64 = 6 * 60 * 60 * 1_000;
+const MIN_PASS_INTERVAL: u64 = 10 * 60 * 1_000;
+const MAX_PASS_INTERVAL: u64 = 6 * 60 * 60 * 1_000;
 
 #[derive(Debug)]
-pub(super) struct Tracking {
+pub(super) struct SlotTracker {
     /// When the old snapshot was noticed.
     since: u64,
     /// When the last pass over the whole slot was due.
@@ -51,11 +51,11 @@ enum Coverage {
 }
 
 /// The time between two passes over a slot. It doubles with the age of the snapshot, as the cost of a pass does.
-pub(super) fn pause(since: u64, last_pass: u64) -> u64 {
-    last_pass.saturating_sub(since).clamp(MIN_PAUSE, MAX_PAUSE)
+pub(super) fn pass_interval(since: u64, last_pass: u64) -> u64 {
+    last_pass.saturating_sub(since).clamp(MIN_PASS_INTERVAL, MAX_PASS_INTERVAL)
 }
 
-impl Tracking {
+impl SlotTracker {
     pub(super) const fn new(now: u64) -> Self {
         let inboxes = BTreeMap::new();
         Self { since: now, restarted: now, horizon: 0, coverage: Coverage::Unknown, inboxes, due_from: 0 }
@@ -63,7 +63,7 @@ impl Tracking {
 
     /// Begins a tick. Returns the sequence number after which to read, unless the whole slot has to be read.
     pub(super) fn tick(&mut self, now: u64, horizon: u64) -> Option<u64> {
-        if now.abs_diff(self.restarted) >= pause(self.since, self.restarted) {
+        if now.abs_diff(self.restarted) >= pass_interval(self.since, self.restarted) {
             *self = Self { since: self.since, ..Self::new(now) };
         }
         self.horizon = horizon;
@@ -111,5 +111,56 @@ impl Tracking {
     pub(super) fn found_due(&mut self, rows: &Rows, until: u64) {
         let first = rows.iter().find_map(|(key, _)| keys::parse_due(key)).map_or(until, |(time, _)| time);
         self.due_from = first.saturating_sub(DUE_MARGIN);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::{format, vec};
+
+    use super::*;
+
+    fn row(grain: usize, number: u64) -> (Bytes, Bytes) {
+        ([format!("Q\0kind\0{grain}\0").as_bytes(), &number.to_be_bytes()].concat().into(), Bytes::new())
+    }
+
+    /// Has read the slot at time 0 and horizon 10, and found one call.
+    fn after_a_pass() -> SlotTracker {
+        let mut tracker = SlotTracker::new(0);
+        assert_eq!(tracker.tick(0, 10), None);
+        tracker.begin_pass();
+        tracker.found(&row(0, 12).0);
+        tracker.end_pass();
+        tracker
+    }
+
+    #[test]
+    fn row_that_appears_late_moves_its_inbox_back() {
+        let mut tracker = after_a_pass();
+        assert_eq!(tracker.tick(1, 20), Some(10));
+        let inboxes = tracker.appended(&vec![row(0, 11), row(0, 12)]).unwrap();
+        assert_eq!(Vec::from_iter(inboxes.into_iter().map(|inbox| inbox.start)), [row(0, 11).0]);
+        tracker.checked(&vec![]);
+        assert_eq!((tracker.tick(2, 20), tracker.appended(&vec![])), (Some(20), Some(vec![])));
+    }
+
+    #[test]
+    fn too_many_inboxes_need_another_pass() {
+        let mut tracker = after_a_pass();
+        assert!(tracker.appended(&(1..200).map(|grain| row(grain, 15)).collect()).is_some());
+        assert_eq!(tracker.appended(&(200..400).map(|grain| row(grain, 16)).collect()), None);
+        assert_eq!(tracker.tick(1, 20), None);
+    }
+
+    #[test]
+    fn passes_become_rarer_with_the_age_of_the_snapshot() {
+        let mut tracker = after_a_pass();
+        let is_due = |minute: &u64| {
+            let is_due = tracker.tick(minute * 60_000, 10).is_none();
+            tracker.begin_pass();
+            tracker.end_pass();
+            is_due
+        };
+        assert_eq!(Vec::from_iter((1..1_100).filter(is_due)), [10, 20, 40, 80, 160, 320, 640, 1_000]);
     }
 }
