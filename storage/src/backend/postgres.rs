@@ -398,7 +398,7 @@ impl GrainStorage for PostgresStorage {
 
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
         Box::pin(async move {
-            if !self.objects.has_indexes() {
+            if !self.objects.has_indexes() || !self.objects.has_functions() {
                 return Ok(None);
             }
             Ok(Some(self.database.run(index::scan(scan)).await?.0.iter().map(key_and_value).collect()))

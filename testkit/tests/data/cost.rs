@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use deadpool_postgres::tokio_postgres::Client;
 use futures_util::future::try_join_all;
 use gristmill::{Commit, GrainContext, GrainError, GrainStorage, PostgresStorage, RowChange, Rows, State, Turn};
-use gristmill_core::transaction::StoredCall;
 use gristmill_core::transaction::keys::Table;
+use gristmill_core::transaction::{IndexScan, StoredCall};
 use gristmill_testkit::TestCluster;
 use prost::Message as _;
 
@@ -111,8 +111,8 @@ impl Measured {
     /// The pages that an idle member reads for each sweep of a slot, in which it scans the due calls once or twice.
     async fn pages_per_poll(&self) -> f64 {
         self.reset().await;
-        eventually("each slot is polled", async || self.usage("gristmill_scan").await.0 >= 64.0).await;
-        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan").await.0
+        eventually("each slot is polled", async || self.usage("gristmill_scan_1").await.0 >= 64.0).await;
+        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan_1").await.0
     }
 }
 
@@ -162,8 +162,8 @@ async fn durable_calls_arrive_without_a_read() {
         member.worker("sender").send(1).await.unwrap();
         member.until_done(call).await;
     }
-    let found = "SELECT sum(rows)::float8 FROM pg_stat_statements WHERE query ~ 'gristmill_scan'";
-    eventually("the sweeper has scanned", async || member.usage("gristmill_scan").await.0 > 0.0).await;
+    let found = "SELECT sum(rows)::float8 FROM pg_stat_statements WHERE query ~ 'gristmill_scan_1'";
+    eventually("the sweeper has scanned", async || member.usage("gristmill_scan_1").await.0 > 0.0).await;
     let found: f64 = member.admin.query_one(found, &[]).await.unwrap().get(0);
     assert!(found < 100.0, "{found} calls were read");
 }
@@ -185,7 +185,7 @@ async fn expiry_reads_only_what_has_expired() {
     let removed = async || member.admin.query_one(expired, &[]).await.unwrap().get::<_, f64>(0) == 20.0;
     eventually("the old replies are removed", removed).await;
     let table = member.admin.query_one("SELECT relpages FROM pg_class WHERE relname = 'gristmill_rows'", &[]).await;
-    let read = member.usage("^(/\\*.*\\*/ )?SELECT key, substr").await;
+    let read = member.usage("^SELECT key, substr").await;
     assert!(read.0 > 0.0 && read.1 < f64::from(table.unwrap().get::<_, i32>(0)) / 4.0, "{read:?}");
 }
 
@@ -200,6 +200,22 @@ async fn members_report_the_cluster_size_to_the_backend() {
     .await;
     let _cluster = database.member(Jobs::kind(Jobs::default)).await;
     eventually("one member raises it", async || format!("{storage:?}").contains("at_most: 10")).await;
+}
+
+/// With small rows and no statistics, the planner would sort all expired replies of the slot for each page.
+#[tokio::test]
+async fn page_of_expired_replies_does_not_read_the_backlog() {
+    let Some(member) = Measured::start("backlog_of_replies").await else { return };
+    let replies = "INSERT INTO gristmill_rows SELECT
+            'A'::bytea || set_byte('x', 0, n % 16) || int4send(n) || repeat('k', 26)::bytea,
+            set_byte('\\x08808080808077'::bytea, 3, 128 + n / 2000) || repeat('x', 12)::bytea
+        FROM generate_series(1, 200000) AS n; ANALYZE";
+    member.admin.batch_execute(replies).await.unwrap();
+    member.reset().await;
+    let scan = IndexScan::Answers { slot: 3, times: 0..u64::MAX, limit: 500 };
+    assert_eq!(member.storage.scan_index(&scan).await.unwrap().unwrap().len(), 500);
+    let (_, pages) = member.usage("^SELECT key, substr").await;
+    assert!((1.0..1_000.0).contains(&pages), "{pages} pages");
 }
 
 async fn concurrent_large_turns_are_all_stored(database: &Database) {

@@ -181,6 +181,19 @@ async fn slow_statements_do_not_time_out_their_batch() {
     assert_eq!(count(&session, "entries").await, 40);
 }
 
+/// The same for the work that PostgreSQL does during `COMMIT`.
+#[tokio::test]
+async fn slow_deferred_triggers_do_not_time_out_their_batch() {
+    let Some((_server, storage, session)) = database("shared_deferred").await else { return };
+    let trigger = "CREATE FUNCTION slow() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM pg_sleep(0.08);
+            RETURN NULL;
+        END $$;
+        CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON entries INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()";
+    session.batch_execute(trigger).await.unwrap();
+    assert_eq!(commit_all(&storage, (0..50).map(|id| create(id, [insert(id)]))).await, vec![Ok(()); 50]);
+}
+
 /// An insert waits for a lock while another session extends the table.
 #[tokio::test]
 async fn inserts_do_not_have_the_short_lock_timeout() {
@@ -201,7 +214,7 @@ async fn inserts_do_not_have_the_short_lock_timeout() {
     for commit in [small, large] {
         storage.commit(&commit).await.unwrap();
     }
-    assert_eq!([count(&session, "timeouts").await, count(&session, "timeouts WHERE setting = '1s'").await], [6, 6]);
+    assert_eq!([count(&session, "timeouts").await, count(&session, "timeouts WHERE setting = '200ms'").await], [6, 6]);
 }
 
 /// The time for this commit would be quadratic in a loop over its rows, and exceed its timeout.

@@ -11,7 +11,8 @@ use crate::postgres::Server;
 use crate::replication::{count, until};
 use crate::suite;
 
-const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1;
+const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1,
+    gristmill_scan_index_1;
     DROP INDEX gristmill_answered, gristmill_queued; ALTER TABLE gristmill_rows RESET (autovacuum_vacuum_scale_factor)";
 
 const ALL_ANSWERS: IndexScan = IndexScan::Answers { slot: 0, times: 0..u64::MAX, limit: 10 };

@@ -39,16 +39,7 @@ pub(crate) struct AnswerLookups {
     asked: BTreeMap<Bytes, usize>,
     /// The results of the last lookup: the answer, and the number of calls that may still use it.
     found: BTreeMap<Bytes, (Option<Bytes>, usize)>,
-    page: Option<FilterPage>,
-    filter: Option<KeyFilter>,
-}
-
-/// The answers that a lookup reads to fill the filter.
-#[derive(Debug)]
-struct FilterPage {
-    range: Range<Bytes>,
-    /// The keys are not read separately. Those after the page need another lookup.
-    replaces_lookups: bool,
+    pub(crate) filter: KeyFilter,
 }
 
 impl IdempotencyKey {
@@ -103,44 +94,17 @@ impl AnswerLookups {
         self.found.contains_key(&key.row)
     }
 
-    /// Whether the filter shows that the key has no answer.
-    pub(crate) fn excludes(&self, key: &IdempotencyKey) -> bool {
-        self.filter.as_ref().is_some_and(|filter| filter.excludes(&key.row))
-    }
-
-    /// Records that a turn has added an answer.
-    pub(crate) fn answered(&mut self, key: &IdempotencyKey) {
-        if let Some(filter) = &mut self.filter {
-            filter.insert(&key.row);
-        }
-    }
-
-    /// Adds a page for the filter to the next lookup. `unstored` are the answers that are not known to be stored.
-    pub(crate) fn fill_filter<'a>(&mut self, grain: &ClusterIdentity, unstored: impl Iterator<Item = &'a Bytes>) {
-        // Most grains have few answers, so the first page usually covers all keys.
-        let replaces_lookups = self.filter.is_none();
-        let range = self.filter.get_or_insert_with(KeyFilter::new).next_page(grain, unstored);
-        self.page = range.map(|range| FilterPage { range, replaces_lookups });
-    }
-
     /// Forgets the last results, and returns the ranges to scan.
     pub(crate) fn begin(&mut self, keys: Vec<IdempotencyKey>) -> Vec<Range<Bytes>> {
         (self.asked, self.found) = (BTreeMap::new(), BTreeMap::new());
         keys.into_iter().for_each(|key| *self.asked.entry(key.row).or_default() += 1);
-        let mut ranges = Vec::from_iter(self.page.as_ref().map(|page| page.range.clone()));
-        if !self.page.as_ref().is_some_and(|page| page.replaces_lookups) {
-            ranges.extend(self.asked.keys().cloned().map(keys::only));
-        }
-        ranges
+        self.asked.keys().cloned().map(keys::only).collect()
     }
 
     pub(crate) fn scanned(&mut self, rows: Rows) {
-        let (mut answers, mut asked) = (BTreeMap::from_iter(rows), take(&mut self.asked));
-        if let (Some(page), Some(filter)) = (self.page.take(), &mut self.filter) {
-            let covered = filter.scanned(page.range, &answers);
-            asked.retain(|row, _| !page.replaces_lookups || covered.contains(row));
-        }
-        for (row, calls) in asked {
+        let mut answers = BTreeMap::from_iter(rows);
+        self.filter.scanned(&answers);
+        for (row, calls) in take(&mut self.asked) {
             let answer = answers.remove(&row);
             self.found.insert(row, (answer, calls));
         }

@@ -13,8 +13,10 @@ use gristmill_messages::{ClusterIdentity, StableHasher};
 
 use crate::transaction::stored::keys::{self, Table};
 
-/// The number of answers in a page.
-pub(crate) const PAGE: usize = 32;
+/// The number of answers in the first page. It is small, since answers may be large, and doubles with each page.
+const FIRST_PAGE: usize = 4;
+
+const MAX_PAGE: usize = 64;
 
 /// Larger pages cost more than the lookups that they save.
 const MAX_PAGE_BYTES: usize = 64 * 1024;
@@ -36,16 +38,18 @@ pub(crate) struct KeyFilter {
 enum FilterStep {
     /// Filling starts after this number of lookups.
     Waiting(u16),
-    /// The answers in this range have not been read.
-    Filling(Range<Bytes>),
+    /// The answers in this range have not been read. The number is the size of the next page.
+    Filling(Range<Bytes>, usize),
     Complete,
 }
 
-impl KeyFilter {
-    pub(crate) const fn new() -> Self {
+impl Default for KeyFilter {
+    fn default() -> Self {
         Self { fingerprints: Vec::new(), step: FilterStep::Waiting(0) }
     }
+}
 
+impl KeyFilter {
     /// Whether the grain certainly has no answer in this row.
     pub(crate) fn excludes(&self, row: &[u8]) -> bool {
         matches!(self.step, FilterStep::Complete) && self.fingerprints.binary_search(&fingerprint(row)).is_err()
@@ -59,40 +63,43 @@ impl KeyFilter {
             (_, Err(position)) if self.fingerprints.len() < CAPACITY => self.fingerprints.insert(position, fingerprint),
             // Many of the answers may have expired.
             (FilterStep::Complete, Err(_)) => self.clear(0),
-            (FilterStep::Filling(_), Err(_)) => self.clear(RETRY_AFTER),
+            (FilterStep::Filling(..), Err(_)) => self.clear(RETRY_AFTER),
         }
     }
 
-    /// The range to read with the lookup that begins now. `unstored` are the answers that a scan may not find yet.
+    /// The range and limit to read with the next lookup. `unstored` are the answers that a scan may not find yet.
     pub(crate) fn next_page<'a>(
         &mut self,
         grain: &ClusterIdentity,
         unstored: impl Iterator<Item = &'a Bytes>,
-    ) -> Option<Range<Bytes>> {
+    ) -> Option<(Range<Bytes>, usize)> {
         match &mut self.step {
             FilterStep::Waiting(0) => {
-                self.step = FilterStep::Filling(Table::Answers.of_grain(grain));
+                self.step = FilterStep::Filling(Table::Answers.of_grain(grain), FIRST_PAGE);
                 unstored.for_each(|row| self.insert(row));
             }
             FilterStep::Waiting(lookups) => *lookups -= 1,
-            FilterStep::Filling(_) | FilterStep::Complete => {}
+            FilterStep::Filling(..) | FilterStep::Complete => {}
         }
-        if let FilterStep::Filling(rest) = &self.step { Some(rest.clone()) } else { None }
+        if let FilterStep::Filling(rest, limit) = &self.step { Some((rest.clone(), *limit)) } else { None }
     }
 
-    /// Adds the page among the rows of a lookup. Returns the range that the page covers.
-    pub(crate) fn scanned(&mut self, mut range: Range<Bytes>, rows: &BTreeMap<Bytes, Bytes>) -> Range<Bytes> {
-        let page = || rows.range(range.clone()).take(PAGE);
-        page().for_each(|(row, _)| self.insert(row));
-        if page().map(|(_, answer)| answer.len()).sum::<usize>() > MAX_PAGE_BYTES {
-            self.clear(RETRY_AFTER);
+    /// Adds the page among the rows of that lookup.
+    pub(crate) fn scanned(&mut self, rows: &BTreeMap<Bytes, Bytes>) {
+        let FilterStep::Filling(rest, limit) = &self.step else { return };
+        let (page, end): (Vec<_>, _) = (rows.range(rest.clone()).take(*limit).collect(), rest.end.clone());
+        let next =
+            page.get(limit - 1).map(|(last, _)| FilterStep::Filling(keys::after(last)..end, (2 * limit).min(MAX_PAGE)));
+        page.iter().for_each(|(row, _)| self.insert(row));
+        match next {
+            // The filter has overflowed.
+            _ if matches!(self.step, FilterStep::Waiting(_)) => {}
+            None => self.step = FilterStep::Complete,
+            Some(_) if page.iter().map(|(_, answer)| answer.len()).sum::<usize>() > MAX_PAGE_BYTES => {
+                self.clear(RETRY_AFTER)
+            }
+            Some(next) => self.step = next,
         }
-        let next = page().nth(PAGE - 1).map(|(last, _)| keys::after(last));
-        if matches!(self.step, FilterStep::Filling(_)) {
-            self.step = next.clone().map_or(FilterStep::Complete, |next| FilterStep::Filling(next..range.end.clone()));
-        }
-        range.end = next.unwrap_or(range.end);
-        range
     }
 
     fn clear(&mut self, lookups: u16) {

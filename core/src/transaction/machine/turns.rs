@@ -10,7 +10,6 @@ use bytes::Bytes;
 use super::{Machine, Out, Waiter};
 use crate::transaction::batch::deletion::Deletion;
 use crate::transaction::batch::idempotency::IdempotencyKey;
-use crate::transaction::batch::key_filter;
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Cause};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::changes::{Entry, Stored};
@@ -42,19 +41,23 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// Whether only the backend can tell if the key has an answer.
     pub(super) fn may_be_stored(&self, key: &IdempotencyKey) -> bool {
-        let is_new = self.version.is_fenced() && self.lookups.as_ref().is_some_and(|lookups| lookups.excludes(key));
+        let is_new =
+            self.version.is_fenced() && self.lookups.as_ref().is_some_and(|lookups| lookups.filter.excludes(&key.row));
         !is_new && self.pipeline.row(&key.row).is_none()
     }
 
     pub(super) fn look_up(&mut self, mut keys: Vec<IdempotencyKey>, out: &mut Out<C, S, E>) {
         keys.retain(|key| self.may_be_stored(key));
         let lookups = self.lookups.get_or_insert_default();
+        let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
         // A page is valid for as long as the version that was read before it.
-        if self.version.is_known() {
-            let unstored = self.pipeline.batches().flat_map(|batch| batch.changes.rows.keys());
-            lookups.fill_filter(&self.grain, unstored.filter(|row| Table::Answers.has(row)));
-        }
-        out.effect(Effect::Scan(Scan::Answers, lookups.begin(keys), key_filter::PAGE));
+        let page = self
+            .version
+            .is_known()
+            .then(|| lookups.filter.next_page(&self.grain, unstored.filter(|row| Table::Answers.has(row))));
+        let ((page, limit), mut ranges) = (page.flatten().unzip(), lookups.begin(keys));
+        ranges.extend(page);
+        out.effect(Effect::Scan(Scan::Answers, ranges, limit.unwrap_or(1)));
     }
 
     pub(super) fn begin_keyed(&mut self, key: IdempotencyKey, caller: C, out: &mut Out<C, S, E>) {
@@ -137,7 +140,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 // A stored answer would retain the name of the deleted grain.
                 if !transaction.as_ref().is_some_and(|transaction| transaction.is_deletion()) {
                     batch.changes.put(key.row.clone(), RowChange::Add(answer));
-                    self.lookups.iter_mut().for_each(|lookups| lookups.answered(key));
+                    self.lookups.get_or_insert_default().filter.insert(&key.row);
                 }
             }
             None if transaction.is_none() => return,

@@ -78,6 +78,21 @@ fn full_key_filter_loses_no_answer() {
 }
 
 #[test]
+fn key_filter_reads_few_large_answers() {
+    let mut alice = Activation::loaded();
+    let answers = BTreeMap::from_iter((0..100).map(|number| (key(number).row, Bytes::from(vec![0; 100_000]))));
+    let mut read = 0;
+    for number in 100..200 {
+        let effects = alice.step(Input::LookUp(vec![key(number)]));
+        let [Effect::Scan(Scan::Answers, ranges, limit)] = &effects[..] else { panic!("{effects:?}") };
+        let rows = scan(&answers, ranges.clone(), *limit);
+        read += rows.len();
+        alice.step(Input::Scanned(Scan::Answers, Ok(rows)));
+    }
+    assert_eq!(read, 4);
+}
+
+#[test]
 fn key_filter_is_not_used_before_the_first_commit() {
     let mut alice = Activation::loaded();
     alice.step(Input::LookUp(vec![key(0)]));

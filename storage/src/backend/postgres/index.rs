@@ -1,6 +1,6 @@
-//! The secondary indexes of `gristmill_rows`, and the statements that read them.
+//! The secondary indexes of `gristmill_rows`, and the function that reads them.
 //!
-//! Their predicates use `substr`, so that the planner cannot use the primary key for these statements instead.
+//! Their predicates use `substr`, so that the planner cannot use the primary key instead.
 
 use gristmill_core::transaction::IndexScan;
 use tokio_postgres::types::Type;
@@ -27,6 +27,34 @@ macro_rules! queued {
     };
 }
 
+/// Returns the rows of a table whose position in its index is in a range.
+macro_rules! select {
+    ($table:literal, $position:expr, $value:literal) => {
+        concat!(
+            concat!(
+                "RETURN QUERY SELECT key, ",
+                $value,
+                " FROM gristmill_rows WHERE substr(key, 1, 1) = '",
+                $table,
+                "'"
+            ),
+            concat!(" AND ", $position, " >= first AND ", $position, " < behind ORDER BY ", $position, " LIMIT most;"),
+        )
+    };
+}
+
+/// The parameters and body of the function that reads the indexes. The planner has no statistics for a partial index,
+/// so without these settings it may read and sort the whole range for each page.
+pub(super) const FUNCTION: &str = concat!(
+    "(of_answers BOOLEAN, first BYTEA, behind BYTEA, most BIGINT) RETURNS TABLE (row_key BYTEA, row_value BYTEA)
+    LANGUAGE plpgsql STABLE SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+    BEGIN IF of_answers THEN ",
+    select!("A", answered!(), "substr(value, 1, 7)"),
+    " ELSE ",
+    select!("Q", queued!(), "''::bytea"),
+    " END IF; END $$"
+);
+
 /// Stored replies by time.
 pub(super) const ANSWERED: Index =
     Index { name: "gristmill_answered", columns: concat!("((", answered!(), ")) WHERE substr(key, 1, 1) = 'A'") };
@@ -44,28 +72,25 @@ impl Index {
 
 /// Returns the statement for a scan. Its rows have a key and a value.
 pub(super) fn scan(scan: &IndexScan) -> Statement {
-    macro_rules! select {
-        ($value:literal, $table:literal, $position:expr) => {
-            concat!(
-                concat!("SELECT key, ", $value, " FROM gristmill_rows WHERE substr(key, 1, 1) = '", $table, "'"),
-                concat!(" AND ", $position, " >= $1 AND ", $position, " < $2 ORDER BY ", $position, " LIMIT $3"),
-            )
-        };
-    }
-    let (text, [start, end], limit) = match scan {
+    let (of_answers, [start, end], limit) = match scan {
         IndexScan::Answers { slot, times, limit } => {
             let range = [times.start, times.end].map(|time| [&[*slot][..], &time_bytes(time)].concat());
-            (select!("substr(value, 1, 7)", "A", answered!()), range, limit)
+            (true, range, limit)
         }
         IndexScan::Inbox { slot, after, limit } => {
             let start = [&[*slot][..], &after.saturating_add(1).to_be_bytes()].concat();
-            (select!("''::bytea", "Q", queued!()), [start, vec![slot.saturating_add(1)]], limit)
+            (false, [start, vec![slot.saturating_add(1)]], limit)
         }
     };
     let limit = i64::try_from(*limit).unwrap_or(i64::MAX);
     Statement::read(
-        text,
-        vec![(Box::new(start), Type::BYTEA), (Box::new(end), Type::BYTEA), (Box::new(limit), Type::INT8)],
+        "SELECT * FROM gristmill_scan_index_1($1, $2, $3, $4)",
+        vec![
+            (Box::new(of_answers), Type::BOOL),
+            (Box::new(start), Type::BYTEA),
+            (Box::new(end), Type::BYTEA),
+            (Box::new(limit), Type::INT8),
+        ],
     )
 }
 

@@ -51,8 +51,8 @@ const DEFAULT_SIZE: RangeInclusive<usize> = 4..=10;
 
 pub(super) struct ConnectionPool {
     source: PoolSource,
-    /// `Some` if the size follows the number of members. Serializes the changes.
-    resizing: Option<Mutex<()>>,
+    /// The size follows the number of members.
+    is_default_size: bool,
     /// The number of members that share the database.
     members: AtomicUsize,
     slots: Limit,
@@ -109,11 +109,10 @@ impl ConnectionPool {
 
     fn with(source: PoolSource, max_size: Option<usize>) -> Self {
         let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
-        let ([slots, writers, background, queries], resizing) =
-            (limits(size).map(Limit::new), max_size.is_none().then(Mutex::default));
+        let [slots, writers, background, queries] = limits(size).map(Limit::new);
         Self {
             source,
-            resizing,
+            is_default_size: max_size.is_none(),
             members: AtomicUsize::new(1),
             slots,
             writers,
@@ -126,16 +125,20 @@ impl ConnectionPool {
     /// Adapts the default size to the number of members. It may take several calls to shrink a busy pool.
     pub(super) fn set_cluster_size(&self, members: usize) {
         self.members.store(members, Ordering::Relaxed);
-        // Abandoned transactions must not be left with all connections.
-        let Some(_resizing) = self.resizing.as_ref().filter(|_| self.abandoned.is_empty()).map(lock) else { return };
+        if !self.is_default_size {
+            return;
+        }
         let size = (CLUSTER_CONNECTIONS / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
+        let ([slots, writers, background, queries], before) = (limits(size), self.max_size());
+        // The parts shrink first, so that none of them is left with all connections.
+        if self.writers.resize(writers) & self.background.resize(background) & self.queries.resize(queries) {
+            self.slots.resize(slots);
+        }
         if let PoolSource::BuiltIn(pool) = &self.source
-            && size < self.max_size()
+            && slots < before
         {
             pool.close_idle(Duration::ZERO);
         }
-        let all = [&self.slots, &self.writers, &self.background, &self.queries];
-        all.into_iter().zip(limits(size)).for_each(|(limit, size)| limit.resize(size));
     }
 
     pub(super) fn members(&self) -> usize {

@@ -73,7 +73,8 @@ impl Transaction<'_> {
             Ok(())
         };
         // The statements of several commits have to share the time that one may take.
-        let timeout = STATEMENT_TIMEOUT_MS / self.statements.len().max(1);
+        let timeout = STATEMENT_TIMEOUT_MS / (self.statements.len() + 1);
+        let check_deferred = format!("{comment}SET CONSTRAINTS ALL IMMEDIATE");
         let (set_timeout, mut steps) =
             (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
         if self.is_shared {
@@ -84,9 +85,15 @@ impl Transaction<'_> {
             let prepared = prepared.iter().find(|(other, _)| is_same(sql, other)).map(|(_, prepared)| prepared);
             execute(client, comment, sql, prepared).boxed()
         }));
+        if self.is_shared {
+            // No timeout applies to the deferred triggers of a `COMMIT`.
+            steps.push(client.batch_execute(&check_deferred).boxed());
+        }
         let mut step_times = Vec::new();
         let failed = with_timeout(limit, commit_all(client, comment, steps, &reset, &mut step_times)).await;
-        times.extend(step_times.into_iter().skip(own_steps));
+        let count = self.statements.len();
+        let deferred = step_times.get(own_steps + count).map_or(Duration::ZERO, |time| time.div_f64(count as f64));
+        times.extend(step_times.into_iter().skip(own_steps).take(count).map(|time| time + deferred));
         match failed?? {
             None => Ok(rows),
             Some((step, error)) if step < own_steps => Err(error.into()),

@@ -1,12 +1,19 @@
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::sync::lock;
 
 /// A semaphore whose size can change.
 pub(in crate::backend::postgres) struct Limit {
     semaphore: Arc<Semaphore>,
-    size: AtomicUsize,
+    size: Mutex<LimitSize>,
+}
+
+struct LimitSize {
+    wanted: usize,
+    /// The number of permits that exist.
+    actual: usize,
 }
 
 /// The permits that one transaction holds against the pool's limits.
@@ -17,11 +24,11 @@ pub(in crate::backend::postgres) struct Permits {
 
 impl Limit {
     pub(super) fn new(size: usize) -> Self {
-        Self { semaphore: Arc::new(Semaphore::new(size)), size: AtomicUsize::new(size) }
+        Self { semaphore: Arc::new(Semaphore::new(size)), size: Mutex::new(LimitSize { wanted: size, actual: size }) }
     }
 
     pub(super) fn size(&self) -> usize {
-        self.size.load(Ordering::Relaxed)
+        lock(&self.size).wanted
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
@@ -30,14 +37,24 @@ impl Limit {
 
     /// Waits for a permit. The semaphore is never closed, so there always is one.
     pub(in crate::backend::postgres) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.semaphore).acquire_owned().await.ok()
+        loop {
+            let permit = Arc::clone(&self.semaphore).acquire_owned().await.ok()?;
+            let mut size = lock(&self.size);
+            if size.actual <= size.wanted {
+                return Some(permit);
+            }
+            size.actual -= 1;
+            permit.forget();
+        }
     }
 
-    /// Changes the size, as far as the permits in use allow. Calls must not overlap.
-    pub(super) fn resize(&self, size: usize) {
-        let (added, removed) = (size.saturating_sub(self.size()), self.size().saturating_sub(size));
+    /// Changes the size. Returns false if too many permits are still in use; they are removed as they come back.
+    pub(super) fn resize(&self, wanted: usize) -> bool {
+        let mut size = lock(&self.size);
+        let (added, excess) = (wanted.saturating_sub(size.actual), size.actual.saturating_sub(wanted));
         self.semaphore.add_permits(added);
-        self.size.store(self.size() + added - self.semaphore.forget_permits(removed), Ordering::Relaxed);
+        *size = LimitSize { wanted, actual: size.actual + added - self.semaphore.forget_permits(excess) };
+        size.actual == wanted
     }
 }
 
@@ -52,5 +69,23 @@ impl Permits {
 
     pub(super) fn release_slot(&mut self) {
         self.slot = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn busy_limit_shrinks_as_its_permits_return() {
+        let limit = Limit::new(3);
+        let mut held = Vec::from_iter((0..3).map(|_| limit.acquire().now_or_never()));
+        assert!(!limit.resize(1));
+        held.truncate(1);
+        assert!(limit.acquire().now_or_never().is_none());
+        held.clear();
+        assert!(limit.acquire().now_or_never().is_some() && limit.resize(1));
     }
 }

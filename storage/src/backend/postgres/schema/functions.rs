@@ -4,9 +4,15 @@
 //! The settings keep a plan that was made for a small table from reading all of a large one. The number in a name
 //! changes with the definition, so that members of other versions keep working.
 
+use crate::backend::postgres::index;
+
 /// The name of each function, with its parameters and body.
-pub(super) const ALL: [(&str, &str); 3] =
-    [("gristmill_commit_2", COMMIT), ("gristmill_commit_small_1", COMMIT_SMALL), ("gristmill_scan_1", SCAN)];
+pub(super) const ALL: [(&str, &str); 4] = [
+    ("gristmill_commit_2", COMMIT),
+    ("gristmill_commit_small_1", COMMIT_SMALL),
+    ("gristmill_scan_1", SCAN),
+    ("gristmill_scan_index_1", index::FUNCTION),
+];
 
 /// Applies a batch with one statement for each kind of change, so no grain or key may occur twice.
 ///
@@ -68,7 +74,7 @@ const COMMIT: &str = "(
             PERFORM FROM gristmill_rows WHERE key = ANY (set_keys) FOR NO KEY UPDATE;
         END IF;
 
-        setting := set_config('lock_timeout', '1s', TRUE);
+        setting := set_config('lock_timeout', '200ms', TRUE);
         IF inserts IS NOT NULL THEN
             FOREACH new_at IN ARRAY inserts LOOP
                 IF new_versions[new_at] IS NULL THEN
@@ -127,7 +133,7 @@ const COMMIT_SMALL: &str = "(
         IF NOT FOUND THEN
             RAISE SQLSTATE 'GM001';
         END IF;
-        setting := set_config('lock_timeout', '1s', TRUE);
+        setting := set_config('lock_timeout', '200ms', TRUE);
         IF added IS NOT NULL THEN
             INSERT INTO gristmill_rows VALUES (added, added_value);
         END IF;
