@@ -32,13 +32,13 @@ impl Worker for Jobs {
     }
 
     async fn send(&mut self, calls: u64, turn: &Turn) -> Result<(), GrainError> {
-        (0..calls).for_each(|job| drop(turn.send(WorkerClient::new(turn.cluster(), "busy").work(job))));
+        (0..calls).for_each(|job| _ = turn.send(WorkerClient::new(turn.cluster(), "busy").work(job)));
         Ok(())
     }
 
     async fn schedule(&mut self, calls: u64, turn: &Turn) -> Result<(), GrainError> {
         let busy = WorkerClient::new(turn.cluster(), "busy");
-        (0..calls).for_each(|job| drop(turn.at(SystemTime::now()).send(busy.work(job))));
+        (0..calls).for_each(|job| _ = turn.at(SystemTime::now()).send(busy.work(job)));
         Ok(())
     }
 
