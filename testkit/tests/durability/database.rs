@@ -1,5 +1,6 @@
 //! The database under test. No other module knows where it runs.
 
+use deadpool_postgres::tokio_postgres::Client;
 use gristmill::PostgresStorage;
 
 use crate::grains::TABLES;
@@ -9,7 +10,7 @@ pub(crate) struct Database {
     /// A direct connection, which the proxy does not affect.
     pub(crate) storage: PostgresStorage,
     url: String,
-    _server: Server,
+    server: Server,
 }
 
 impl Database {
@@ -19,7 +20,12 @@ impl Database {
         let url = server.create("durability", "").await;
         let storage = PostgresStorage::connect(&url).await.unwrap();
         storage.execute_batch(TABLES).await.unwrap();
-        Some(Self { storage, url, _server: server })
+        Some(Self { storage, url, server })
+    }
+
+    /// A session of another program, which the proxy does not affect.
+    pub(crate) async fn session(&self) -> Client {
+        self.server.session("durability").await
     }
 
     /// The `host:port` part of the URL.

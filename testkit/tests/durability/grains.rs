@@ -16,7 +16,9 @@ use crate::messages::{
 /// The tables of the counters. The journal has no unique constraint, which would hide a duplicate.
 pub(crate) const TABLES: &str = "
     CREATE TABLE counters (name TEXT PRIMARY KEY, length BIGINT NOT NULL, balance BIGINT NOT NULL);
-    CREATE TABLE counter_journal (name TEXT, id BIGSERIAL, entry BYTEA NOT NULL, PRIMARY KEY (name, id))";
+    CREATE TABLE counter_journal (
+        name TEXT, id BIGSERIAL, entry BYTEA NOT NULL, amount BIGINT CHECK (amount > 0), PRIMARY KEY (name, id)
+    )";
 
 /// The text with which an account rejects a credit.
 pub(crate) const REJECTION: &str = "the workload rejects this credit";
@@ -227,11 +229,11 @@ impl CounterGrain {
     fn append(&mut self, turn: &Turn, entry: Entry) {
         const UPSERT: &str = "INSERT INTO counters (name, length, balance) VALUES ($1, $2, $3)
             ON CONFLICT (name) DO UPDATE SET length = $2, balance = $3";
-        const APPEND: &str = "INSERT INTO counter_journal (name, entry) VALUES ($1, $2)";
+        const APPEND: &str = "INSERT INTO counter_journal (name, entry, amount) VALUES ($1, $2, $3)";
         let entry = following(self.length, self.balance, entry);
         (self.length, self.balance) = (entry.position, entry.balance);
         turn.execute(Sql::new(UPSERT).bind(turn.name()).bind(self.length).bind(self.balance));
-        turn.execute(Sql::new(APPEND).bind(turn.name()).bind(entry.encode_to_vec()));
+        turn.execute(Sql::new(APPEND).bind(turn.name()).bind(entry.encode_to_vec()).bind(entry.amount));
     }
 
     fn view(&self) -> View {

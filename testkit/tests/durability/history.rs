@@ -95,7 +95,7 @@ impl Names {
 
     pub(crate) fn of_round(round: u32) -> Self {
         let names = |kind, count| (0..count).map(|index| format!("{}{round:04}-{kind}{index}", Self::PREFIX)).collect();
-        Self { accounts: names('a', 8), counters: names('c', 4) }
+        Self { accounts: names('a', 8), counters: names('c', 8) }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &String> {

@@ -19,6 +19,7 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod backup;
 mod database;
 #[path = "../storage/folder.rs"]
 mod folder;
@@ -44,6 +45,7 @@ use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use tokio::time::Instant;
 
+use crate::backup::Backup;
 use crate::database::Database;
 use crate::folder::Folder;
 use crate::history::{History, Names};
@@ -77,20 +79,23 @@ async fn guarantees_hold_under_process_and_network_faults() {
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
 
     let rounds: u32 = settings.duration.as_secs().div_ceil(MAX_ROUND.as_secs()).try_into().unwrap();
+    let length = settings.duration / rounds;
     for round in 1..=rounds + MAX_EXTRA_ROUNDS {
-        let (names, end) = (Names::of_round(round), Instant::now() + settings.duration / rounds);
+        let (names, end) = (Names::of_round(round), Instant::now() + length);
         let is_over = || {
             let may_end = round < rounds || tally.missing_faults().is_empty();
             Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }
         };
         let [load, processes, network] = [(); 3].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
-        let (mut operations, (), ()) = tokio::join!(
+        let (mut operations, (), (), backup) = tokio::join!(
             workload::run(&client, &names, settings.rate, load, is_over),
             nemesis.run(processes, is_over),
             proxy.inject(network, is_over),
+            Backup::run(&database, &tally, length, round % 2 == rounds % 2),
         );
-        let snapshot = Snapshot::when_drained(&database, &client, &names).await;
+        let snapshot = Snapshot::when_drained(&database, &client, &names, backup).await;
         operations.extend(workload::read_all(&client, &names).await);
+        tally.add("shared_transactions", snapshot::count_shared_transactions(&database, &names).await);
         let history = History { operations, evictions: nemesis.take_evictions() };
 
         let verdict = oracle::check(&history, &snapshot);

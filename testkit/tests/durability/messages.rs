@@ -8,6 +8,7 @@ use prost::{Enumeration, Message};
 pub(crate) struct Deposit {
     #[prost(uint64, tag = "1")]
     pub(crate) operation: u64,
+    /// Zero violates a constraint of a counter's journal.
     #[prost(int64, tag = "2")]
     pub(crate) amount: i64,
 }

@@ -1,10 +1,11 @@
 //! A TCP proxy in front of PostgreSQL that injects faults into commits.
 //!
 //! The proxy does not parse the protocol. A request is a commit of the workload if it contains the name of a grain, and
-//! that of the commit function or of a statement that was prepared for it. If that stops being true, the test fails
+//! that of a commit function or of a statement that was prepared for it. If that stops being true, the test fails
 //! because no fault has occurred.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,6 +28,12 @@ const MAX_OVERTIME: Duration = Duration::from_millis(1_500);
 
 const COMMIT_FUNCTION: &[u8] = b"gristmill_commit";
 
+/// Follows the commit function if the statements of several grains share its transaction.
+const SHARED_TIMEOUT: &[u8] = b"SET LOCAL statement_timeout";
+
+/// Part of the query that members send only while there is an old snapshot.
+const HORIZON_QUERY: &[u8] = b"FROM pg_locks";
+
 /// The severity field of an `ErrorResponse` message.
 const ERROR_FIELD: &[u8] = b"VERROR\0";
 
@@ -40,6 +47,8 @@ struct Shared {
     tally: Tally,
     /// The fault for the next commit.
     armed: Mutex<Option<CommitFault>>,
+    /// The fault waits for a commit that has the statements of several grains.
+    awaits_shared: AtomicBool,
     /// A change closes all connections.
     cut: watch::Sender<()>,
     triggers: Mutex<Vec<Trigger>>,
@@ -73,8 +82,8 @@ impl Proxy {
     pub(crate) async fn start(database: &str, tally: Tally) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (armed, cut, triggers, held) = Default::default();
-        let shared = Arc::new(Shared { tally, armed, cut, triggers, held });
+        let (armed, awaits_shared, cut, triggers, held) = Default::default();
+        let shared = Arc::new(Shared { tally, armed, awaits_shared, cut, triggers, held });
         Self { address, listener: tokio::spawn(accept(listener, database.into(), Arc::clone(&shared))), shared }
     }
 
@@ -89,6 +98,7 @@ impl Proxy {
             if deck.is_empty() {
                 deck = shuffled_deck(&mut random);
             }
+            self.shared.awaits_shared.store(random.random_ratio(1, 3), Ordering::Relaxed);
             match deck.pop().unwrap() {
                 Some(fault) => *self.shared.armed.lock().unwrap() = Some(fault),
                 None => {
@@ -97,6 +107,7 @@ impl Proxy {
                 }
             }
             sleep(Duration::from_millis(random.random_range(200..900))).await;
+            self.shared.awaits_shared.store(false, Ordering::Relaxed);
             while self.shared.armed.lock().unwrap().is_some() && !is_over() {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -145,7 +156,7 @@ impl Shared {
         database.set_nodelay(true)?;
         let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
         let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
-        let mut commit = COMMIT_FUNCTION.to_vec();
+        let mut commits = vec![COMMIT_FUNCTION.to_vec()];
         loop {
             let request = tokio::select! {
                 _ = cut.changed() => return Ok(()),
@@ -166,10 +177,11 @@ impl Shared {
                 return Ok(());
             }
             self.deliver_held_before(request).await;
-            if let Some(name) = prepared_commit(request) {
-                commit = name.to_vec();
+            commits.extend(prepared_commit(request).map(Vec::from));
+            if contains(request, HORIZON_QUERY) {
+                self.tally.add_horizon_query();
             }
-            let Some((fault, grain)) = self.take_fault(request, &commit) else {
+            let Some((fault, grain)) = self.take_fault(request, &commits) else {
                 database.write_all(request).await?;
                 continue;
             };
@@ -194,12 +206,17 @@ impl Shared {
         }
     }
 
-    fn take_fault<'a>(&self, request: &'a [u8], commit: &[u8]) -> Option<(CommitFault, &'a str)> {
+    fn take_fault<'a>(&self, request: &'a [u8], commits: &[Vec<u8>]) -> Option<(CommitFault, &'a str)> {
         let mut armed = self.armed.lock().unwrap();
-        if armed.is_none() || !contains(request, commit) {
+        if armed.is_none() || !commits.iter().any(|commit| contains(request, commit)) {
             return None;
         }
         let grain = Names::first_in(request)?;
+        if contains(request, SHARED_TIMEOUT) {
+            self.tally.fault(Fault::SharedCommit, grain);
+        } else if self.awaits_shared.load(Ordering::Relaxed) {
+            return None;
+        }
         Some((armed.take()?, grain))
     }
 
@@ -258,7 +275,7 @@ async fn discard_answers(mut member: TcpStream, mut database: TcpStream) {
     }
 }
 
-/// Returns the name in a `Parse` message for the commit function, with its terminating zero.
+/// Returns the name in a `Parse` message for a commit function, with its terminating zero.
 fn prepared_commit(request: &[u8]) -> Option<&[u8]> {
     let (_, body) = request.strip_prefix(b"P").filter(|_| contains(request, COMMIT_FUNCTION))?.split_at_checked(4)?;
     body.split_inclusive(|byte| *byte == 0).next().filter(|name| name.len() > 1)

@@ -3,7 +3,7 @@
 //! | variable | default | meaning |
 //! | --- | --- | --- |
 //! | `GRISTMILL_DURABILITY_SECONDS` | 20 | duration of the load; draining adds a few seconds per round |
-//! | `GRISTMILL_DURABILITY_RATE` | 60 | scripts started per second; a script has one to four operations |
+//! | `GRISTMILL_DURABILITY_RATE` | 60 | starts per second, mostly of one script with one to four operations |
 //! | `GRISTMILL_DURABILITY_SEED` | 1 | a number, or `random` |
 //!
 //! The rate is an upper bound, because the number of scripts in flight is limited.

@@ -8,15 +8,18 @@ use gristmill::{ClusterContext, ClusterIdentity, GrainStorage as _, Sql};
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
+use crate::backup::Backup;
 use crate::database::Database;
 use crate::grains::{AccountClient, InspectorClient, counter_journal, counter_row};
 use crate::history::Names;
 use crate::messages::{DeadLetter, Entry, Totals};
 
-/// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers. This is the only place
-/// that depends on the row layout. It is one statement, so it cannot miss a call that moves between the ranges.
+/// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers. Only this module
+/// depends on the row layout. It is one statement, so it cannot miss a call that moves between the ranges.
 const PENDING_ROWS: &str = "SELECT key FROM gristmill_rows
     WHERE key >= 'D' AND key < 'E' OR key >= 'Q' AND key < 'R' OR key >= 'S' AND key < 'T' ORDER BY key";
+
+const INBOX_ROWS: &str = "SELECT key FROM gristmill_rows WHERE key >= 'Q' AND key < 'R' ORDER BY key";
 
 /// Pending rows that do not change for this long, in the absence of faults, are considered stuck.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(40);
@@ -42,8 +45,21 @@ pub(crate) struct StoredGrain {
 
 impl Snapshot {
     /// Waits until no durable call is pending or the pending ones are stuck, and reads all that is stored.
-    pub(crate) async fn when_drained(database: &Database, client: &ClusterContext, names: &Names) -> Self {
-        let pending = drain(database).await;
+    pub(crate) async fn when_drained(
+        database: &Database,
+        client: &ClusterContext,
+        names: &Names,
+        backup: Option<Backup>,
+    ) -> Self {
+        let mut pending = Vec::new();
+        if let Some(backup) = backup {
+            // After the backup, a full pass would find the calls that were missed. Only scheduled ones may need it.
+            pending = drain(database, INBOX_ROWS).await;
+            backup.end().await;
+        }
+        if pending.is_empty() {
+            pending = drain(database, PENDING_ROWS).await;
+        }
         let mut grains = BTreeMap::new();
         for name in names.all() {
             grains.insert(name.clone(), retry(async || read_grain(database, client, name).await).await);
@@ -58,10 +74,17 @@ pub(crate) async fn remove_dead_letters(client: &ClusterContext) {
     retry(async || inspector(client).remove_dead_letters().await).await;
 }
 
-async fn drain(database: &Database) -> Vec<String> {
+/// Counts the transactions that have stored the statements of several counters.
+pub(crate) async fn count_shared_transactions(database: &Database, names: &Names) -> usize {
+    const SHARED: &str = "SELECT 1 FROM counter_journal WHERE name = ANY(string_to_array($1, ' '))
+        GROUP BY xmin::text HAVING count(DISTINCT name) > 1";
+    retry(async || database.storage.select(&Sql::new(SHARED).bind(names.counters.join(" "))).await).await.len()
+}
+
+async fn drain(database: &Database, query: &'static str) -> Vec<String> {
     let (began, mut changed, mut before) = (Instant::now(), Instant::now(), Vec::new());
     loop {
-        let rows = retry(async || database.storage.select(&Sql::new(PENDING_ROWS)).await).await;
+        let rows = retry(async || database.storage.select(&Sql::new(query)).await).await;
         let keys = rows.iter().map(|row| row.get::<Vec<u8>>("key").unwrap().escape_ascii().to_string());
         let pending: Vec<_> = keys.collect();
         if pending != before {

@@ -10,10 +10,12 @@ use crate::oracle::Verdict;
 use crate::snapshot::Snapshot;
 
 /// A run in which one of these counts is zero has not exercised all checks.
-const REQUIRED_WORK: [&str; 12] = [
+const REQUIRED_WORK: [&str; 14] = [
     "deposits",
     "transfers",
     "rejections",
+    "constraint_violations",
+    "shared_transactions",
     "saves",
     "reads",
     "duplicates",
@@ -25,9 +27,24 @@ const REQUIRED_WORK: [&str; 12] = [
     "alarms_cancelled",
 ];
 
+const REQUIRED_FAULTS: [Fault; 10] = [
+    Fault::Kill,
+    Fault::KillDuringBackup,
+    Fault::ShortStall,
+    Fault::Eviction,
+    Fault::CutAll,
+    Fault::CutCommit,
+    Fault::DroppedAnswer,
+    Fault::DelayedAnswer,
+    Fault::LateCommit,
+    Fault::SharedCommit,
+];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     Kill,
+    /// A kill during a backup, after members have begun to treat its snapshot as old.
+    KillDuringBackup,
     ShortStall,
     /// A stall that lasts until the member is evicted.
     LongStall,
@@ -41,6 +58,8 @@ pub(crate) enum Fault {
     LateCommit,
     /// A commit that reaches the database after its member was killed. It occurs only by coincidence.
     OrphanedCommit,
+    /// Any fault in a commit that has the statements of several grains.
+    SharedCommit,
 }
 
 #[derive(Clone, Default)]
@@ -51,12 +70,29 @@ struct Counts {
     faults: BTreeMap<Fault, usize>,
     work: BTreeMap<&'static str, usize>,
     timeline: Vec<String>,
+    /// While a backup runs, whether a member has treated its snapshot as old.
+    is_backup_noticed: Option<bool>,
 }
 
 impl Tally {
     pub(crate) fn fault(&self, fault: Fault, detail: impl fmt::Display) {
         *self.0.lock().unwrap().faults.entry(fault).or_default() += 1;
         self.note(format!("{fault:?} {detail}"));
+        if fault == Fault::Kill && self.0.lock().unwrap().is_backup_noticed == Some(true) {
+            self.fault(Fault::KillDuringBackup, "");
+        }
+    }
+
+    pub(crate) fn set_backup(&self, is_running: bool) {
+        self.0.lock().unwrap().is_backup_noticed = is_running.then_some(false);
+        self.note(format!("the backup {}", if is_running { "begins" } else { "ends" }));
+    }
+
+    pub(crate) fn add_horizon_query(&self) {
+        self.add("horizon_queries", 1);
+        if let Some(is_noticed) = &mut self.0.lock().unwrap().is_backup_noticed {
+            *is_noticed = true;
+        }
     }
 
     pub(crate) fn note(&self, event: String) {
@@ -77,6 +113,7 @@ impl Tally {
                 (Outcome::Answered(_), Action::Save) => "saves",
                 (Outcome::Answered(_), Action::Read { .. }) => "reads",
                 (Outcome::Answered(_), Action::Deactivate) => "deactivations",
+                (Outcome::Rejected(_), Action::Deposit(_)) => "constraint_violations",
                 (Outcome::Rejected(_), _) => "rejections",
                 (Outcome::NotApplied(_), _) => "not_applied",
                 (Outcome::Unknown(_) | Outcome::Unexpected(_), _) => "unknown_outcomes",
@@ -105,10 +142,8 @@ impl Tally {
     }
 
     pub(crate) fn missing_faults(&self) -> Vec<String> {
-        use Fault::{CutAll, CutCommit, DelayedAnswer, DroppedAnswer, Eviction, Kill, LateCommit, ShortStall};
-        let required = [Kill, ShortStall, Eviction, CutAll, CutCommit, DroppedAnswer, DelayedAnswer, LateCommit];
         let faults = &self.0.lock().unwrap().faults;
-        required.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
+        REQUIRED_FAULTS.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
     }
 
     pub(crate) fn missing_work(&self) -> Vec<String> {

@@ -26,7 +26,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(180);
 
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Starts `rate` scripts per second until the round is over, and waits for them.
+/// Starts scripts `rate` times per second until the round is over, and waits for them.
 pub(crate) async fn run(
     client: &ClusterContext,
     names: &Names,
@@ -42,7 +42,9 @@ pub(crate) async fn run(
             operations.extend(finished.unwrap());
         }
         if scripts.len() < MAX_SCRIPTS {
-            scripts.spawn(run_script(client.clone(), generator.script()));
+            for script in generator.scripts() {
+                scripts.spawn(run_script(client.clone(), script));
+            }
         }
     }
     operations.extend(scripts.join_all().await.into_iter().flatten());

@@ -2,7 +2,7 @@
 
 use super::{Check, Verdict};
 use crate::history::{Action, History, Operation, Outcome};
-use crate::messages::{Effect, View};
+use crate::messages::{Deposit, Effect, View};
 use crate::snapshot::{Snapshot, StoredGrain};
 
 pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdict) {
@@ -16,7 +16,9 @@ pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdic
 fn problem(operation: &Operation, stored: &StoredGrain) -> Option<&'static str> {
     let outcomes = || operation.outcomes.iter().map(|(_, outcome)| outcome);
     let is_unexpected = |outcome: &Outcome| match outcome {
-        Outcome::Rejected(_) => !matches!(operation.action, Action::Transfer(_)),
+        Outcome::Rejected(_) => {
+            !matches!(operation.action, Action::Transfer(_) | Action::Deposit(Deposit { amount: 0, .. }))
+        }
         other => matches!(other, Outcome::Unexpected(_)),
     };
     if outcomes().any(is_unexpected) {

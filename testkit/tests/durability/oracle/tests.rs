@@ -231,6 +231,18 @@ fn unexpected_error_is_detected() {
 }
 
 #[test]
+fn only_the_violating_deposit_may_be_rejected() {
+    let rejected = |amount| {
+        move |round: &mut Round| {
+            round.operation(READ).action = Action::Deposit(Deposit { operation: READ, amount });
+            round.operation(READ).outcomes[0].1 = Outcome::Rejected(String::new());
+        }
+    };
+    assert_passes(rejected(0));
+    assert_fails(&[Answers], rejected(1));
+}
+
+#[test]
 fn stale_read_is_detected() {
     assert_fails(&[Reads], Round::make_read_stale);
     assert_fails(&[Reads], |round| round.view(READ).saves = 0);

@@ -41,7 +41,23 @@ impl<'a, R: Rng> Generator<'a, R> {
         Self { names, random, last_id: 0 }
     }
 
-    pub(super) fn script(&mut self) -> Vec<Step> {
+    /// The scripts to start together. Deposits at all counters at once make their statements share transactions.
+    pub(super) fn scripts(&mut self) -> Vec<Vec<Step>> {
+        if !self.random.random_ratio(1, 30) {
+            return vec![self.script()];
+        }
+        let names = self.names;
+        let deposit = |counter: &String| {
+            if !self.random.random_ratio(1, 20) {
+                return vec![self.deposit(counter)];
+            }
+            let operation = self.next_id();
+            vec![Step::new(operation, counter, Action::Deposit(Deposit { operation, amount: 0 })), self.read(counter)]
+        };
+        names.counters.iter().map(deposit).collect()
+    }
+
+    fn script(&mut self) -> Vec<Step> {
         let (account, counter) = (self.account(), self.counter());
         let any = if self.random.random() { account } else { counter };
         match self.random.random_range(0..100) {
