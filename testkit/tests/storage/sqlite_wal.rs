@@ -1,24 +1,42 @@
 //! SQLite: the size of the write-ahead log.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use gristmill::{ClusterIdentity, GrainStorage as _, Record, Sql, SqliteStorage};
 use rusqlite::Connection;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
 
 use crate::Folder;
+use crate::replication::until;
 
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 16 * MIB;
+
+/// How long a member holds back its next query for a log that is too large.
+const QUERY_PAUSE: Duration = Duration::from_secs(1);
+
+const MAX_ATTEMPTS: usize = 5;
 
 fn open(folder: &Folder) -> SqliteStorage {
     SqliteStorage::open(folder.0.join("state")).unwrap()
 }
 
+fn file_size(folder: &Folder, name: &str) -> u64 {
+    folder.0.join(name).metadata().unwrap().len()
+}
+
 fn wal_size(folder: &Folder) -> u64 {
-    folder.0.join("state-wal").metadata().unwrap().len()
+    file_size(folder, "state-wal")
+}
+
+/// Begins a read transaction of another program, which lasts until the connection is dropped.
+fn begin_read(folder: &Folder) -> Connection {
+    let other = Connection::open(folder.0.join("state")).unwrap();
+    other.execute_batch("BEGIN").unwrap();
+    other.query_row("SELECT count(*) FROM gristmill_state", [], |_| Ok(())).unwrap();
+    other
 }
 
 async fn save(storage: &SqliteStorage, name: &str, size: u64) {
@@ -26,13 +44,21 @@ async fn save(storage: &SqliteStorage, name: &str, size: u64) {
     storage.replace(&ClusterIdentity::new("file", name), None, Some(record)).await.unwrap();
 }
 
-/// Commits 1 MiB after each query, while every member always has another query running. Returns the largest size.
-async fn peak_under_queries(members: usize) -> u64 {
+/// Commits 1 MiB after each query, while every member always has another query running. Returns the largest size,
+/// and the longest time between two results of a member.
+async fn peak_under_queries(members: usize) -> (u64, Duration) {
     const SLOW: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000)
         SELECT count(*) FROM n WHERE EXISTS (SELECT * FROM gristmill_numbers)";
     let (folder, sql) = (Folder::new("overlap"), Sql::new(SLOW));
     let members: Vec<_> = (0..members).map(|_| open(&folder)).collect();
-    let queries = members.iter().map(|member| stream::repeat_with(|| member.select(&sql)).buffered(16));
+    let longest_gap = &Cell::new(Duration::ZERO);
+    let queries = members.iter().map(|member| {
+        let mut last = Instant::now();
+        stream::repeat_with(|| member.select(&sql)).buffered(16).inspect(move |_| {
+            longest_gap.set(longest_gap.get().max(last.elapsed()));
+            last = Instant::now();
+        })
+    });
     let query_ended = Notify::new();
     let queries = stream::select_all(queries).for_each(async |rows| {
         rows.unwrap();
@@ -48,7 +74,7 @@ async fn peak_under_queries(members: usize) -> u64 {
         peak
     };
     tokio::select! {
-        peak = commits => peak,
+        peak = commits => (peak, longest_gap.get()),
         () = queries => unreachable!("the queries repeat forever"),
     }
 }
@@ -56,30 +82,31 @@ async fn peak_under_queries(members: usize) -> u64 {
 #[tokio::test]
 async fn wal_is_bounded_under_overlapping_queries() {
     for members in [1, 3] {
-        let peak = peak_under_queries(members).await;
-        // On a busy machine the queries outlast the pause of the commits, and each of them lets another commit in.
-        assert!(peak < 2 * LIMIT, "{} MiB with {members} member(s)", peak / MIB);
+        for attempt in 1.. {
+            let (peak, gap) = peak_under_queries(members).await;
+            // On a busy machine the queries outlast the pause of the commits, and each of them lets another commit in.
+            if peak < 2 * LIMIT {
+                break;
+            }
+            // There is no bound once a pause of the queries has expired. If this thread was late, too, it has seen
+            // only a part of that pause as one gap.
+            let may_repeat = gap >= QUERY_PAUSE / 2 && attempt < MAX_ATTEMPTS;
+            assert!(may_repeat, "{} MiB with {members} member(s), attempt {attempt}, gap {gap:?}", peak / MIB);
+        }
     }
-}
-
-/// Commits twice the limit during another program's read transaction, and then ends that transaction.
-async fn grow_beside_a_reader(folder: &Folder, storage: &SqliteStorage, idle: Duration) {
-    let other = Connection::open(folder.0.join("state")).unwrap();
-    other.execute_batch("BEGIN").unwrap();
-    other.query_row("SELECT count(*) FROM gristmill_state", [], |_| Ok(())).unwrap();
-    for number in 0..32 {
-        save(storage, &number.to_string(), MIB).await;
-        assert_eq!(storage.count_names("file").await, Ok(number + 1));
-    }
-    sleep(idle).await;
-    assert!(wal_size(folder) > 2 * LIMIT);
 }
 
 #[tokio::test]
 async fn wal_shrinks_under_load_after_a_long_read() {
     let folder = Folder::new("long-read");
     let storage = open(&folder);
-    grow_beside_a_reader(&folder, &storage, Duration::ZERO).await;
+    let reader = begin_read(&folder);
+    for number in 0..32 {
+        save(&storage, &number.to_string(), MIB).await;
+        assert_eq!(storage.count_names("file").await, Ok(number + 1));
+    }
+    assert!(wal_size(&folder) > 2 * LIMIT);
+    drop(reader);
     for number in 0.. {
         if wal_size(&folder) <= LIMIT {
             break;
@@ -93,12 +120,17 @@ async fn wal_shrinks_under_load_after_a_long_read() {
 async fn wal_is_emptied_when_idle_after_a_long_read() {
     let folder = Folder::new("idle-read");
     let storage = open(&folder);
-    // The read outlasts the first checkpoint of the idle writer.
-    grow_beside_a_reader(&folder, &storage, Duration::from_secs(2)).await;
-    let emptied = async {
-        while wal_size(&folder) > 0 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(Duration::from_secs(20), emptied).await.expect("the log has not been emptied");
+    let mut readers = Vec::new();
+    for name in ["first", "second"] {
+        save(&storage, name, MIB).await;
+        readers.push(begin_read(&folder));
+    }
+    save(&storage, "last", 1).await;
+    // The log is too small for an automatic checkpoint. That of the idle writer copies what the oldest reader can see.
+    for (reader, size) in readers.into_iter().zip([MIB, 2 * MIB]) {
+        until("the idle writer runs a checkpoint", async || file_size(&folder, "state") > size).await;
+        assert!(wal_size(&folder) > 0);
+        drop(reader);
+    }
+    until("the log is emptied", async || wal_size(&folder) == 0).await;
 }
