@@ -144,8 +144,8 @@ impl PostgresStorage {
     /// Gives each turn with SQL statements a transaction of its own, which costs the database several times as much.
     ///
     /// By default, concurrent turns of different grains may share a transaction. Use this if a trigger or function
-    /// depends on transaction boundaries: if it runs `SET LOCAL`, or expects `now()` or the transaction id to differ
-    /// between turns.
+    /// depends on transaction boundaries: if it runs `SET LOCAL` or `NOTIFY`, or expects `now()` or the transaction id
+    /// to differ between turns.
     #[must_use]
     pub const fn without_shared_transactions(mut self) -> Self {
         self.shares_transactions = false;

@@ -108,17 +108,19 @@ impl Measured {
         self.usage("gristmill_rows").await.1 / calls as f64
     }
 
-    /// The pages that an idle member reads for each sweep of a slot, in which it scans the due calls once or twice.
+    /// The pages that an idle member reads for each scan.
     async fn pages_per_poll(&self) -> f64 {
         self.reset().await;
-        eventually("each slot is polled", async || self.usage("gristmill_scan_1").await.0 >= 64.0).await;
-        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan_1").await.0
+        eventually("each slot is polled", async || self.usage("gristmill_scan").await.0 >= 64.0).await;
+        self.usage("gristmill_rows").await.1 / self.usage("gristmill_scan").await.0
     }
 }
 
 #[tokio::test]
 async fn old_snapshot_at_most_triples_calls_and_polls() {
     let Some(member) = Measured::start("snapshot").await else { return };
+    // An index of a single page would make the normal cost unrealistically low.
+    try_join_all((0..5).map(async |turn| member.worker("other").fill(turn * 1_000).await)).await.unwrap();
     let mut done = 0;
     let mut measure = async |is_old| {
         for sender in 0..8 {

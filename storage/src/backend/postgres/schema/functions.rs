@@ -106,7 +106,7 @@ const COMMIT: &str = "(
                 INSERT INTO gristmill_rows SELECT prefix || int8send(number), value FROM given
             )
             SELECT ARRAY(
-                SELECT CASE WHEN probe AND (
+                SELECT CASE WHEN probe IS TRUE AND (
                     SELECT key FROM gristmill_rows WHERE key > prefix AND key < prefix || decode('80', 'hex')
                     ORDER BY key DESC LIMIT 1
                 ) IS NULL THEN number ELSE -number END FROM given

@@ -97,8 +97,8 @@ impl OptionalObjects {
                 functions::ALL.map(|(name, _)| format!("{schema}.{name}")).join(", ")
             )),
             None => warnings.push(format!(
-                "commits are slower than they could be, because functions are missing in the schema {schema}: connect \
-                 once with this version as a user that may create them"
+                "commits are slower than they could be, because functions are missing in the schema {schema}: start \
+                 one member of this version as a user that has CREATE on it"
             )),
         }
         // An interrupted build leaves an invalid index.
@@ -109,7 +109,7 @@ impl OptionalObjects {
         if let Some(statements) = missing(&found).map(rebuild).reduce(|all, next| all + "; " + &next) {
             let settings = AUTOVACUUM.replace("gristmill_rows", &format!("{schema}.gristmill_rows"));
             warnings.push(format!(
-                "indexes are missing, so expiry reads all stored replies. As the owner, and one statement at a time, \
+                "indexes are missing, so expiry reads all stored replies, and old snapshots slow down polls. As the owner, and one statement at a time, \
                  run: {statements}; {settings}"
             ));
         }
