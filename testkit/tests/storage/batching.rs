@@ -55,7 +55,8 @@ async fn stale_commit_leaves_the_others_in_batches() {
     }
     assert_eq!(count(&session, "gristmill_rows").await, 200);
     let transactions = count(&session, "(SELECT DISTINCT xmin::text FROM gristmill_state) AS it").await;
-    assert!(transactions <= 10, "{transactions} transactions");
+    // The first commit, four batches, and six levels of bisection.
+    assert!(transactions <= 11, "{transactions} transactions");
 }
 
 #[tokio::test]

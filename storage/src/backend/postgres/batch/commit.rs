@@ -16,7 +16,8 @@ use crate::backend::postgres::snapshots::SnapshotMonitor;
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
-const MAX_COMMITS: usize = 256;
+/// Larger batches would save little, and leave this process idle while the database works on them.
+const MAX_COMMITS: usize = 64;
 const MAX_BYTES: usize = 1 << 20;
 
 /// What a row counts in addition to its key and value, since the time of a commit depends mostly on their number.

@@ -170,7 +170,7 @@ impl<T> BatchQueue<T> {
     pub(super) fn linger(&self, members: usize) -> Duration {
         let factor = u32::try_from(members / MEMBERS_PER_LINGER).unwrap_or(u32::MAX).min(MAX_LINGER_FACTOR);
         let linger = (self.latency.average.saturating_sub(self.latency.lowest) * factor).min(STALL_TIMEOUT / 2);
-        let is_useful = self.is_busy && self.weight < BATCH_WEIGHT / 8 && self.retries.is_empty();
+        let is_useful = self.is_busy && self.weight < BATCH_WEIGHT / 4 && self.retries.is_empty();
         // Tokio's timers cannot wait for less.
         if is_useful && linger >= Duration::from_millis(1) { linger } else { Duration::ZERO }
     }

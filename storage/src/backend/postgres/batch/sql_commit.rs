@@ -24,8 +24,8 @@ use crate::sync::lock;
 /// The total cost of the statements of a batch, in microseconds.
 const MAX_COST: usize = 50_000;
 
-/// The least that a statement counts, so that a batch has at most 100.
-const MIN_COST: usize = MAX_COST / 100;
+/// The least that a statement counts, so that a batch has at most 50.
+const MIN_COST: usize = MAX_COST / 50;
 
 const MAX_BYTES: usize = 1 << 20;
 
