@@ -296,7 +296,7 @@ impl ClusterConfigBuilder {
     /// members.
     ///
     /// A duplicate that arrives later runs again, so the retention must exceed the longest time for which any client
-    /// retries. Each stored reply takes about 250 bytes plus its message. A change also applies to existing replies.
+    /// retries. A change also applies to existing replies.
     #[doc(alias = "ttl", alias = "expiry")]
     pub const fn idempotency_retention(mut self, retention: Duration) -> Self {
         self.config.settings.idempotency_retention = retention;

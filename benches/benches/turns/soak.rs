@@ -41,7 +41,8 @@ pub(crate) async fn run() {
     let (database, began) = (Database::start().await, Instant::now());
     preload(&database, rows).await;
     println!("loaded {} rows in {:.0?}", 2 * rows * *ACCOUNTS, began.elapsed());
-    let retention = Some(Duration::from_secs(setting("RETENTION_S", 60)));
+    let retention_seconds = setting("RETENTION_S", 60);
+    let retention = Some(Duration::from_secs(retention_seconds));
     let system = System::start(database, Service::Gristmill { members: 1, retention }).await;
 
     let mut connections = system.load.connect(200).await;
@@ -61,7 +62,9 @@ pub(crate) async fn run() {
     assert_eq!(system.database.number(collections).await, loaded, "the number of collection rows");
     let kept = system.stored_replies().await - loaded;
     let answered = system.load.expected.borrow().replies;
-    assert!((1..=answered).contains(&kept), "{kept} of {answered} replies are stored");
+    // Expiry may lag by a minute, and a short run also has the replies that created the accounts.
+    let unexpired = i64::try_from(u64::from(rate) * (retention_seconds + 60)).unwrap() + *ACCOUNTS;
+    assert!((1..=answered.min(unexpired)).contains(&kept), "{kept} of {answered} replies are stored");
     println!("all balances are correct; {kept} of {answered} replies are still stored");
 }
 

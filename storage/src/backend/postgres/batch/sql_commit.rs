@@ -24,15 +24,15 @@ use crate::sync::lock;
 /// The total cost of the statements of a batch, in microseconds.
 const MAX_COST: usize = 50_000;
 
-/// The least that a statement counts, so that a batch has at most 50.
+/// The minimum cost of a statement, so that a batch has at most 50.
 const MIN_COST: usize = MAX_COST / 50;
 
 const MAX_BYTES: usize = 1 << 20;
 
-/// What a violated constraint counts. A statement runs alone if this happens to more than a quarter of its executions.
+/// The cost of a constraint violation. A statement runs alone if more than a quarter of its executions have one.
 const VIOLATION_COST: Duration = Duration::from_millis(100);
 
-/// What any other failure counts. The statement runs alone until it has succeeded a few times.
+/// The cost of any other failure. The statement runs alone until it has succeeded a few times.
 const FAILURE_COST: Duration = Duration::from_millis(500);
 
 /// The number of statements whose costs are remembered.

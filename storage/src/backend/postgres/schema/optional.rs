@@ -25,8 +25,8 @@ const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ide
         has_schema_privilege(relnamespace, 'CREATE') AS may_create, pg_has_role(relowner, 'USAGE') AS is_owner,
         reloptions IS NULL AS has_defaults,
         (
-            SELECT CASE WHEN count(*) = cardinality($1) THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END FROM pg_proc
-            WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
+            SELECT CASE WHEN count(*) = cardinality($1) THEN bool_and(has_function_privilege(oid, 'EXECUTE')) END
+            FROM pg_proc WHERE oid IN (SELECT to_regproc(unnest($1))) AND pronamespace = relnamespace
         ) AS may_execute,
         ARRAY(
             SELECT index.relname::text FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
@@ -34,7 +34,7 @@ const FIND: &str = "SELECT relnamespace::regnamespace::text AS schema, quote_ide
         ) AS indexes
     FROM pg_class AS rows WHERE oid = 'gristmill_rows'::regclass";
 
-/// Which of them this member can use.
+/// Whether this member can use the functions and the indexes.
 #[derive(Debug, Default)]
 pub(in crate::backend::postgres) struct OptionalObjects {
     has_functions: AtomicBool,
@@ -109,8 +109,8 @@ impl OptionalObjects {
         if let Some(statements) = missing(&found).map(rebuild).reduce(|all, next| all + "; " + &next) {
             let settings = AUTOVACUUM.replace("gristmill_rows", &format!("{schema}.gristmill_rows"));
             warnings.push(format!(
-                "indexes are missing, so expiry reads all stored replies, and old snapshots slow down polls. As the owner, and one statement at a time, \
-                 run: {statements}; {settings}"
+                "indexes are missing, so expiry reads all stored replies, and old snapshots slow down polls. As the \
+                 owner, and one statement at a time, run: {statements}; {settings}"
             ));
         }
         Ok(warnings)
