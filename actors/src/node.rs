@@ -111,6 +111,8 @@ pub(crate) struct Node {
     fenced: OnceLock<FenceReason>,
     /// Whether this node may activate grains. False until its cluster is known to own the storage backend.
     pub(crate) may_activate: AtomicBool,
+    /// Whether all members use the witness, which then alone decides on evictions. Written only by the member list.
+    pub(crate) is_witness_in_charge: AtomicBool,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
     /// The live members of another cluster that use this node's storage backend. If set, this node stops.
@@ -220,6 +222,7 @@ impl Node {
             agreed: AtomicU64::new(0),
             fenced: OnceLock::new(),
             may_activate: AtomicBool::new(without_storage),
+            is_witness_in_charge: AtomicBool::new(false),
             has_checked_indexes: AtomicBool::new(false),
             storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),

@@ -62,6 +62,7 @@ impl ClusterConfig {
                     propagator: None,
                     timing: Timing::lan(),
                     downing: Downing::default(),
+                    witness: false,
                     on_eviction: OnEviction::default(),
                     request_timeout: Duration::from_secs(5),
                     pid_cache: NonZeroUsize::new(1_000_000).unwrap_or(NonZeroUsize::MIN),
@@ -247,6 +248,12 @@ impl ClusterConfigBuilder {
     /// The split-brain strategy; default [`Downing::KeepMajority`]. All members need the same value.
     pub const fn downing(mut self, downing: Downing) -> Self {
         self.config.settings.downing = downing;
+        self
+    }
+
+    /// Uses the [`storage`](Self::storage) backend as the cluster's witness; default: no.
+    pub const fn witness(mut self) -> Self {
+        self.config.settings.witness = true;
         self
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Settings {
     pub(crate) propagator: Option<Arc<dyn Propagator>>,
     pub(crate) timing: Timing,
     pub(crate) downing: Downing,
+    /// The storage backend lists the members and decides which of them continue.
+    pub(crate) witness: bool,
     pub(crate) on_eviction: OnEviction,
     pub(crate) request_timeout: Duration,
     pub(crate) pid_cache: NonZeroUsize,
