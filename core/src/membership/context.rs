@@ -16,7 +16,7 @@ use super::protocol::event::Event;
 use super::protocol::message::{Body, Effect, Message, ProbeSequence};
 use super::protocol::stats::Stats;
 use super::table::MemberTable;
-use super::table::record::Record;
+use super::table::record::{Record, Stage};
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use broadcast_queue::BroadcastQueue;
@@ -60,6 +60,10 @@ pub(super) enum Task {
     JoinDeadline,
     Form,
     Contact,
+    /// Polls the roster of the witness.
+    Witness,
+    /// A motion or its verdict may be due.
+    Motion,
     Linger,
 }
 
@@ -70,6 +74,8 @@ pub(super) struct Context {
     pub(super) phase: Phase,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
     pub(super) may_be_forgotten: bool,
+    /// All members use the witness, so the rules of the majority do not apply.
+    pub(super) is_witness_in_charge: bool,
     pub(super) table: MemberTable,
     pub(super) broadcasts: BroadcastQueue,
     pub(super) timers: TimerQueue<Task>,
@@ -84,6 +90,7 @@ impl Context {
             now: Timestamp::ZERO,
             phase: Phase::Idle,
             may_be_forgotten: false,
+            is_witness_in_charge: false,
             table: MemberTable::new(me, config.max_members),
             broadcasts: BroadcastQueue::default(),
             timers: TimerQueue::new(),
@@ -96,6 +103,11 @@ impl Context {
 
     pub(super) fn me(&self) -> MemberId {
         self.table.me().id()
+    }
+
+    /// Whether this node may run grains. A leaving node does until it is drained.
+    pub(super) fn may_run_grains(&self) -> bool {
+        matches!(self.phase, Phase::Up | Phase::Leaving) && self.table.me().stage() < Stage::Removed
     }
 
     /// Sends to a member that is neither dead nor removed, piggybacking as many updates as fit.

@@ -151,11 +151,22 @@ impl Detector {
             (next, self.cursor) = (cursor, cursor);
         }
         if let Some(member) = next {
-            let sequence = self.begin(member, cx);
-            cx.stats.probes += 1;
-            cx.timers.schedule(Task::ProbeTimeout(sequence), cx.now + self.scaled(cx.config.probe_timeout));
-            cx.send(member, Body::Ping { sequence });
+            self.probe(member, cx);
         }
+    }
+
+    /// Probes a member outside the round-robin order, unless a probe of it is in flight.
+    pub(super) fn probe_unless_pending(&mut self, member: MemberId, cx: &mut Context) {
+        if self.probes.values().all(|probe| probe.member != member) {
+            self.probe(member, cx);
+        }
+    }
+
+    fn probe(&mut self, member: MemberId, cx: &mut Context) {
+        let sequence = self.begin(member, cx);
+        cx.stats.probes += 1;
+        cx.timers.schedule(Task::ProbeTimeout(sequence), cx.now + self.scaled(cx.config.probe_timeout));
+        cx.send(member, Body::Ping { sequence });
     }
 
     /// Starts an indirect probe immediately, unless one is in flight.

@@ -5,6 +5,7 @@ mod lifecycle;
 mod receive;
 mod tasks;
 mod updates;
+mod witnessed;
 
 use alloc::vec::Vec;
 use core::mem;
@@ -27,10 +28,12 @@ use super::protocol::message::{Effect, Input, JoinAnswer};
 use super::protocol::stats::Stats;
 use super::table::TableDigest;
 use super::table::record::{Record, Stage};
+use super::witness::uses_witness;
 use crate::member::{Member, MemberStatus};
 use crate::time::Timestamp;
 use crate::topology::{Topology, TopologyUpdated};
 use anti_entropy::AntiEntropy;
+use witnessed::Witnessed;
 
 /// The membership state machine of one node. See the [module](crate::membership).
 #[derive(Debug)]
@@ -44,6 +47,8 @@ pub struct Membership {
     anti_entropy: AntiEntropy,
     isolation: Isolation,
     tombstones: Tombstones,
+    /// Set if this node uses the witness.
+    witnessed: Option<Witnessed>,
     /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
     changed: bool,
 }
@@ -58,9 +63,11 @@ impl Membership {
     #[must_use]
     pub fn new(config: Config, me: Member, seed: u64) -> Self {
         debug_assert_eq!(config.validate(), Ok(()));
+        let witnessed = uses_witness(&me).then(Witnessed::default);
         let me = Record::new(me, Incarnation::default(), Stage::Joining);
         Self {
-            cx: Context::new(config, me, seed),
+            cx: Context { is_witness_in_charge: witnessed.is_some(), ..Context::new(config, me, seed) },
+            witnessed,
             joining: Joining::default(),
             detector: Detector::default(),
             suspicions: Suspicions::default(),
@@ -75,10 +82,16 @@ impl Membership {
 
     /// Processes one input.
     pub fn handle(&mut self, now: Timestamp, input: Input, out: &mut MembershipOut) {
+        self.step(now, out, |this| this.input(input));
+    }
+
+    fn step(&mut self, now: Timestamp, out: &mut MembershipOut, process: impl FnOnce(&mut Self)) {
         self.cx.now = now;
         self.cx.may_be_forgotten = self.may_be_forgotten(now);
         mem::swap(&mut self.cx.out, out);
-        self.input(input);
+        process(self);
+        self.let_witness_take_charge();
+        self.withhold_farewells();
         self.publish_topology();
         if !self.cx.broadcasts.is_empty() && self.cx.timers.deadline(Task::Gossip).is_none() {
             self.cx.timers.schedule(Task::Gossip, now + self.cx.config.gossip_interval);
@@ -149,7 +162,9 @@ impl Membership {
     /// The protocol's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        Stats { health: self.detector.health(), settled: self.partition.settled(), ..self.cx.stats }
+        let active = || self.records().filter(|record| record.is_active()).count();
+        let settled = if self.cx.is_witness_in_charge { active() } else { self.partition.settled() };
+        Stats { health: self.detector.health(), settled, ..self.cx.stats }
     }
 
     /// Whether this node hears from no other member: [`Event::Isolated`].
@@ -162,7 +177,9 @@ impl Membership {
     /// must not start new work until the lease is renewed. `None` unless the node is up or leaving.
     #[must_use]
     pub fn lease(&self) -> Option<Timestamp> {
-        matches!(self.cx.phase, Phase::Up | Phase::Leaving).then_some(self.lease.until())
+        let of_majority = (!self.cx.is_witness_in_charge).then_some(self.lease.until());
+        let of_witness = self.witnessed.as_ref().map(|witnessed| witnessed.witness.lease());
+        of_majority.into_iter().chain(of_witness).min().filter(|_| matches!(self.cx.phase, Phase::Up | Phase::Leaving))
     }
 
     /// Whether this node may have been dead for so long that others have forgotten it. Until that is resolved it must
@@ -227,6 +244,12 @@ impl Membership {
 
     fn input(&mut self, input: Input) {
         match (self.cx.phase, input) {
+            (Phase::Idle, Input::Start { seeds } | Input::Return { through: seeds, .. })
+                if self.witnessed.is_some() =>
+            {
+                self.begin();
+                self.start_with_witness(seeds);
+            }
             (Phase::Idle, Input::Start { seeds }) => {
                 self.begin();
                 let progress = self.joining.start(seeds, &mut self.cx);
@@ -248,6 +271,8 @@ impl Membership {
             }
             // A second start changes nothing.
             (_, Input::Start { .. } | Input::Return { .. }) => {}
+            // The roster lists all members.
+            (_, Input::Discovered { .. }) if self.witnessed.is_some() => {}
             (_, Input::Discovered { addresses }) => self.joining.discovered(addresses, &mut self.cx),
             (_, Input::JoinAnswered { address, answer }) => self.join_answered(&address, answer),
             (_, Input::JoinRequested { request, joiner }) => self.join_requested(request, &joiner),
@@ -266,10 +291,5 @@ impl Membership {
     fn volunteers(&mut self) -> bool {
         let size = u32::try_from(self.cx.table.size()).unwrap_or(u32::MAX);
         self.cx.rng.random_ratio(size.min(Self::VOLUNTEERS), size)
-    }
-
-    /// Whether this node may run grains. A leaving node does until it is drained.
-    fn may_run_grains(&self) -> bool {
-        matches!(self.cx.phase, Phase::Up | Phase::Leaving) && self.me().stage() < Stage::Removed
     }
 }

@@ -113,6 +113,9 @@ impl Partition {
     /// Records whether a member is up. Members that this node learns of while joining are already settled, except
     /// suspects, which may be cut off and start as new.
     pub(super) fn set_up(&mut self, member: MemberId, is_up: bool, cx: &mut Context) {
+        if cx.is_witness_in_charge {
+            return;
+        }
         let is_suspect = cx.table.get(member).is_some_and(|record| record.status() == MemberStatus::Suspect);
         if is_up && cx.config.downing == Downing::KeepMajority {
             if cx.phase == Phase::Joining && !is_suspect {
@@ -139,6 +142,16 @@ impl Partition {
             }
             self.answered_at = cx.now;
             cx.timers.schedule(Task::Watch, cx.now + cx.config.quiet_after());
+        }
+    }
+
+    /// Starts counting the current members, because one without the witness has appeared.
+    pub(super) fn resume(&mut self, cx: &mut Context) {
+        let active = cx.table.records().filter(|record| record.is_active());
+        self.members = active.map(|record| (record.id(), Voter::Settled)).collect();
+        self.answered_at = cx.now;
+        if cx.may_run_grains() {
+            cx.timers.schedule(Task::Watch, cx.now);
         }
     }
 

@@ -59,6 +59,26 @@ impl Config {
     pub(crate) fn lease(&self, members: usize) -> Duration {
         self.suspicion_time(members) * 3 / 4
     }
+
+    /// The interval at which a node reads the roster of the witness: 200 ms with the default timing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn witness_interval(&self) -> Duration {
+        (self.probe_interval / 5).max(Duration::from_micros(1))
+    }
+
+    /// The time after which a storage operation of the witness counts as failed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn witness_timeout(&self) -> Duration {
+        (self.probe_interval * 2).max(Duration::from_secs(1))
+    }
+
+    /// The lease from the witness. It leaves one interval to notice that a read is late, and one to collect acks
+    /// instead. It is short because an eviction has to outlast it.
+    pub(crate) fn witness_lease(&self) -> Duration {
+        self.witness_interval() * 3
+    }
 }
 
 fn spread(members: usize) -> f64 {

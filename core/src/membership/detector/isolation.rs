@@ -35,7 +35,7 @@ impl Isolation {
     /// cut off. Refused connections do not count as silence.
     pub(crate) fn listen(&mut self, detector: &Detector, cx: &mut Context) {
         let silent = cx.now.since(self.heard_at) >= cx.config.isolated_after;
-        if silent && !self.is_isolated && cx.phase == Phase::Up && cx.table.size() > 2 {
+        if silent && !self.is_isolated && cx.phase == Phase::Up && cx.table.size() > 2 && !cx.is_witness_in_charge {
             self.is_isolated = !cx.table.live().any(|record| detector.refused_recently(record.id(), cx));
             if self.is_isolated {
                 cx.out.event(Event::Isolated);

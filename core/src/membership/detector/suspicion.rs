@@ -151,7 +151,7 @@ impl Suspicions {
 
     /// Updates the circuit breaker, and emits an event when it suspends or resumes evictions.
     pub(crate) fn update_breaker(&mut self, cx: &mut Context) {
-        if self.breaker.review(cx.now, &cx.config, cx.table.size()) {
+        if self.breaker.review(cx.now, &cx.config, cx.table.size()) && !cx.is_witness_in_charge {
             let suspects = self.running.len();
             let halted = self.breaker.is_halted();
             cx.out.event(if halted {

@@ -23,6 +23,14 @@ impl Membership {
     }
 
     pub(super) fn join_answered(&mut self, address: &Address, answer: Result<JoinAnswer, ContactFailure>) {
+        let answer = match answer {
+            Ok(JoinAnswer::Accepted { records })
+                if records.first().is_some_and(|by| !self.trusts_acceptance(address, by)) =>
+            {
+                Ok(JoinAnswer::Undecided)
+            }
+            answer => answer,
+        };
         if answer == Err(ContactFailure::Itself) {
             self.joining.record_contact(address, self.cx.me());
         }
@@ -46,22 +54,28 @@ impl Membership {
                 Err(failure) => self.joining.failed(address, failure, &mut self.cx),
             };
             self.progress(progress);
+            self.act_on_roster();
         }
     }
 
     pub(super) fn progress(&mut self, progress: JoinProgress) {
         match progress {
             JoinProgress::Waiting => {}
+            JoinProgress::Joined if !self.unanswered_earlier_entries().is_empty() => {}
             JoinProgress::Joined => {
                 self.joining.end(&mut self.cx);
-                self.partition.start(&mut self.cx);
-                self.lease.begin(&self.detector, &mut self.cx);
+                if !self.cx.is_witness_in_charge {
+                    self.partition.start(&mut self.cx);
+                    self.lease.begin(&self.detector, &mut self.cx);
+                }
+                if self.witnessed.is_none() {
+                    self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
+                }
                 self.cx.phase = Phase::Up;
                 self.isolation.heard(self.cx.now);
                 self.advance(Stage::Up);
                 self.announce_stage();
                 self.cx.timers.schedule(Task::Gossip, self.cx.now);
-                self.cx.timers.schedule(Task::Contact, self.cx.now + self.cx.config.contact_interval);
                 self.cx.timers.schedule(Task::Probe, self.cx.now + self.cx.config.probe_interval);
                 self.cx.out.event(Event::Joined);
             }
@@ -74,11 +88,12 @@ impl Membership {
 
     pub(super) fn join_requested(&mut self, request: RequestId, joiner: &Record) {
         self.heard();
-        if self.cx.phase == Phase::Joining {
+        if self.cx.phase == Phase::Joining && self.witnessed.is_none() {
             self.joining.asked_by(joiner, &mut self.cx);
         }
+        let deferred = self.witness_refusal(joiner);
         let Self { cx, joining, partition, tombstones, .. } = self;
-        let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner) {
+        let answer = match (Admission { cx, joining, partition, tombstones }).refusal(joiner).or(deferred) {
             Some(refusal) => refusal,
             None => {
                 self.check_address(joiner);
@@ -153,6 +168,10 @@ impl Membership {
     /// Announces that no grains run here any more, so that other members may activate them.
     pub(super) fn drained(&mut self) {
         if self.cx.phase == Phase::Leaving && self.me().stage() == Stage::Leaving {
+            if self.witnessed.as_mut().is_some_and(|witnessed| !witnessed.witness.leave(&self.cx)) {
+                self.stop();
+                return self.cx.out.event(Event::Left);
+            }
             self.cx.timers.cancel(Task::Probe);
             self.cx.timers.cancel(Task::Contact);
             self.cx.timers.cancel(Task::Lease);

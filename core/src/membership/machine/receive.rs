@@ -6,7 +6,7 @@ use gristmill_messages::MemberId;
 
 use super::{Membership, anti_entropy};
 use crate::member::MemberStatus;
-use crate::membership::context::Phase;
+use crate::membership::context::{Phase, Task};
 use crate::membership::detector::{Finding, Relay};
 use crate::membership::join;
 use crate::membership::protocol::event::{Event, QuarantineReason};
@@ -16,6 +16,12 @@ use crate::membership::table::record::{Record, Stage};
 impl Membership {
     pub(super) fn received(&mut self, from: MemberId, message: Message) {
         let Message { updates, digest, body } = message;
+        // Even if gossip has brought the news first.
+        if let Some(witnessed) = &mut self.witnessed
+            && updates.iter().any(|record| record.id() == from && record.stage() == Stage::Removed)
+        {
+            witnessed.witness.took_leave(from);
+        }
         if !self.accepts_sender(from, &updates, &body) {
             return;
         }
@@ -40,12 +46,22 @@ impl Membership {
                 if sequence != ProbeSequence::POLL {
                     self.detector.heard(from, &self.cx);
                 }
-                self.cx.send(from, Body::PingAck { sequence });
+                if self.may_answer(from) {
+                    self.cx.send(from, Body::PingAck { sequence });
+                }
             }
             Body::PingAck { sequence } => {
                 self.detector.acknowledged(from, sequence, &mut self.cx);
                 self.partition.answered(from, self.cx.now);
-                self.lease.answered(from, sequence, (&self.partition, &self.detector), &mut self.cx);
+                if !self.cx.is_witness_in_charge {
+                    self.lease.answered(from, sequence, (&self.partition, &self.detector), &mut self.cx);
+                }
+                if let Some(witnessed) = &mut self.witnessed {
+                    witnessed.witness.acknowledged(from, sequence, &self.cx);
+                    if witnessed.witness.is_polling() {
+                        self.cx.timers.schedule(Task::Motion, self.cx.now);
+                    }
+                }
                 if self.cx.phase == Phase::Joining {
                     self.joining.answered(from);
                 }
@@ -79,7 +95,7 @@ impl Membership {
     /// Whether the sender is a live member or introduces itself. A dead sender of a ping is notified of its death.
     fn accepts_sender(&mut self, from: MemberId, updates: &[Arc<Record>], body: &Body) -> bool {
         let Some(known) = self.cx.table.get(from).cloned() else {
-            let introduces = |record: &Arc<Record>| record.id() == from && !record.is_gone();
+            let introduces = |record: &Arc<Record>| record.id() == from && !record.is_gone() && self.may_belong(record);
             let introduced = updates.iter().any(introduces) && !self.cx.table.has_lapsed(from);
             if !introduced {
                 self.cx.out.event(Event::SenderUnknown { member: from });
@@ -113,6 +129,7 @@ impl Membership {
             SendFailure::Unreachable => self.detector.prioritize(member),
             SendFailure::Refused => {
                 self.isolation.end(&mut self.suspicions, &mut self.detector, &mut self.cx);
+                self.record_exit(member, QuarantineReason::ConnectionRefused);
                 let finding = self.detector.refused(member, &mut self.cx);
                 self.apply_finding(finding);
             }
@@ -124,7 +141,9 @@ impl Membership {
                 if by != member && self.cx.table.get(by).is_none_or(runs_there) && !self.cx.table.has_lapsed(by) {
                     self.apply_finding(Some(Finding::Dead(member, QuarantineReason::Superseded { by })));
                     // The new process may be a seed that is searching for its cluster.
-                    join::request_join(address, &mut self.cx);
+                    if self.witnessed.is_none() {
+                        join::request_join(address, &mut self.cx);
+                    }
                 }
             }
             SendFailure::Blocked => {

@@ -47,7 +47,7 @@ impl Membership {
                 Task::Topology => {}
                 Task::JoinRetry => self.joining.retry(&mut self.cx),
                 Task::JoinDeadline => {
-                    let progress = self.joining.deadline(&mut self.cx);
+                    let progress = self.witness_deadline().unwrap_or_else(|| self.joining.deadline(&mut self.cx));
                     self.progress(progress);
                 }
                 Task::Form => {
@@ -59,6 +59,11 @@ impl Membership {
                     if self.volunteers() {
                         self.joining.contact(&mut self.cx);
                     }
+                }
+                Task::Witness => self.witness_tick(),
+                Task::Motion => self.act_on_roster(),
+                Task::Linger if self.witnessed.as_ref().is_some_and(|it| it.witness.is_deregistering(&self.cx)) => {
+                    self.cx.timers.schedule(Task::Linger, self.cx.now + self.cx.config.witness_interval());
                 }
                 Task::Linger => {
                     self.stop();
@@ -76,10 +81,11 @@ impl Membership {
         });
         self.suspicions.postpone(by);
         self.isolation.postpone(by);
+        self.postpone_witness(by);
     }
 
     fn watch(&mut self) {
-        if !self.may_run_grains() {
+        if !self.cx.may_run_grains() {
             return;
         }
         match self.partition.watch(&self.suspicions, &mut self.cx) {

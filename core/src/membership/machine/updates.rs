@@ -24,6 +24,9 @@ impl Membership {
         if id == self.cx.me() {
             return self.merge_own_record(record);
         }
+        if own_finding.is_none() && self.awaits_verdict(record) {
+            return false;
+        }
         let Some(merged) = self.cx.table.merge(record) else { return false };
         let (from, to) = (merged.from, merged.to);
         if let Some(reason) = merged.refused {
@@ -32,6 +35,7 @@ impl Membership {
         if !merged.is_new {
             return false;
         }
+        self.track_witness_use(id);
         self.queue_broadcast(id, to, own_finding.is_some());
         let begins = self.update_suspicion(id, &merged, own_finding);
         let is_up = self.cx.table.get(id).is_some_and(|record| record.is_active());
@@ -70,6 +74,9 @@ impl Membership {
                     self.unsuspect(id);
                     self.suspicions.begin(id, &mut self.cx);
                     self.partition.alert(&mut self.cx);
+                    if self.witnessed.is_some() {
+                        self.cx.timers.schedule(Task::Motion, self.cx.now);
+                    }
                 }
                 self.suspicions.schedule_end(id, &mut self.cx);
                 return begins;
@@ -82,17 +89,28 @@ impl Membership {
 
     /// Applies a result of this node's own failure detector.
     pub(super) fn apply_finding(&mut self, finding: Option<Finding>) {
+        match finding {
+            Some(Finding::Dead(member, reason)) if self.needs_verdict(member) => {
+                self.record_exit(member, reason);
+                self.record_finding(Finding::Suspect(member, Evidence::ConnectionRefused));
+            }
+            Some(finding) => self.record_finding(finding),
+            None => {}
+        }
+    }
+
+    /// Writes a finding into the table.
+    pub(super) fn record_finding(&mut self, finding: Finding) {
         let me = self.cx.me();
         let (member, verdict) = match finding {
-            None => return,
-            Some(Finding::Reached(member)) => return self.partition.answered(member, self.cx.now),
-            Some(Finding::Suspect(member, _)) => (member, Verdict::Suspect),
-            Some(Finding::Dead(member, _)) => (member, Verdict::Dead),
+            Finding::Reached(member) => return self.partition.answered(member, self.cx.now),
+            Finding::Suspect(member, _) => (member, Verdict::Suspect),
+            Finding::Dead(member, _) => (member, Verdict::Dead),
         };
         if let Some(record) = self.cx.table.get_live(member) {
             let claimed = Arc::new(record.claimed(verdict, me));
             self.cx.stats.accusations += u64::from(verdict == Verdict::Suspect);
-            self.merge_update(&claimed, finding);
+            self.merge_update(&claimed, Some(finding));
         }
     }
 
@@ -129,7 +147,9 @@ impl Membership {
         self.suspicions.update_breaker(&mut self.cx);
         self.isolation.listen(&self.detector, &mut self.cx);
         // A joining node may have received its table from one side of a partition.
-        let may_take_over = self.cx.phase != Phase::Joining && self.partition.may_take_over(&self.suspicions, &self.cx);
+        let may_take_over = self.cx.phase != Phase::Joining
+            && !self.needs_verdict(member)
+            && self.partition.may_take_over(&self.suspicions, &self.cx);
         if may_take_over && !self.suspicions.are_evictions_halted() && !self.isolation.is_isolated() {
             self.apply_finding(Some(Finding::Dead(member, QuarantineReason::SuspicionExpired)));
         } else {
@@ -153,7 +173,8 @@ impl Membership {
     /// Publishes the first change after a quiet period immediately, because a joiner waits for it, and batches later
     /// ones.
     pub(super) fn publish_topology(&mut self) {
-        if self.may_run_grains() && self.cx.timers.deadline(Task::Topology).is_none() && mem::take(&mut self.changed) {
+        if self.cx.may_run_grains() && self.cx.timers.deadline(Task::Topology).is_none() && mem::take(&mut self.changed)
+        {
             self.cx.out.event(Event::TopologyChanged);
             self.cx.timers.schedule(Task::Topology, self.cx.now + self.cx.config.topology_window);
         }

@@ -200,6 +200,28 @@ pub enum JoinError {
         /// How long the block lasts.
         retry_after: Duration,
     },
+    /// The storage backend that serves as the witness was unavailable for the whole join timeout. A retry helps once it
+    /// is back.
+    #[error("the witness is unavailable: {reason}")]
+    WitnessUnavailable {
+        /// The last storage error, as text.
+        reason: String,
+    },
+    /// Members that use the same witness are running, but none accepted the node. Either the network between them is
+    /// broken, or the node has another cluster name or secret. A retry alone rarely helps.
+    #[error(
+        "members are running on this database, but none accepted the join; check the network, the cluster name and \
+         the secret, or use another database: {}",
+        Failures(.failures)
+    )]
+    MembersUnreachable {
+        /// The last answer from each address that the witness lists.
+        failures: Vec<(Address, SeedFailure)>,
+    },
+    /// Another node that started at the same time has replaced a failed cluster, and removed this node from the witness
+    /// with it. A retry helps; a node does that by itself a few times.
+    #[error("another node formed a new cluster while this one was joining")]
+    Displaced,
 }
 
 /// Why a seed did not admit this node.

@@ -1,0 +1,303 @@
+//! The storage backend as witness: it lists the members, and decides which of them continue after a failure.
+//!
+//! # Guarantee
+//! A member is declared dead only after its lease has expired, whoever suspects whom, provided that clocks run at 0.9
+//! to 1.1 times the true rate. There are two exceptions: a member that reaches neither the backend nor a node that
+//! replaces its whole cluster, and a failover of the backend that loses an eviction.
+//!
+//! # How it works
+//! One record, the [`Roster`], lists the members. Every member polls it, and every write is a compare-and-swap.
+//!
+//! ```text
+//!   A suspects B    A's motion is stored        B's lease has expired     verdict: B is removed from the roster
+//!   ├────────────────────┼────────────────────────────────┼────────────────────────┤
+//!      A pings all         B's reads no longer renew its lease, and A does not answer B's pings
+//! ```
+//! - A node registers before it contacts any member. It is admitted only by a member that finds it in the roster, so a
+//!   node on a copy of the database never joins the original's cluster. It stops when it is no longer listed.
+//! - Reading the roster renews the lease. During an outage, acks from all members do (`lease`).
+//! - SWIM detects failures, but an eviction takes a *motion* and then a *verdict* in the roster (`motion`).
+//! - A joining node forms the cluster if it is the only entry. If it cannot join the listed members, it *challenges*
+//!   them with a motion against all, which any live member clears.
+//! - While some members lack the witness, the rules of `partition` apply in addition.
+//!
+//! # Source
+//! The conditional write follows the membership table of Orleans, and the lease during an outage follows Patroni's
+//! failsafe mode. Decision record 0028 has the alternatives.
+//!
+//! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the roster is stable.
+
+mod lease;
+mod motion;
+mod roster;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use gristmill_messages::MemberId;
+
+use self::lease::WitnessLease;
+use self::motion::{Motions, Surroundings};
+pub use self::roster::{Entry, KIND, Motion, Roster, record, uses_witness};
+use super::context::{Context, Phase, Task};
+use super::detector::Detector;
+use super::join::Joining;
+use super::partition::Partition;
+use super::protocol::event::QuarantineReason;
+use super::protocol::message::ProbeSequence;
+use super::table::record::Stage;
+use crate::time::Timestamp;
+
+/// A storage operation for the driver to perform. At most one is in flight. The driver must report its [`Outcome`]
+/// within [`Config::witness_timeout`](super::Config::witness_timeout).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Operation {
+    /// Read the roster, never from a cache or a replica.
+    Load,
+    /// Write the roster under a new, unique version.
+    Replace {
+        /// The version to replace; `None` if there is no record.
+        expected: Option<u64>,
+        /// The new roster.
+        roster: Roster,
+    },
+}
+
+/// The result of an [`Operation`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// The roster that was read or written.
+    Stored {
+        /// Its version; `None` if there is no record.
+        version: Option<u64>,
+        /// Its contents; empty if there is no record.
+        roster: Roster,
+    },
+    /// The write was rejected, because another version is stored.
+    Conflict,
+    /// The operation failed or timed out for this reason. A write may still be applied later.
+    Failed(String),
+}
+
+/// What a roster that was just read or written says about this node.
+#[derive(Debug)]
+pub(super) enum Standing {
+    /// It has not registered yet, or has deregistered.
+    Unlisted,
+    /// It is listed, and these members no longer are.
+    Listed { evicted: Vec<(MemberId, QuarantineReason)> },
+    /// Others have removed it, as challengers or as members.
+    Removed { by_challenge: bool },
+}
+
+/// One node's dealings with the witness.
+#[derive(Debug, Default)]
+pub(super) struct Witness {
+    /// The last roster that this node has read or written.
+    roster: Roster,
+    version: Option<u64>,
+    /// No operation has failed or conflicted since then, so a write may succeed.
+    is_current: bool,
+    /// A node registers only once: if it returned, members that saw it removed would not wait for its lease.
+    was_listed: bool,
+    /// The operation that the driver has not taken yet.
+    next: Option<Operation>,
+    /// When the operation in flight began.
+    in_flight: Option<Timestamp>,
+    /// When operations began to fail, and the latest reason.
+    outage: Option<(Timestamp, String)>,
+    /// When this node, having left, removes its entry.
+    deregister_at: Option<Timestamp>,
+    lease: WitnessLease,
+    motions: Motions,
+}
+
+impl Witness {
+    pub(super) const fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    pub(super) const fn lease(&self) -> Timestamp {
+        self.lease.until()
+    }
+
+    /// Since when the backend has been unavailable, and why.
+    pub(super) fn outage(&self) -> Option<(Timestamp, &str)> {
+        self.outage.as_ref().map(|(since, reason)| (*since, reason.as_str()))
+    }
+
+    /// Whether a live member has cleared a challenge of this node.
+    pub(super) const fn was_challenge_answered(&self) -> bool {
+        self.motions.was_challenge_answered()
+    }
+
+    /// Whether an ack or a refusal may complete a poll.
+    pub(super) const fn is_polling(&self) -> bool {
+        self.motions.is_polling()
+    }
+
+    pub(super) const fn take_operation(&mut self) -> Option<Operation> {
+        self.next.take()
+    }
+
+    /// Reads the roster, unless an operation is in flight.
+    pub(super) fn load(&mut self, cx: &Context) {
+        if self.in_flight.is_none() {
+            (self.next, self.in_flight) = (Some(Operation::Load), Some(cx.now));
+        }
+    }
+
+    /// Runs once per polling interval.
+    pub(super) fn tick(&mut self, detector: &mut Detector, cx: &mut Context) {
+        cx.timers.schedule(Task::Witness, cx.now + cx.config.witness_interval());
+        self.load(cx);
+        if !cx.may_run_grains() {
+            return;
+        }
+        if self.lease.is_running_out(cx) || self.motions.is_polling() {
+            self.lease.ping_all(detector, cx);
+        }
+        // Round-robin probes can miss a member for several intervals; this probe bounds the time to detect a failure.
+        if let Some(neighbour) = cx.table.next_live(Some(cx.me())).map(|record| record.id()) {
+            detector.probe_unless_pending(neighbour, cx);
+        }
+    }
+
+    /// Handles the outcome of the operation in flight. Returns `None` unless it shows the roster.
+    pub(super) fn completed(&mut self, outcome: Outcome, cx: &mut Context) -> Option<Standing> {
+        let began = self.in_flight.take()?;
+        self.lease.operation_ended(began);
+        self.is_current = matches!(outcome, Outcome::Stored { .. });
+        let (version, roster) = match outcome {
+            Outcome::Stored { version, roster } => (version, roster),
+            Outcome::Conflict => {
+                self.load(cx);
+                return None;
+            }
+            Outcome::Failed(reason) => {
+                self.outage = Some((self.outage.as_ref().map_or(cx.now, |(since, _)| *since), reason));
+                self.motions.restart_wait(cx.now);
+                return None;
+            }
+        };
+        if self.outage.take().is_some() {
+            self.motions.restart_wait(cx.now);
+        }
+        let by_challenge = self.roster.motion.as_ref().is_some_and(Motion::is_challenge);
+        let mover = self.roster.motion.as_ref().map(|motion| motion.by);
+        (self.version, self.roster) = (version, roster);
+        if !self.roster.lists(cx.me()) {
+            self.motions.observe(&self.roster, version, began, cx);
+            let is_removed = self.was_listed && self.deregister_at.is_none();
+            return Some(if is_removed { Standing::Removed { by_challenge } } else { Standing::Unlisted });
+        }
+        self.was_listed = true;
+        let by = mover.or(self.roster.members.first().map(|first| first.id)).unwrap_or(cx.me());
+        let reason = |member| match self.motions.exit_reason(member) {
+            Some(reason) => reason,
+            None if by == cx.me() => QuarantineReason::SuspicionExpired,
+            None => QuarantineReason::Declared { by },
+        };
+        let evicted = self.lease.unlisted(&self.roster, began).map(|member| (member, reason(member))).collect();
+        self.motions.observe(&self.roster, version, began, cx);
+        match self.roster.motion.as_ref().filter(|_| self.roster.accuses(cx.me())) {
+            // A challenger may be unknown so far.
+            Some(motion) => self.lease.require(motion.by, cx),
+            None => self.lease.renew(&self.roster, began, cx),
+        }
+        Some(Standing::Listed { evicted })
+    }
+
+    /// Starts the write that is due, if any. Returns the members that a new motion names, which must be suspected so
+    /// that they can refute it.
+    pub(super) fn act(
+        &mut self,
+        (joining, partition): (&Joining, &Partition),
+        detector: &mut Detector,
+        cx: &mut Context,
+    ) -> Vec<MemberId> {
+        // After a stall, the timers first have to run and discount it.
+        if cx.timers.lateness(cx.now) >= cx.config.probe_timeout {
+            return Vec::new();
+        }
+        if self.motions.update_poll(&self.roster, cx) {
+            self.lease.ping_all(detector, cx);
+        }
+        if self.in_flight.is_some() || !self.is_current {
+            return Vec::new();
+        }
+        let Some(roster) = self.next_roster(joining, partition, cx) else { return Vec::new() };
+        let is_new = |motion: &&Motion| motion.by == cx.me() && !motion.is_challenge();
+        let named = roster.motion.as_ref().filter(is_new).map(|motion| motion.against.clone()).unwrap_or_default();
+        (self.next, self.in_flight) = (Some(Operation::Replace { expected: self.version, roster }), Some(cx.now));
+        named
+    }
+
+    fn next_roster(&mut self, joining: &Joining, partition: &Partition, cx: &mut Context) -> Option<Roster> {
+        let me = cx.table.me();
+        if !self.roster.lists(me.id()) {
+            // A challenger forms the cluster only if it is left as the only entry.
+            let is_challenged = self.roster.motion.as_ref().is_some_and(Motion::is_challenge);
+            let may_register = cx.phase == Phase::Joining && (!is_challenged || self.motions.is_abandoned(cx));
+            let entry = Entry { id: me.id(), address: me.member().address.clone(), lease: cx.config.witness_lease() };
+            return may_register.then(|| self.roster.with(entry));
+        }
+        if me.stage() == Stage::Removed {
+            return self.deregister_at.is_some_and(|at| at <= cx.now).then(|| self.roster.without(&[me.id()], me.id()));
+        }
+        let surroundings = Surroundings { roster: &self.roster, lease: &self.lease, joining, partition };
+        let answers_clients = self.roster.is_queried && cx.may_run_grains();
+        let next = self.motions.next(&surroundings, self.version, cx);
+        let next = next.or_else(|| answers_clients.then(|| self.roster.clone()))?;
+        Some(Roster { is_queried: next.is_queried && !answers_clients, ..next })
+    }
+
+    /// Records a node that may come to move against this one, so that the lease depends on its acks.
+    pub(super) fn met(&mut self, node: MemberId, cx: &Context) {
+        self.lease.require(node, cx);
+    }
+
+    /// Records a farewell that came from the member itself.
+    pub(super) fn took_leave(&mut self, member: MemberId) {
+        self.lease.release(member);
+    }
+
+    pub(super) fn acknowledged(&mut self, from: MemberId, ping: ProbeSequence, cx: &Context) {
+        self.motions.reached(from);
+        self.lease.acknowledged(from, ping, cx);
+    }
+
+    /// Records evidence that a member's process has exited. It shortens the wait, but is no proof: a firewall can
+    /// refuse connections too.
+    pub(super) fn exited(&mut self, member: MemberId, reason: QuarantineReason) {
+        self.motions.exited(member, reason);
+    }
+
+    /// Whether this node may acknowledge the pings of a member that uses the witness. One that is not listed may have
+    /// been removed by this node before it entered the table.
+    pub(super) fn answers(&mut self, member: MemberId, cx: &Context) -> bool {
+        self.roster.lists(member) && !self.motions.withholds_from(member, cx)
+    }
+
+    /// Prepares to deregister. Returns whether this node may announce that it has left: not while a verdict of its own
+    /// may still be applied, because the members that it names would stop depending on its acks.
+    pub(super) fn leave(&mut self, cx: &Context) -> bool {
+        // The farewell should arrive first, or the others would take this node for dead.
+        self.deregister_at = Some(cx.now + cx.config.witness_interval());
+        !self.motions.is_verdict_in_doubt()
+    }
+
+    /// Whether this node has left, and is still trying to remove its entry.
+    pub(super) fn is_deregistering(&self, cx: &Context) -> bool {
+        self.outage.is_none() && self.roster.lists(cx.me())
+    }
+
+    /// Excludes the duration of a local stall.
+    pub(super) fn postpone(&mut self, by: Duration, cx: &Context) {
+        self.motions.postpone(by, cx.now);
+        if by >= motion::min_challenge_time(&cx.config) {
+            self.lease.stalled(cx.now);
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Evictions through the roster.
+//!
+//! A member that suspects another pings all members, and stores a *motion* against those that do not answer. From when
+//! it sees the motion stored, it does not answer their pings. Once their leases have expired, it stores the *verdict*:
+//! the roster without them. A member that refutes the suspicion before that is spared. No member is ever added to a
+//! motion, because its lease would outlast the wait.
+//!
+//! That alone gives safety. The remaining rules choose who continues. A member replaces a motion against itself if it
+//! reaches more members than the mover, and the waits leave it time for that. With the default timing they are:
+//!
+//! | the mover reaches | the others refuse connections | the others do not respond |
+//! | --- | --- | --- |
+//! | at least half of the members | 0.75 s | 2.5 s |
+//! | fewer, or it is joining | 2 s | 5 s |
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use gristmill_messages::MemberId;
+
+use super::lease::WitnessLease;
+use super::roster::{Entry, Motion, Roster, uses_witness};
+use crate::member::MemberStatus;
+use crate::membership::config::Config;
+use crate::membership::context::{Context, Phase, Task};
+use crate::membership::join::Joining;
+use crate::membership::partition::Partition;
+use crate::membership::protocol::event::QuarantineReason;
+use crate::time::Timestamp;
+
+/// The state that the next motion or verdict depends on.
+#[derive(Debug)]
+pub(super) struct Surroundings<'a> {
+    pub(super) roster: &'a Roster,
+    pub(super) lease: &'a WitnessLease,
+    pub(super) joining: &'a Joining,
+    pub(super) partition: &'a Partition,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Motions {
+    /// The stored motion, if it is this node's.
+    own: Option<OwnMotion>,
+    /// The mover and number of the stored motion, and when this node first saw it.
+    stored: Option<((MemberId, u64), Timestamp)>,
+    last_number: u64,
+    /// Set while this node pings all members to find out which of them it reaches.
+    polling_since: Option<Timestamp>,
+    /// The listed nodes that are not live members in this node's table, and since when. They have failed while joining,
+    /// or could not deregister.
+    strangers: BTreeMap<MemberId, Timestamp>,
+    /// The members whose processes appear to have exited.
+    exited: BTreeMap<MemberId, QuarantineReason>,
+    /// The earliest time for the next challenge, if the listed nodes may be running.
+    challenge_at: Option<Timestamp>,
+    was_challenge_answered: bool,
+}
+
+#[derive(Debug)]
+struct OwnMotion {
+    /// The motion without the members that were spared.
+    motion: Motion,
+    /// The start of the wait.
+    since: Timestamp,
+    /// The version that a verdict was sent for. Until another version is seen, that verdict may be applied.
+    verdict_for: Option<u64>,
+}
+
+/// The shortest time in which a challenger can replace a cluster.
+pub(super) fn min_challenge_time(config: &Config) -> Duration {
+    config.probe_interval * 2
+}
+
+impl Motions {
+    pub(super) const fn is_polling(&self) -> bool {
+        self.polling_since.is_some()
+    }
+
+    pub(super) const fn was_challenge_answered(&self) -> bool {
+        self.was_challenge_answered
+    }
+
+    pub(super) fn is_verdict_in_doubt(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| own.verdict_for.is_some())
+    }
+
+    /// Whether the stored motion has stood for half as long again as the longest wait, so that any node may replace it.
+    pub(super) fn is_abandoned(&self, cx: &Context) -> bool {
+        self.stored.is_some_and(|(_, since)| cx.now.since(since) >= cx.config.probe_interval * 15 / 2)
+    }
+
+    pub(super) fn exit_reason(&self, member: MemberId) -> Option<QuarantineReason> {
+        self.exited.get(&member).copied()
+    }
+
+    pub(super) fn exited(&mut self, member: MemberId, reason: QuarantineReason) {
+        self.exited.insert(member, reason);
+    }
+
+    pub(super) fn reached(&mut self, member: MemberId) {
+        self.exited.remove(&member);
+    }
+
+    /// Whether this node's motion names the member, which must then get no acks.
+    pub(super) fn withholds_from(&mut self, member: MemberId, cx: &Context) -> bool {
+        self.spare(cx);
+        self.own.as_ref().is_some_and(|own| own.motion.against.contains(&member))
+    }
+
+    /// Applies a roster that was read or written by an operation that began at `began`.
+    pub(super) fn observe(&mut self, roster: &Roster, version: Option<u64>, began: Timestamp, cx: &Context) {
+        let key = roster.motion.as_ref().map(|motion| (motion.by, motion.number));
+        let is_same = key == self.stored.map(|(key, _)| key);
+        if !is_same {
+            self.stored = key.map(|key| (key, cx.now));
+            let was_challenge = self.own.as_ref().is_some_and(|own| own.motion.is_challenge());
+            if was_challenge && roster.members.len() > 1 && !roster.motion.as_ref().is_some_and(Motion::is_challenge) {
+                self.was_challenge_answered = true;
+                self.challenge_at = Some(cx.now + cx.config.probe_interval * 5 / 2);
+            }
+            let own = roster.motion.clone().filter(|motion| motion.by == cx.me());
+            self.own = own.map(|motion| OwnMotion { motion, since: cx.now, verdict_for: None });
+        } else if let Some(own) = &mut self.own {
+            own.verdict_for.take_if(|expected| Some(*expected) != version);
+            // While the backend is slow, the others cannot object either.
+            own.since = cx.now.min(own.since + cx.now.since(began).saturating_sub(cx.config.witness_interval()));
+        }
+        let is_stranger = |node: &MemberId| cx.table.get_live(*node).is_none();
+        let strangers = roster.members.iter().map(|entry| entry.id).filter(is_stranger);
+        self.strangers = strangers.map(|node| (node, self.strangers.get(&node).copied().unwrap_or(cx.now))).collect();
+        self.exited.retain(|member, _| cx.table.get_live(*member).is_some());
+        if roster.lists(cx.me()) {
+            self.challenge_at.get_or_insert(cx.now + cx.config.probe_interval);
+        }
+    }
+
+    /// Starts the wait again, because an outage has kept the others from objecting.
+    pub(super) const fn restart_wait(&mut self, now: Timestamp) {
+        if let Some(own) = &mut self.own {
+            own.since = now;
+        }
+    }
+
+    /// Excludes the duration of a local stall, during which refutations and acks were not read.
+    pub(super) fn postpone(&mut self, by: Duration, now: Timestamp) {
+        let times = self.strangers.values_mut().chain(self.own.as_mut().map(|own| &mut own.since));
+        times.for_each(|since| *since = now.min(*since + by));
+        self.polling_since = None;
+    }
+
+    /// Starts or stops polling. Returns whether it has started.
+    pub(super) fn update_poll(&mut self, roster: &Roster, cx: &mut Context) -> bool {
+        let is_opposed = roster.accuses(cx.me()) && !roster.motion.as_ref().is_some_and(Motion::is_challenge);
+        let polls = cx.may_run_grains() && (is_opposed || self.accused(roster, cx).next().is_some());
+        let starts = polls && self.polling_since.is_none();
+        self.polling_since = polls.then_some(self.polling_since.unwrap_or(cx.now));
+        if starts {
+            cx.timers.schedule(Task::Motion, cx.now + cx.config.probe_timeout);
+        }
+        starts
+    }
+
+    /// The roster to write now, if any. `version` is that of the current one.
+    pub(super) fn next(&mut self, at: &Surroundings<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
+        if self.own.is_some() {
+            return self.conclude(at, version, cx);
+        }
+        let is_free = at.roster.motion.is_none() || self.is_abandoned(cx);
+        if cx.phase == Phase::Joining {
+            return self.challenge(at, cx).filter(|_| is_free);
+        }
+        let clears = || at.roster.motion.is_some().then(|| at.roster.with_motion(None));
+        if at.roster.motion.as_ref().is_some_and(Motion::is_challenge) {
+            return clears();
+        }
+        if !self.is_polling() {
+            return clears().filter(|_| is_free);
+        }
+        let motion = self.poll_result(at, cx)?;
+        let prevails = match at.roster.motion.as_ref().filter(|_| at.roster.accuses(cx.me())) {
+            Some(opposed) => is_free || motion.keeps > opposed.keeps,
+            None => is_free && self.accused(at.roster, cx).any(|node| motion.against.contains(&node)),
+        };
+        if !prevails {
+            return None;
+        }
+        if motion.against.is_empty() {
+            return clears();
+        }
+        self.last_number = motion.number;
+        Some(at.roster.with_motion(Some(motion)))
+    }
+
+    /// The listed nodes that are a reason for a motion.
+    fn accused(&self, roster: &Roster, cx: &Context) -> impl Iterator<Item = MemberId> {
+        let is_accused = |node: &MemberId| match cx.table.get(*node).map(|record| record.status()) {
+            Some(MemberStatus::Suspect | MemberStatus::Dead) => true,
+            Some(MemberStatus::Joining | MemberStatus::Up | MemberStatus::Leaving) => false,
+            // A leaving member admits no node, so it cannot tell whether one has failed.
+            Some(MemberStatus::Removed) | None => {
+                let is_overdue = |since: &Timestamp| cx.now.since(*since) >= cx.config.probe_interval * 2;
+                cx.phase == Phase::Up && self.strangers.get(node).is_some_and(is_overdue)
+            }
+        };
+        roster.members.iter().map(|entry| entry.id).filter(is_accused)
+    }
+
+    /// The motion against all who have not answered the poll. `None` while some still may, and if this node must not
+    /// move.
+    fn poll_result(&self, at: &Surroundings<'_>, cx: &Context) -> Option<Motion> {
+        let started = self.polling_since?;
+        let window = cx.config.probe_timeout + cx.config.witness_interval();
+        let since = started.max(Timestamp::new(cx.now.since_origin().saturating_sub(window)));
+        let is_reached = |member: MemberId| member == cx.me() || at.lease.has_acked(member, since);
+        let (reached, silent): (Vec<_>, Vec<_>) = cx.table.live().partition(|record| is_reached(record.id()));
+        let may_answer = silent.iter().any(|record| !self.exited.contains_key(&record.id()));
+        if may_answer && cx.now.since(started) < cx.config.probe_timeout {
+            return None;
+        }
+        let silent = silent.into_iter().filter(|record| uses_witness(record.member())).map(|record| record.id());
+        let strangers = self.accused(at.roster, cx).filter(|node| cx.table.get_live(*node).is_none());
+        let against: Vec<_> = silent.filter(|member| at.roster.lists(*member)).chain(strangers).collect();
+        // Members without the witness keep the majority, so a minority must not evict it.
+        let may_move = cx.is_witness_in_charge || against.is_empty() || at.partition.has_majority(is_reached);
+        let keeps = u32::try_from(1 + reached.len()).unwrap_or(u32::MAX);
+        may_move.then_some(Motion { by: cx.me(), number: self.last_number + 1, against, keeps })
+    }
+
+    /// A motion against all other entries, if joining them takes too long or none of them is a running member.
+    fn challenge(&mut self, at: &Surroundings<'_>, cx: &Context) -> Option<Roster> {
+        let others: Vec<_> = at.roster.members.iter().filter(|entry| entry.id != cx.me()).collect();
+        let are_gone = !self.was_challenge_answered && others.iter().all(|entry| self.has_exited(entry, at, cx));
+        if others.is_empty() || !are_gone && self.challenge_at.is_none_or(|due| cx.now < due) {
+            return None;
+        }
+        self.last_number += 1;
+        let against = others.iter().map(|entry| entry.id).collect();
+        Some(at.roster.with_motion(Some(Motion { by: cx.me(), number: self.last_number, against, keeps: 0 })))
+    }
+
+    /// Withdraws this node's motion, narrows it, or turns it into a verdict.
+    fn conclude(&mut self, at: &Surroundings<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
+        self.spare(cx);
+        let OwnMotion { motion, since, .. } = self.own.as_ref()?;
+        if motion.against.is_empty() {
+            return Some(at.roster.with_motion(None));
+        }
+        if at.roster.motion.as_ref() != Some(motion) {
+            return Some(at.roster.with_motion(Some(motion.clone())));
+        }
+        let due = *since + self.wait(motion, at, cx);
+        if cx.now < due {
+            cx.timers.schedule(Task::Motion, due);
+            return None;
+        }
+        let own = self.own.as_mut()?;
+        own.verdict_for = version;
+        Some(at.roster.without(&own.motion.against, cx.me()))
+    }
+
+    /// Drops the members that have refuted their suspicion from this node's motion. A challenge ends with the join.
+    fn spare(&mut self, cx: &Context) {
+        let Some(OwnMotion { motion, verdict_for: None, .. }) = &mut self.own else { return };
+        if motion.is_challenge() {
+            return motion.against.retain(|_| cx.phase == Phase::Joining);
+        }
+        let named = motion.against.len();
+        motion.against.retain(|node| cx.table.get_live(*node).is_none_or(|it| it.status() == MemberStatus::Suspect));
+        motion.keeps = motion.keeps.saturating_add(u32::try_from(named - motion.against.len()).unwrap_or(u32::MAX));
+    }
+
+    /// The time from a motion to its verdict: see the [module](self).
+    fn wait(&self, motion: &Motion, at: &Surroundings<'_>, cx: &Context) -> Duration {
+        let named = at.roster.members.iter().filter(|entry| motion.against.contains(&entry.id));
+        let keeps_half = 2 * motion.keeps as usize >= cx.table.size();
+        let for_objections = match (keeps_half, named.clone().all(|entry| self.has_exited(entry, at, cx))) {
+            (true, true) => Duration::ZERO,
+            (true, false) => cx.config.probe_interval * 5 / 2,
+            (false, true) => min_challenge_time(&cx.config),
+            (false, false) => cx.config.probe_interval * 5,
+        };
+        // A quarter more outlasts a lease on a clock that runs at 0.9, measured on one that runs at 1.1.
+        let longest_lease = named.map(|entry| entry.lease).max().unwrap_or_default();
+        for_objections.max(longest_lease.saturating_add(longest_lease / 4))
+    }
+
+    /// Whether there is evidence that no member runs under this entry.
+    fn has_exited(&self, entry: &Entry, at: &Surroundings<'_>, cx: &Context) -> bool {
+        self.exited.contains_key(&entry.id)
+            || cx.table.get(entry.id).is_some_and(|record| record.is_gone())
+            || cx.phase == Phase::Joining && at.joining.has_no_member_at(&entry.address, cx)
+    }
+}
