@@ -113,6 +113,8 @@ pub(crate) struct Node {
     pub(crate) may_activate: AtomicBool,
     /// Whether all members use the witness, which then alone decides on evictions. Written only by the member list.
     pub(crate) is_witness_in_charge: AtomicBool,
+    /// Why the witness is unavailable, if it is. Written only by the member list.
+    pub(crate) witness_outage: ArcSwapOption<String>,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
     /// The live members of another cluster that use this node's storage backend. If set, this node stops.
@@ -223,6 +225,7 @@ impl Node {
             fenced: OnceLock::new(),
             may_activate: AtomicBool::new(without_storage),
             is_witness_in_charge: AtomicBool::new(false),
+            witness_outage: ArcSwapOption::empty(),
             has_checked_indexes: AtomicBool::new(false),
             storage_used_by: OnceLock::new(),
             isolated: ArcSwapOption::empty(),

@@ -39,11 +39,14 @@ pub(crate) const SWEEPER_KIND: &str = "gristmill/watcher";
 /// The prefix of the kinds by which a member advertises its indexes.
 pub(crate) const INDEXES: &str = gristmill_storage::internal::INDEX_PREFIX;
 
-/// The only kind of a drained member.
+/// The kind by which a member advertises that it uses the witness.
+pub(crate) const WITNESS_KIND: &str = gristmill_core::membership::witness::KIND;
+
+/// The only kind of a drained member, apart from [`WITNESS_KIND`].
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
 pub(crate) fn is_reserved(kind: &str) -> bool {
-    [TOPIC_KIND, SWEEPER_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+    [TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]

@@ -80,15 +80,13 @@ impl Actor for ClusterActor {
                 Err(source) => return failed(StartError::Listen { address: address.to_string(), source }),
             }
         }
-        let mut instance = match Instance::listen(&myself, config, role, true, Arc::default()).await {
+        let instance = match Instance::start(&myself, &config, role).await {
             Ok(instance) => instance,
-            Err(error) => return failed(error),
+            Err(error) => {
+                checks.shutdown().await;
+                return failed(error);
+            }
         };
-        if let Err(error) = instance.join(&myself, &[], None).await {
-            drop(instance.stop().await);
-            checks.shutdown().await;
-            return failed(error);
-        }
         events.publish(ClusterEvent::Started { member: instance.node.me.id });
         let context = ClusterContext::new(Arc::clone(&instance.node));
         health.set(HealthPhase::Running(context.clone()));

@@ -14,7 +14,7 @@ use gristmill_storage::GrainStorage;
 use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
 
 pub(crate) use self::host::reachable;
-use crate::call::reserved::{DRAINED, INDEXES, SWEEPER_KIND, TOPIC_KIND};
+use crate::call::reserved::{DRAINED, INDEXES, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
 use crate::call::trace::Propagator;
 use crate::grain::Kind;
 use crate::node::index::AnyIndex;
@@ -251,7 +251,15 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// Uses the [`storage`](Self::storage) backend as the cluster's witness; default: no.
+    /// Uses the [`storage`](Self::storage) backend as the cluster's witness; default: no. Recommended for every cluster
+    /// that has a shared database.
+    ///
+    /// Members and clients then find each other through the database, and need no [`seeds`](Self::seeds). After a
+    /// failure, the database decides which members continue, so any number of them may fail, including one of two. An
+    /// outage of the database alone pauses nothing, but all members pause if one of them fails during it.
+    ///
+    /// Each member reads one small record five times per second. A rolling restart turns the option on or off.
+    #[doc(alias = "split brain", alias = "discovery", alias = "quorum")]
     pub const fn witness(mut self) -> Self {
         self.config.settings.witness = true;
         self
@@ -395,12 +403,18 @@ impl ClusterConfigBuilder {
             check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
             check("kind", name, name != SWEEPER_KIND, "this name is reserved for durable calls")?;
             check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
+            check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
             check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
             check("kind", name, is_new, "a member hosts each kind once")?;
             for index in &kind.indexes {
                 check("index", &index.id, index.id.kind == name, "add it to the kind that its client type calls")?;
             }
+        }
+        if config.settings.witness {
+            check("witness", true, config.settings.storage.is_some(), "it needs a storage backend: call storage()")?;
+            let rule = "it prevents the split brain that Downing::Off allows: remove one of the two";
+            check("witness", true, config.settings.downing != Downing::Off, rule)?;
         }
         check("max_state_size", "0", config.settings.max_state_size > 0, "it must be more than zero")?;
         let retains = !config.settings.idempotency_retention.is_zero();
@@ -417,6 +431,8 @@ impl ClusterConfigBuilder {
             config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));
         }
         add_markers(&mut config)?;
+        let has_room = !config.settings.witness || config.kinds.len() < Topology::MAX_KINDS;
+        check("witness", true, has_room, "a member that uses it has at most 1,021 kinds and indexes")?;
         config.events = Events::new(event_buffer);
         config.health = Health::default();
         Ok(config)

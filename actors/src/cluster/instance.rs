@@ -2,6 +2,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use gristmill_core::membership::JoinError;
 use gristmill_core::{Address, Member};
 use gristmill_messages::MemberId;
 use gristmill_transport::{Local, LocalPeer};
@@ -10,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::call::reserved::DRAINED;
+use crate::call::reserved::{DRAINED, WITNESS_KIND};
 use crate::cluster::config::{ClusterConfig, reachable};
 use crate::cluster::settings_check::{compare_settings, shared_settings};
 use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
@@ -42,6 +43,9 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
 const PID_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The limit on attempts to start, each with a new id, while other nodes replace a failed cluster.
+const MAX_START_ATTEMPTS: u32 = 5;
+
 const REMOTING: &str = "remoting";
 
 /// One node instance, with its parts in start order.
@@ -62,6 +66,24 @@ pub(super) struct Instance {
 }
 
 impl Instance {
+    /// Starts the first instance of a node. After an error, nothing is left running.
+    pub(super) async fn start(
+        root: &ActorRef<ClusterMessage>,
+        config: &ClusterConfig,
+        role: Role,
+    ) -> Result<Self, StartError> {
+        let mut attempts = 1;
+        loop {
+            let mut instance = Self::listen(root, config.clone(), role, true, Arc::default()).await?;
+            let Err(error) = instance.join(root, &[], None).await else { return Ok(instance) };
+            drop(instance.stop().await);
+            if !matches!(error, StartError::Join(JoinError::Displaced)) || attempts == MAX_START_ATTEMPTS {
+                return Err(error);
+            }
+            attempts += 1;
+        }
+    }
+
     /// Opens the port and creates the node. Only remoting is started.
     pub(super) async fn listen(
         root: &ActorRef<ClusterMessage>,
@@ -90,10 +112,9 @@ impl Instance {
             (Some(_), Some(advertised)) => Some(advertised.clone()),
             (Some(listener), None) => Some(reachable(listener.local_address())?),
         };
-        let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), config.kind_names());
-        if !hosts {
-            me = Member::new(id, me.address, [DRAINED.into()]);
-        }
+        let mut kinds: Vec<_> = if hosts { config.kind_names().collect() } else { vec![DRAINED.into()] };
+        kinds.extend(config.settings.witness.then(|| WITNESS_KIND.into()));
+        let mut me = Member::new(id, address.clone().unwrap_or_else(|| "".into()), kinds);
         me.weight = config.weight;
         let local = LocalPeer {
             cluster: config.settings.name.clone(),
@@ -166,7 +187,9 @@ impl Instance {
         let arguments = ProviderArguments { node: Arc::clone(&node), provider, is_rejoining: cut_off.is_some(), found };
         self.spawn("provider", ProviderActor, arguments, root).await?;
         let mut seeds = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
-        seeds.extend_from_slice(known);
+        if !node.config.witness {
+            seeds.extend_from_slice(known);
+        }
         let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
         joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))?.map_err(|error| match error {
             NotJoined::Member(error) => StartError::Join(error),

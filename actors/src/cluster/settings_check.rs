@@ -21,7 +21,7 @@ pub(super) fn shared_settings(config: &ClusterConfig) -> String {
         };
     }
     lines! {
-        settings: downing, idempotency_retention;
+        settings: downing, witness, idempotency_retention;
         membership: probe_interval, probe_timeout, indirect_probes, suspicion_multiplier, suspicion_stretch;
         membership: isolated_after, halt_at_one_in, halt_above, gossip_interval, quarantine_ttl, max_members;
         transport: frame_limit, window;
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn shared_defaults_never_change() {
-        let defaults = "downing=KeepMajority idempotency_retention=86400s \
+        let defaults = "downing=KeepMajority witness=false idempotency_retention=86400s \
             probe_interval=1s probe_timeout=500ms indirect_probes=3 \
             suspicion_multiplier=4 suspicion_stretch=6 isolated_after=5s halt_at_one_in=3 halt_above=3 \
             gossip_interval=200ms quarantine_ttl=60s max_members=10000 frame_limit=16777216 window=16384";

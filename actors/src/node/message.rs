@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::node::inbox::PeerRequest;
 use crate::node::tables::locations::Pid;
 use crate::runtime::ractor_features::local_message;
+use crate::runtime::tasks::TaskPanic;
 use crate::telemetry::event::TopologyApplyError;
 
 /// Acknowledges that a system actor has applied a topology. It is dropped if the actor has stopped.
@@ -42,6 +43,8 @@ pub(crate) enum MemberListMessage {
     Busy,
     /// The result of a membership effect.
     Membership(membership::Input),
+    /// The result of a storage operation of the witness.
+    Witness(membership::witness::Outcome),
     /// Request the topology from a member.
     Ask,
     /// The response to a client's topology request.
@@ -57,6 +60,7 @@ pub(crate) enum MemberListMessage {
     Leave,
     /// All grains are deactivated: leave the cluster, and reply once the other members have been notified.
     Depart(oneshot::Sender<()>),
+    Panicked(TaskPanic),
 }
 
 local_message!(MemberListMessage);

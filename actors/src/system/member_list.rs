@@ -7,6 +7,7 @@
 mod actor;
 mod follower;
 mod publish;
+mod witness;
 
 pub(crate) use self::actor::MemberListActor;
 pub(crate) use self::follower::FollowerActor;

@@ -89,7 +89,7 @@ pub enum ProviderError {
         address: Address,
     },
     /// A client has no [`SeedNodes`]. This is a configuration error.
-    #[error("a client needs the address of at least one member: call seeds()")]
+    #[error("a client needs the address of at least one member: call seeds(), or storage() and witness()")]
     NoSeeds,
     /// The provider was started before and not shut down.
     #[error("the provider is already running")]

@@ -62,6 +62,7 @@ impl Health {
     /// - A member has different settings.
     /// - The certificate has expired, is in the last tenth of its validity period, or was replaced with unusable files.
     /// - The database can lose commits, or the member lacks privileges on it.
+    /// - The [witness](crate::ClusterConfigBuilder::witness) is unavailable.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context().map(|context| warnings(context.node())).unwrap_or_default()
@@ -88,5 +89,8 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let warning = |(id, differences)| Some(format!("{}: {differences}", view.topology().member(id)?.address));
     let settings = others.iter().filter_map(|(id, differences)| warning((*id, differences)));
     let storage = node.storage_warnings.load();
-    storage.iter().cloned().chain(settings).chain(node.peers.local().certificate_problem()).collect()
+    let outage = node.witness_outage.load_full();
+    let outage =
+        outage.map(|reason| format!("the witness is unavailable, so a failure would pause all members: {reason}"));
+    storage.iter().cloned().chain(outage).chain(settings).chain(node.peers.local().certificate_problem()).collect()
 }

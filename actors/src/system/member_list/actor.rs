@@ -1,12 +1,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use fnv::FnvBuildHasher;
 use gristmill_core::membership::{
     Config, ContactFailure, Effect, Event, Input, JoinAnswer, Membership, Message, Phase, Quarantine, Record,
     SendFailure,
 };
-use gristmill_core::{Address, MemberStatus, Outbox, RequestId};
+use gristmill_core::{Address, MemberStatus, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
@@ -18,8 +19,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::Timer;
 use crate::system::member_list::publish::publish;
+use crate::system::member_list::witness::Witness;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
 
 /// Owns the membership table of a member and publishes its topology.
@@ -36,6 +39,9 @@ pub(crate) struct MemberListState {
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
     timer: Timer,
+    witness: Option<Arc<Witness>>,
+    /// The latest storage operation of the witness.
+    operation: Tasks,
 }
 
 #[async_trait]
@@ -59,6 +65,8 @@ impl Actor for MemberListActor {
             joined: None,
             departed: None,
             timer: Timer::default(),
+            witness: Witness::of(&node.config).map(Arc::new),
+            operation: Tasks::default(),
             node,
         })
     }
@@ -79,7 +87,8 @@ impl Actor for MemberListActor {
                 state.step(&myself, input);
             }
             MemberListMessage::Discovered(addresses) => state.step(&myself, Input::Discovered { addresses }),
-            MemberListMessage::Revisit(_) if state.membership.may_be_forgotten(state.node.clock.now()) => {}
+            MemberListMessage::Revisit(_)
+                if state.witness.is_some() || state.membership.may_be_forgotten(state.node.clock.now()) => {}
             MemberListMessage::Revisit(addresses) => {
                 for address in addresses {
                     let joiner = state.membership.me().clone();
@@ -93,6 +102,11 @@ impl Actor for MemberListActor {
                 }
                 state.step(&myself, input);
             }
+            MemberListMessage::Witness(outcome) => {
+                state.run(&myself, |membership, now, out| membership.operation_completed(now, outcome, out));
+                state.report_outage();
+            }
+            MemberListMessage::Panicked(panic) => return Err(panic.into()),
             MemberListMessage::FromPeer(request) => state.receive(&myself, request),
             MemberListMessage::Disconnected(peer) => state.reconnect(&myself, peer),
             MemberListMessage::Explain(member, reply) => {
@@ -159,8 +173,25 @@ impl MemberListState {
     }
 
     fn step(&mut self, myself: &ActorRef<MemberListMessage>, input: Input) {
+        self.run(myself, |membership, now, out| membership.handle(now, input, out));
+    }
+
+    /// Lets the machine take a step, and carries out its decisions.
+    fn run(
+        &mut self,
+        myself: &ActorRef<MemberListMessage>,
+        step: impl FnOnce(&mut Membership, Timestamp, &mut Outbox<Effect, Event>),
+    ) {
         let mut out = std::mem::take(&mut self.out);
-        self.membership.handle(self.node.clock.now(), input, &mut out);
+        step(&mut self.membership, self.node.clock.now(), &mut out);
+        self.node.is_witness_in_charge.store(self.membership.is_witness_in_charge(), Ordering::SeqCst);
+        if let Some((operation, witness)) = self.membership.take_operation().zip(self.witness.as_ref()) {
+            let (witness, actor) = (Arc::clone(witness), myself.clone());
+            let performed =
+                async move { drop(actor.cast(MemberListMessage::Witness(witness.perform(operation).await))) };
+            self.operation = Tasks::default();
+            self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
+        }
         for effect in out.drain_effects() {
             self.perform(myself, effect);
         }
@@ -180,6 +211,16 @@ impl MemberListState {
             && let Some(joined) = self.joined.take()
         {
             drop(joined.send(Ok(())));
+        }
+    }
+
+    /// Logs the beginning and the end of an outage of the witness.
+    fn report_outage(&self) {
+        let reason = self.membership.witness_outage();
+        match (self.node.witness_outage.swap(reason.map(|reason| Arc::new(reason.into()))), reason) {
+            (None, Some(reason)) => tracing::warn!(reason, "the witness is unavailable"),
+            (Some(_), None) => tracing::info!("the witness is available again"),
+            (None, None) | (Some(_), Some(_)) => {}
         }
     }
 
@@ -304,7 +345,8 @@ impl MemberListState {
             Event::Joined | Event::NotStarted => return,
             Event::Isolated => {
                 let silence = node.config.timing.membership.isolated_after;
-                return node.set_isolated(Some(format!("no message from another member for {silence:?}")));
+                let is_silent = || format!("no message from another member for {silence:?}");
+                return node.set_isolated(Some(self.membership.pause_reason().unwrap_or_else(is_silent)));
             }
             Event::IsolationEnded => return node.set_isolated(None),
             Event::StatusChanged { member, from, to, observed_at } => {

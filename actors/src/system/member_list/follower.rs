@@ -17,16 +17,18 @@ use crate::node::{
 };
 use crate::runtime::timer::deadline_in;
 use crate::system::member_list::publish::publish;
+use crate::system::member_list::witness::Witness;
 use crate::telemetry::event::{ClusterEvent, TopologyPart};
 
 /// The member list of a client, which polls one member for the topology. It stays with that member for as long as it
-/// responds, because another may have an older topology. After a failure it alternates between the provider's addresses
-/// and the known members, and picks at random, so that clients spread over the members.
+/// responds, because another may have an older topology. After a failure it alternates between the addresses from
+/// the provider and the witness and the known members, and picks at random, so that clients spread over the members.
 pub(crate) struct FollowerActor;
 
 pub(crate) struct FollowerState {
     node: Arc<Node>,
     addresses: Vec<Address>,
+    witness: Option<Arc<Witness>>,
     /// The member that responded last.
     followed: Option<MemberId>,
     /// The number of failed requests since then.
@@ -52,6 +54,7 @@ impl Actor for FollowerActor {
     ) -> Result<FollowerState, ActorProcessingErr> {
         Ok(FollowerState {
             addresses: Vec::new(),
+            witness: Witness::of(&node.config).map(Arc::new),
             followed: None,
             failures: 0,
             asked_at: Instant::now(),
@@ -96,6 +99,8 @@ impl Actor for FollowerActor {
             | MemberListMessage::Revisit(_)
             | MemberListMessage::Busy
             | MemberListMessage::Membership(_)
+            | MemberListMessage::Witness(_)
+            | MemberListMessage::Panicked(_)
             | MemberListMessage::Disconnected(_) => {}
         }
         Ok(())
@@ -108,12 +113,21 @@ impl FollowerState {
         let (node, myself) = (Arc::clone(&self.node), myself.clone());
         let topology = Arc::clone(node.view.load().topology());
         // After a failure, try one of the provider's addresses first, in case all known members are gone.
-        let by_address = self.failures % 2 == 1 && !self.addresses.is_empty();
+        let by_address = self.failures % 2 == 1 && (!self.addresses.is_empty() || self.witness.is_some());
         let followed = self.followed.and_then(|member| topology.member(member));
         let member = followed.or_else(|| random_choice(topology.members())).filter(|_| !by_address).cloned();
-        let address = random_choice(&self.addresses).cloned();
+        let mut addresses = if member.is_none() { self.addresses.clone() } else { Vec::new() };
+        let witness = self.witness.clone().filter(|_| member.is_none());
         let request = TopologyRequest { known_hash: topology.content_hash().get() };
         tokio::spawn(async move {
+            let mut why_none = "no address is known".to_owned();
+            if let Some(witness) = witness {
+                match witness.addresses().await {
+                    Ok(listed) => addresses.extend(listed),
+                    Err(reason) => why_none = reason,
+                }
+            }
+            let address = random_choice(&addresses).cloned();
             let deadline = Instant::now() + node.config.timing.membership.join_retry_max;
             let list = SystemActor::MemberList;
             let asked = match (&member, &address) {
@@ -122,7 +136,7 @@ impl FollowerState {
                     asked.map(|answer| (member.id, answer))
                 }
                 (None, Some(address)) => node.peers.contact(address, &request, list, deadline).await,
-                (None, None) => Err(ContactError::Unreachable("no address is known".into())),
+                (None, None) => Err(ContactError::Unreachable(why_none)),
             };
             let target = member.as_ref().map(|member| &member.address).or(address.as_ref()).map_or("", Address::as_str);
             let failed = |error: ContactError| match error {

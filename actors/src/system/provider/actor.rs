@@ -71,7 +71,10 @@ impl Actor for ProviderActor {
         let started = async {
             match node.role {
                 Role::Member => provider.start_member(&node.me, discovery).await?,
-                Role::Client => provider.start_client(discovery).await?,
+                Role::Client => match provider.start_client(discovery).await {
+                    Err(ProviderError::NoSeeds) if node.config.witness => return Ok(Vec::new()),
+                    started => started?,
+                },
             }
             let listed = reports.wait_for(Option::is_some).await.map(|listed| listed.clone().unwrap_or_default());
             listed.map_err(|_| ProviderError::Backend("it stopped before reporting addresses".into()))
@@ -79,6 +82,8 @@ impl Actor for ProviderActor {
         let late = |_| ProviderError::Backend(format!("no addresses reported within {PROVIDER_TIMEOUT:?}"));
         let names = NameResolver::new(Arc::clone(node.peers.network()), node.me.address.clone());
         let addresses = match tokio::time::timeout(PROVIDER_TIMEOUT, started).await.map_err(late) {
+            // The member joins through the roster.
+            Ok(Ok(_)) if node.role == Role::Member && node.config.witness => Ok(Vec::new()),
             Ok(Ok(listed)) if node.role == Role::Member && !is_rejoining => {
                 let timing = &node.config.timing.membership;
                 names.settle(&listed, timing.form_after, timing.contact_interval).await
