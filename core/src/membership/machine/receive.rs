@@ -52,8 +52,10 @@ impl Membership {
             }
             Body::PingAck { sequence } => {
                 self.detector.acknowledged(from, sequence, &mut self.cx);
-                self.partition.answered(from, self.cx.now);
-                if !self.cx.is_witness_in_charge {
+                // A joining node takes no side in a partition, so its acks say nothing about the majority.
+                let is_member = self.cx.table.get(from).is_some_and(|record| record.stage() >= Stage::Up);
+                if is_member && !self.cx.is_witness_in_charge {
+                    self.partition.answered(from, self.cx.now);
                     self.lease.answered(from, sequence, (&self.partition, &self.detector), &mut self.cx);
                 }
                 if let Some(witnessed) = &mut self.witnessed {

@@ -185,10 +185,11 @@ impl Membership {
     }
 
     /// Whether a node that is not in the table may belong to this cluster. One that is already up and not listed belongs
-    /// to another, with which this one never merges.
+    /// to another, with which this one never merges. Until this node is accepted, its roster may be that of a copy.
     pub(super) fn may_belong(&self, unknown: &Record) -> bool {
-        let is_listed = |witnessed: &Witnessed| witnessed.witness.roster().lists(unknown.id());
-        unknown.stage() == Stage::Joining || self.witnessed.as_ref().is_none_or(is_listed)
+        let Some(Witnessed { witness, .. }) = &self.witnessed else { return true };
+        let is_accepted = self.cx.phase != Phase::Joining || self.joining.is_accepted();
+        is_accepted && (unknown.stage() == Stage::Joining || witness.roster().lists(unknown.id()))
     }
 
     /// Whether an acceptance comes from a node that uses this node's storage backend.
@@ -219,8 +220,11 @@ impl Membership {
     }
 
     /// Whether a gossiped record reports a death that the roster has not shown yet. The roster is then read at once.
+    /// While the rules of the majority apply, gossip counts, or this node's acks would renew the dead member's lease.
     pub(super) fn awaits_verdict(&mut self, record: &Record) -> bool {
-        let Some(Witnessed { witness, .. }) = &mut self.witnessed else { return false };
+        let Some(Witnessed { witness, .. }) = self.witnessed.as_mut().filter(|_| self.cx.is_witness_in_charge) else {
+            return false;
+        };
         let may_run = || self.cx.table.get_live(record.id()).is_some() || witness.roster().lists(record.id());
         let awaits = record.status() == MemberStatus::Dead && uses_witness(record.member()) && may_run();
         if awaits {

@@ -75,3 +75,14 @@ fn node_that_is_its_own_majority_renews_alone() {
     younger.run_with(50, 2000, &[]);
     assert!(lease(&younger) < at(7000), "{:?}", lease(&younger));
 }
+
+#[test]
+fn joining_node_does_not_hide_a_partition() {
+    let mut node = Node::with(Config::lan()).among([up(MemberId::new(0))]);
+    node.run_with(50, 10_000, &[MemberId::new(0)]);
+    node.receive(10_000, MemberId::new(0), vec![], Body::Ping { sequence: ProbeSequence::new(7) });
+    node.request(10_000, record(B, 0, Stage::Joining));
+    // The older member takes over after 9 s at the earliest.
+    node.run_with(10_050, 17_000, &[B]);
+    assert_eq!(node.membership.phase(), Phase::Stopped);
+}
