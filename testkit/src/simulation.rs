@@ -40,6 +40,8 @@ pub mod scenario;
 #[doc(hidden)]
 pub mod transactions;
 mod trial;
+#[doc(hidden)]
+pub mod witness;
 
 pub use check::violation::Violation;
 pub use engine::{GrainCounts, Simulation};

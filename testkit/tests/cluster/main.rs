@@ -25,3 +25,4 @@ mod supervision;
 mod topics;
 mod unknown_methods;
 mod upgrades;
+mod witness;

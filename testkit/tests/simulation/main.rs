@@ -7,3 +7,4 @@ mod membership;
 mod planted;
 mod schedules;
 mod transactions;
+mod witness;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use gristmill_core::membership::Downing;
 use gristmill_testkit::simulation::scenario::percentile;
+use gristmill_testkit::simulation::witness::{Family, Plan};
 use gristmill_testkit::simulation::{Outcome, Schedule, Trial};
 
 const USAGE: &str = "\
@@ -19,6 +20,8 @@ simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
 simulate --scenario transactions [--seed N] [--trials N]
     Runs transactions and durable calls under random faults. With one trial, prints each input and effect.
+simulate --scenario witness [--seed N] [--trials N]
+    Runs members that use the witness under random faults, in each family of plans. Shrinks and prints a failing plan.
 simulate --scenario figures|NAME [--quick]
     Runs all measurements, or one group, and compares them with their targets. --quick: a tenth of the trials.
     Groups:";
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
         (None, "deploys") => Ok(campaign(&options, Trial::deploys)),
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
         (None, "transactions") => Ok(transactions(&options)),
+        (None, "witness") => Ok(witness(&options)),
         (None, name) => measurements::measure(name, options.quick),
     });
     match is_met {
@@ -126,6 +130,23 @@ fn campaign(options: &Options, random: fn(u64, usize) -> Trial) -> bool {
         println!("values converge after that: {:?}", times(|outcome| outcome.shared_after));
         println!("P2 was checked in {} histories", outcomes.iter().filter(|outcome| outcome.armed > 0).count());
     }
+    failures == 0
+}
+
+/// Runs random plans of the witness, and prints the history of each one that violates a rule.
+fn witness(options: &Options) -> bool {
+    let mut failures = 0;
+    for seed in options.seed..options.seed + options.trials {
+        for plan in Family::ALL.map(|family| Plan::random(family, seed)) {
+            if let Err(violation) = plan.run(None) {
+                failures += 1;
+                plan.shrink(None).log(None).iter().for_each(|line| println!("{line}"));
+                println!("failed: --scenario witness --trials 1 --seed {seed}: {:?}: {violation}", plan.family);
+            }
+        }
+    }
+    let plans = options.trials * Family::ALL.len() as u64;
+    println!("witness: {failures} of {plans} plans from seed {} violated a rule", options.seed);
     failures == 0
 }
 
