@@ -1,4 +1,4 @@
-//! The contract suite for discovery providers, which each built-in provider passes.
+//! How a node treats its discovery provider. The contract suite for providers is in `gristmill-testkit`.
 #![allow(clippy::unwrap_used, clippy::expect_used)] // test helpers may panic
 
 use std::sync::Arc;
@@ -6,17 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use gristmill::{
-    Address, Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ClusterProvider, Discovery,
-    MemoryNetwork, MemoryProvider, ProviderError, ProviderFuture, SeedNodes, Shutdown, StartError, StaticList, Timing,
+    Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, ClusterProvider, Discovery,
+    MemoryNetwork, MemoryProvider, ProviderError, ProviderFuture, Shutdown, StartError, Timing,
 };
 use tokio::time::Instant;
 
 const GRACE: Duration = Duration::from_secs(10);
-
-/// The addresses of the members.
-fn addresses() -> [Address; 3] {
-    ["a:7", "b:7", "c:7"].map(Address::from)
-}
 
 fn config(network: &MemoryNetwork, host: &str) -> ClusterConfigBuilder {
     ClusterConfig::builder("test")
@@ -35,60 +30,6 @@ async fn await_members(contexts: &[&ClusterContext], members: usize) {
         assert!(Instant::now() < deadline, "{:?}", contexts.iter().map(|c| c.topology()).collect::<Vec<_>>());
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-}
-
-/// Runs the suite. `provider` creates the provider of each node.
-async fn contract<P: ClusterProvider + Clone>(provider: impl Fn() -> P) {
-    let network = MemoryNetwork::new();
-
-    // The first member forms a cluster; the others and a client discover it.
-    let (a, at_a) = start(config(&network, "a").provider(provider())).await;
-    let own = provider();
-    let (c, at_c) = start(config(&network, "c").provider(own.clone())).await;
-    let (b, at_b) = start(config(&network, "b").provider(provider())).await;
-    await_members(&[&at_a, &at_b, &at_c], 3).await;
-    let client = config(&network, "client").provider(provider()).build().unwrap();
-    let (client, outside) = ClusterActor::start_client(client).await.unwrap();
-    assert_eq!(outside.topology().members().len(), 3);
-
-    // A provider can be restarted after one or more shutdowns.
-    c.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
-    await_members(&[&at_a, &at_b, &outside], 2).await;
-    own.shutdown(true).await.unwrap();
-    own.shutdown(false).await.unwrap();
-    let (c, at_c) = start(config(&network, "c").provider(own)).await;
-    await_members(&[&at_a, &at_b, &at_c, &outside], 3).await;
-
-    for node in [client, b, c, a] {
-        node.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
-    }
-
-    // After the cluster has shut down, new nodes form another.
-    let (a, at_a) = start(config(&network, "a").provider(provider())).await;
-    let (b, at_b) = start(config(&network, "b").provider(provider())).await;
-    await_members(&[&at_a, &at_b], 2).await;
-    for node in [b, a] {
-        node.shutdown(Shutdown::immediate()).await.unwrap();
-    }
-}
-
-// proves CX-3.1
-#[tokio::test]
-async fn seed_nodes_pass_the_suite() {
-    contract(|| SeedNodes::new(addresses())).await;
-}
-
-// proves CX-3.1
-#[tokio::test]
-async fn a_static_list_passes_the_suite() {
-    contract(|| StaticList::new(addresses())).await;
-}
-
-// proves CX-3.1
-#[tokio::test]
-async fn memory_provider_passes_the_suite() {
-    let registry = MemoryProvider::new();
-    contract(|| registry.node()).await;
 }
 
 // proves CX-3.2

@@ -41,6 +41,7 @@ mod grain;
 mod message;
 mod node;
 mod processes;
+pub mod provider;
 pub mod simulation;
 pub mod storage;
 mod wire;
