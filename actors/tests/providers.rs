@@ -43,6 +43,51 @@ async fn one_provider_serves_one_node_at_a_time() {
     running.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_second_start_leaves_the_first_node_registered() {
+    let network = MemoryNetwork::new();
+    let provider = MemoryProvider::new();
+    let (a, _) = start(config(&network, "a").provider(provider.clone())).await;
+    ClusterActor::start_member(config(&network, "b").provider(provider.clone()).build().unwrap()).await.unwrap_err();
+    let (c, at_c) = start(config(&network, "c").provider(provider.node())).await;
+    assert_eq!(at_c.topology().members().len(), 2);
+    for node in [c, a] {
+        node.shutdown(Shutdown::immediate()).await.unwrap();
+    }
+}
+
+/// Its shutdown never completes, as if its registry did not respond.
+#[derive(Debug)]
+struct Hanging {
+    start: Result<(), ProviderError>,
+}
+
+impl ClusterProvider for Hanging {
+    fn start_client(&self, discovery: Discovery) -> ProviderFuture<'_> {
+        discovery.report(Vec::new());
+        Box::pin(async { self.start.clone() })
+    }
+
+    fn shutdown(&self, _: bool) -> ProviderFuture<'_> {
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_provider_does_not_fail_the_shutdown() {
+    let (node, _) = start(config(&MemoryNetwork::new(), "a").provider(Hanging { start: Ok(()) })).await;
+    node.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
+}
+
+// proves CX-3.2
+#[tokio::test(start_paused = true)]
+async fn a_failed_start_returns_even_if_the_provider_hangs() {
+    let provider = Hanging { start: Err(ProviderError::Backend("unavailable".into())) };
+    let starting = ClusterActor::start_member(config(&MemoryNetwork::new(), "a").provider(provider).build().unwrap());
+    let started = tokio::time::timeout(Duration::from_secs(600), starting).await;
+    assert!(matches!(started, Ok(Err(StartError::Provider(ProviderError::Backend(_))))), "{started:?}");
+}
+
 /// Reports addresses on demand, and records when its node stops.
 #[derive(Debug, Clone, Default)]
 struct Late {

@@ -26,14 +26,18 @@ pub type ProviderFuture<'a> = Pin<Box<dyn Future<Output = Result<(), ProviderErr
 /// A discovery provider: a source of member addresses. The library includes [`SeedNodes`], [`StaticList`] and
 /// [`MemoryProvider`].
 ///
-/// A provider serves one node at a time, and may be started again after its shutdown.
+/// A provider serves one node at a time, and may be started again after its shutdown. `gristmill_testkit::provider`
+/// has the contract test suite.
 pub trait ClusterProvider: Debug + Send + Sync + 'static {
     /// Starts reporting addresses to a member, and registers the member if the provider has a registry. It must report
     /// at least once before it returns, with an empty list if it finds no address. The default calls
     /// [`start_client`](Self::start_client).
     ///
+    /// Register the member before the first report, and include it: a member whose first list is empty forms a cluster
+    /// at once, and one that is missing from its list never does.
+    ///
     /// # Errors
-    /// An error fails the start of the member.
+    /// An error fails the start of the member, as does a start that takes more than 10 s.
     fn start_member<'a>(&'a self, member: &'a Member, discovery: Discovery) -> ProviderFuture<'a> {
         let _ = member;
         self.start_client(discovery)
@@ -48,8 +52,11 @@ pub trait ClusterProvider: Debug + Send + Sync + 'static {
     /// Stops reporting and deregisters the member. `graceful` is true if the member is leaving gracefully. A second
     /// call must do nothing. The default does nothing.
     ///
+    /// It is also called after a start that was cancelled or has failed, except with
+    /// [`AlreadyRunning`](ProviderError::AlreadyRunning).
+    ///
     /// # Errors
-    /// An error is logged, and the node shuts down regardless.
+    /// An error is logged, and the node shuts down regardless. The node waits for at most 3 s.
     fn shutdown(&self, graceful: bool) -> ProviderFuture<'_> {
         let _ = graceful;
         Box::pin(async { Ok(()) })
@@ -67,7 +74,7 @@ impl Discovery {
     }
 
     /// Reports all addresses at which members may currently listen, which may include this node's own. The order
-    /// matters: the first in the list may form a cluster if it finds none.
+    /// matters: the first in the list may form a cluster if it finds none, so all nodes must get the same order.
     pub fn report(&self, addresses: Vec<Address>) {
         self.0.send_replace(Some(addresses));
     }

@@ -11,8 +11,11 @@ use crate::runtime::tasks::{TaskPanic, Tasks};
 use crate::system::provider::names::{NameResolver, ResolvedAddresses};
 use crate::system::provider::{ClusterProvider, Discovery, ProviderError};
 
-/// How long a provider may take to start and deliver its first report, or to stop. The value is an estimate.
+/// How long a provider may take to start and deliver its first report. The value is an estimate.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a provider may take to stop. After 5 s this actor would be killed, and the node's shutdown would fail.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The average number of members that search for other parts of the cluster in each interval.
 const REDISCOVERING_MEMBERS: u32 = 6;
@@ -94,8 +97,10 @@ impl Actor for ProviderActor {
         guard.0 = None;
         match addresses {
             Ok(addresses) => drop(found.send(addresses)),
+            // The provider serves another node, which a shutdown would deregister.
+            Err(error @ ProviderError::AlreadyRunning) => return Err(error.into()),
             Err(error) => {
-                drop(provider.shutdown(false).await);
+                drop(tokio::time::timeout(SHUTDOWN_TIMEOUT, provider.shutdown(false)).await);
                 return Err(error.into());
             }
         }
@@ -126,7 +131,7 @@ impl Actor for ProviderActor {
         state: &mut ProviderState,
     ) -> Result<(), ActorProcessingErr> {
         state.reporting.shutdown().await;
-        let shutdown = tokio::time::timeout(PROVIDER_TIMEOUT, state.provider.shutdown(state.graceful)).await;
+        let shutdown = tokio::time::timeout(SHUTDOWN_TIMEOUT, state.provider.shutdown(state.graceful)).await;
         if !matches!(shutdown, Ok(Ok(()))) {
             tracing::warn!(?shutdown, "the provider did not shut down cleanly");
         }
