@@ -126,3 +126,38 @@ async fn late_reports_merge_two_clusters() {
     }
     a.shutdown(Shutdown::graceful(GRACE)).await.unwrap();
 }
+
+#[gristmill::grain]
+trait Sleeper {
+    async fn sleep(&mut self, seconds: u64) -> Result<(), gristmill::GrainError>;
+}
+
+struct Busy(Arc<AtomicBool>);
+
+impl Sleeper for Busy {
+    async fn sleep(&mut self, seconds: u64) -> Result<(), gristmill::GrainError> {
+        self.0.store(true, Ordering::SeqCst);
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        self.0.store(false, Ordering::SeqCst);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_cluster_forms_while_the_last_member_drains() {
+    let (network, registry, is_busy) = (MemoryNetwork::new(), MemoryProvider::new(), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(&is_busy);
+    let kind = Busy::kind(move || Busy(Arc::clone(&flag)));
+    let (a, at_a) = start(config(&network, "a").provider(registry.node()).kind(kind)).await;
+    tokio::spawn(async move { SleeperClient::new(&at_a, "x").sleep(4).await });
+    while !is_busy.load(Ordering::SeqCst) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let replaced = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let (b, _) = start(config(&network, "b").provider(registry.node())).await;
+        assert!(!is_busy.load(Ordering::SeqCst), "a second cluster formed while a grain of the first still ran");
+        b.shutdown(Shutdown::immediate()).await
+    };
+    assert_eq!(tokio::join!(a.shutdown(Shutdown::graceful(GRACE)), replaced), (Ok(()), Ok(())));
+}

@@ -252,7 +252,6 @@ impl Instance {
         node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };
         parts.member_list.send(MemberListMessage::Leave);
-        let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
         let gossip = self.stop_part("gossip", GossipMessage::Stop).await;
@@ -281,6 +280,8 @@ impl Instance {
         self.send_to_storage(StorageMessage::Release(reply));
         drop(timeout(STOP_TIMEOUT, released).await);
         drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
+        // Not earlier: a new member that did not find this one in the registry might form a second cluster.
+        let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;
         provider.and(gossip).and(drained).and(reminders)
     }
 
