@@ -28,6 +28,8 @@ mod guide {
     struct Grpc;
     #[doc = include_str!("../docs/operations/deploying.md")]
     struct Deploying;
+    #[doc = include_str!("../docs/operations/seeds.md")]
+    struct Seeds;
     #[doc = include_str!("../docs/operations/storage.md")]
     struct Storage;
     #[doc = include_str!("../docs/operations/sqlite.md")]
@@ -62,5 +64,6 @@ mod guide {
 fn guide_code_matches_the_example_files() {
     let (_, build) = include_str!("build.rs").split_once("\n\n").unwrap();
     assert!(include_str!("../docs/guide/proto.md").contains(build));
-    assert!(include_str!("../docs/guide/nodes.md").contains(include_str!("containers/member.rs")));
+    assert!(include_str!("../docs/guide/nodes.md").contains(include_str!("containers/replica.rs")));
+    assert!(include_str!("../docs/operations/seeds.md").contains(include_str!("containers/member.rs")));
 }

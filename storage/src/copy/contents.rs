@@ -24,14 +24,14 @@ pub(super) enum RecordKind {
     Grain,
     /// The progress of an index build or of maintenance. It is valid only together with all grains and rows.
     Progress,
-    /// The backend's identity or ownership. It is not copied.
+    /// The backend's identity, ownership or roster. It is not copied.
     Storage,
 }
 
 impl RecordKind {
     pub(super) fn of(grain: &ClusterIdentity) -> Self {
         match (grain.kind.as_str(), grain.identity.as_str()) {
-            ("gristmill", "members" | "storage" | "copy") => Self::Storage,
+            ("gristmill", "members" | "witness" | "storage" | "copy") => Self::Storage,
             ("gristmill", name) if name.starts_with(INDEX_PREFIX) || name.starts_with("upkeep/") => Self::Progress,
             _ => Self::Grain,
         }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::membership::witness;
 use gristmill_core::ownership::{self, Owners};
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
@@ -52,7 +53,7 @@ pub(super) async fn prepare(from: &dyn GrainStorage, to: &dyn GrainStorage) -> R
     if let Some(members) = live_members(to).await? {
         return Err(invalid_target(&format!("is in use by {members}")));
     }
-    for key in grains.progress.iter().chain([&id_record, &ownership::record()]) {
+    for key in grains.progress.iter().chain([&id_record, &ownership::record(), &witness::record()]) {
         remove(to, key).await?;
     }
     Ok(())

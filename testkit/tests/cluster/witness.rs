@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gristmill::storage::{GrainStorage, MemoryStorage, StorageError};
+use gristmill::storage::{GrainStorage, MemoryStorage, StorageError, copy_storage};
 use gristmill::{
     ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterEvent, ClusterIdentity, Downing, FenceReason, JoinError,
     OnEviction, SeedNodes, Shutdown, StartError, Timing, Unhealthy,
@@ -263,6 +263,15 @@ async fn a_shutdown_leaves_no_entry() {
     second.shutdown(Shutdown::graceful(Duration::from_secs(1))).await.unwrap();
     assert_eq!(roster(&storage).await.members.len(), 1);
     assert!(!cluster.member(0).saw(|event| matches!(event, ClusterEvent::MemberQuarantined { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_storage_leaves_the_roster_behind() {
+    let (mut cluster, _, storage) = start(1).await;
+    cluster.crash(0).await;
+    let target = MemoryStorage::new();
+    assert_eq!(copy_storage(&storage, &target).await, Ok(0));
+    assert_eq!(target.load(&record()).await, Ok(None));
 }
 
 #[test]

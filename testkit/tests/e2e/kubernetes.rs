@@ -213,7 +213,7 @@ fn deploy(mut platform: Platform<'_>) {
 #[test]
 fn the_guide_shows_the_deployment() {
     let manifest = include_str!("../../../docs/operations/kubernetes/deployment.yaml");
-    assert!(include_str!("../../../docs/operations/deploying.md").contains(manifest));
+    assert!(include_str!("../../../docs/operations/seeds.md").contains(manifest));
 }
 
 #[test]
