@@ -22,7 +22,7 @@ use dashmap::DashMap;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
-use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -79,7 +79,7 @@ pub(crate) struct Node {
     pub(crate) role: Role,
     pub(crate) config: Settings,
     pub(crate) clock: Clock,
-    /// Written only by the member list.
+    /// Written by the member list and by the storage ownership.
     pub(crate) lease: Lease,
     /// Replaced atomically and only by the member list, so that all components agree on the owners.
     pub(crate) view: ArcSwap<Rendezvous>,
@@ -178,6 +178,10 @@ pub(crate) trait Activator: Send + Sync {
 
     /// Deactivates a grain, if it is active.
     fn deactivate(&self, node: &Arc<Node>, identity: &ClusterIdentity);
+
+    /// Discards all grains, because another cluster may have used the storage backend. None of them starts a turn after
+    /// this returns. After a `merge`, no grain activates until all members have confirmed the topology of that version.
+    fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>);
 
     /// Stops all grains and prevents new activations.
     fn halt(&self, node: &Arc<Node>);

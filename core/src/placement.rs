@@ -87,10 +87,12 @@ pub enum DeactivationReason {
     Unresponsive,
     /// A peer with a different version sent an unknown reason.
     Unspecified,
+    /// Another cluster may have used the storage backend, so its state may be outdated. `on_deactivate` does not run.
+    Discarded,
 }
 
 impl DeactivationReason {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Idle,
         Self::Stopped,
         Self::OwnershipMoved,
@@ -98,6 +100,7 @@ impl DeactivationReason {
         Self::Panicked,
         Self::Unresponsive,
         Self::Unspecified,
+        Self::Discarded,
     ];
 
     /// The name used in logs and on the wire.
@@ -111,6 +114,7 @@ impl DeactivationReason {
             Self::Panicked => "panicked",
             Self::Unresponsive => "unresponsive",
             Self::Unspecified => "unspecified",
+            Self::Discarded => "discarded",
         }
     }
 }

@@ -38,6 +38,10 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// Does not run `on_deactivate`. An idle grain may remain until the next [`drain`](Self::drain).
     fn stop(&self);
 
+    /// Refuses new messages. The running turn may finish, but no other starts, and `on_deactivate` does not run. The
+    /// queued messages are returned when the activation ends, for which a [`drain`](Self::drain) must follow.
+    fn discard(&self);
+
     /// Called periodically to free memory that an idle grain does not need. Returns whether the idle timeout of its
     /// kind has passed. If so, the grain may already refuse messages and must be drained.
     fn sweep(&self, interval: Duration) -> bool;

@@ -63,7 +63,8 @@ struct CellState<G> {
     /// The task is waiting for work.
     parked: bool,
     activated: bool,
-    /// If set, the grain is deactivated for this reason as soon as its queue is empty.
+    /// If set, the grain is deactivated for this reason as soon as its queue is empty, or, if it is discarded, as
+    /// soon as its turn ends.
     drain: Option<DeactivationReason>,
     /// The time at which the placement actor next checks for expired calls.
     expires: Option<Instant>,
@@ -199,6 +200,10 @@ fn unpark<G>(mut inner: MutexGuard<'_, CellState<G>>) {
 }
 
 impl<G> CellState<G> {
+    fn is_discarded(&self) -> bool {
+        self.drain == Some(DeactivationReason::Discarded)
+    }
+
     fn is_busy(&self) -> bool {
         self.cold.is_none() && !self.parked && self.bursts > 0
     }
@@ -245,6 +250,15 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             // Wake the task even if it is in the middle of a turn.
             inner.parked = true;
             self.wake(inner);
+        }
+    }
+
+    fn discard(&self) {
+        let (mut work, mut inner) = (lock(&self.work), self.lock());
+        inner.drain = Some(DeactivationReason::Discarded);
+        // The task checks for a discard only when it refills its batch.
+        while let Some(envelope) = work.as_mut().and_then(|work| work.queue.pop_back()) {
+            inner.mailbox.push_front(envelope);
         }
     }
 

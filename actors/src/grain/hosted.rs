@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -151,6 +151,8 @@ struct StopState {
     /// Held from the admission of a message until it is in the mailbox. Stopping waits for this lock, because a message
     /// that missed the mailbox would reach the next activation after later messages.
     admission: Mutex<()>,
+    /// No further handler may start.
+    is_discarded: AtomicBool,
 }
 
 impl StopState {
@@ -169,7 +171,7 @@ impl StopState {
         *lock(&self.reason).get_or_insert(reason)
     }
 
-    /// A failure replaces an earlier reason.
+    /// A failure or a discard replaces an earlier reason.
     fn fail(&self, reason: DeactivationReason) {
         let _admission = lock(&self.admission);
         *lock(&self.reason) = Some(reason);
@@ -294,6 +296,11 @@ where
         self.actor.kill();
     }
 
+    fn discard(&self) {
+        self.mailbox.ending.fail(DeactivationReason::Discarded);
+        self.mailbox.ending.is_discarded.store(true, Ordering::Release);
+    }
+
     fn sweep(&self, every: Duration) -> bool {
         if Arc::strong_count(&self.mailbox) > 1 {
             self.idle_sweeps.store(0, Ordering::Relaxed);
@@ -361,6 +368,10 @@ impl<A: Actor> GuardedActor<A> {
         turn: impl Future<Output = Result<(), ActorProcessingErr>> + Send,
     ) -> Result<(), ActorProcessingErr> {
         self.context.cluster.lease().held().await;
+        if self.ending.is_discarded.load(Ordering::Acquire) {
+            // Dropping the handler drops its message, which returns a call to its sender.
+            return Ok(());
+        }
         let done = AssertUnwindSafe(turn).catch_unwind().await;
         match &done {
             Ok(Ok(())) => {}

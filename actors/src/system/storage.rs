@@ -4,13 +4,17 @@
 //! member hosts grains, it also runs the [`sweeper`] and the [`indexer`]. Reminders have their own actor.
 
 mod actor;
+mod comparison;
 mod configuration;
 pub(crate) mod finder;
 mod indexer;
+mod owners;
 mod ownership;
 mod reminders;
 mod sweeper;
 
 pub(crate) use self::actor::{StorageActor, StorageMessage};
+#[expect(unused_imports)]
+pub(crate) use self::owners::live_owners;
 pub(crate) use self::ownership::StorageRefusal;
 pub(crate) use self::reminders::{ReminderActor, ReminderMessage};

@@ -25,8 +25,8 @@ use crate::telemetry::statistics::EventLog;
 /// The reason why a node was fenced and had to stop its grains.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FenceReason {
-    /// The node could not reach a majority of the members.
-    #[error("it did not reach {} of {} members", .0.unreachable.len(), .0.members.len())]
+    /// The node could not reach a majority of the members, or the witness.
+    #[error("{}", describe_fence(.0))]
     Partition(Fence),
     /// Other members declared the node dead.
     #[error("{by} declared it dead")]
@@ -34,6 +34,17 @@ pub enum FenceReason {
         /// One of those members.
         by: MemberId,
     },
+}
+
+/// The two lists of a fence cannot be compared: `members` omits new and dead members, and `unreachable` may be empty
+/// if the node was leaving.
+fn describe_fence(fence: &Fence) -> String {
+    match (fence.members.len(), fence.unreachable.len()) {
+        (0, 0) => "it could not renew its lease with the witness".into(),
+        (_, 0) => "it could not confirm that it is still a member of its cluster".into(),
+        (_, 1) => "it could not reach 1 member, and cannot continue without it".into(),
+        (_, count) => format!("it could not reach {count} members, and cannot continue without them"),
+    }
 }
 
 /// An operator command to a member.
@@ -197,6 +208,13 @@ pub enum ClusterEvent {
         /// The reason for the deactivation.
         reason: DeactivationReason,
     },
+    /// This member has discarded its activations, because another cluster may have used its storage backend and changed
+    /// their state. Their calls are retried on new activations, and `on_deactivate` does not run.
+    #[non_exhaustive]
+    ActivationsDiscarded {
+        /// The number of activations.
+        activations: usize,
+    },
     /// A member uses a different [storage backend](crate::ClusterConfigBuilder::storage) from this one. Grains that
     /// move between the two lose their state. Configure the same backend on all members.
     OtherStorage {
@@ -301,6 +319,9 @@ impl ClusterEvent {
             Self::Fenced { member, reason } => warn!(%member, %reason, "this node was fenced; stopping its grains"),
             Self::Isolated => warn!("this node is isolated: it cannot reach any other member"),
             Self::IsolationEnded => info!("this node is no longer isolated"),
+            Self::ActivationsDiscarded { activations } => {
+                warn!(activations, "discarding all activations: another cluster may have used the storage backend")
+            }
             Self::OtherStorage { member } => {
                 error!(%member, "a member uses a different storage backend: grains that move there lose their state")
             }

@@ -2,6 +2,7 @@
 
 mod anti_entropy;
 mod lifecycle;
+mod merges;
 mod receive;
 mod tasks;
 mod updates;
@@ -51,6 +52,7 @@ pub struct Membership {
     witnessed: Option<Witnessed>,
     /// The active or quarantined members may have changed since the last [`Event::TopologyChanged`].
     changed: bool,
+    has_merged: bool,
 }
 
 impl Membership {
@@ -77,6 +79,7 @@ impl Membership {
             isolation: Isolation::default(),
             tombstones: Tombstones::default(),
             changed: false,
+            has_merged: false,
         }
     }
 
@@ -212,6 +215,7 @@ impl Membership {
     pub fn assume_settled(&mut self) {
         self.cx.broadcasts = BroadcastQueue::default();
         self.partition.assume_settled();
+        self.has_merged = false;
     }
 
     /// Panics if the state is inconsistent. `handle` calls it in debug builds.

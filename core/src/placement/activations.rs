@@ -43,7 +43,7 @@ use core::num::NonZeroU64;
 use core::time::Duration;
 
 use fnv::FnvBuildHasher;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 use hashbrown::HashMap;
 
 use super::handover::{Confirmation, Handover, HeldRequest};
@@ -257,6 +257,35 @@ impl Activations {
                 }
             }
         }
+        self.settle(now, out);
+        touched.and_then(|identity| self.table.of_identity(&identity)).into_iter().for_each(|slot| self.check(slot));
+    }
+
+    /// Drains the activations of the selected kinds as [`Discarded`](DeactivationReason::Discarded), also those that
+    /// are draining for another reason. Returns their number.
+    #[doc(hidden)]
+    pub fn discard(&mut self, now: Timestamp, of_kind: impl Fn(&str) -> bool, out: &mut ActivationsOut) -> usize {
+        let mut activations = self.table.activations();
+        activations.retain(|id| self.table.of_activation(*id).is_some_and(|slot| of_kind(&slot.identity.kind)));
+        for activation in &activations {
+            if self.retire(*activation, DeactivationReason::Discarded, out) {
+                self.draining.push_back((now + self.config.drain_timeout, *activation));
+            }
+            out.effect(Effect::Drain(*activation, DeactivationReason::Discarded));
+        }
+        self.settle(now, out);
+        activations.len()
+    }
+
+    /// Activates nothing until every member has confirmed the topology with this version, or a later one.
+    #[doc(hidden)]
+    pub fn restart_handover(&mut self, now: Timestamp, version: TopologyVersion, out: &mut ActivationsOut) {
+        self.handover.restart(now, version);
+        self.settle(now, out);
+    }
+
+    /// Completes a shutdown, requests the confirmations that are due, and sets the timer.
+    fn settle(&mut self, now: Timestamp, out: &mut ActivationsOut) {
         if let DirectoryPhase::ShuttingDown { abandoned, .. } = self.phase
             && self.is_empty()
         {
@@ -276,7 +305,6 @@ impl Activations {
         if let Some(timer) = self.alarm.wake_at(now, deadline) {
             out.effect(Effect::SetTimer(timer));
         }
-        touched.and_then(|identity| self.table.of_identity(&identity)).into_iter().for_each(|slot| self.check(slot));
     }
 
     /// The activation of an identity, whatever its state.

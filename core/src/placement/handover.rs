@@ -12,6 +12,8 @@
 //! 3. A confirmation lists the sender's running grains that now belong to the receiver. The receiver activates none of
 //!    them until it learns that the old activation has stopped.
 //! 4. A member that has left or was declared dead runs nothing, and is not asked.
+//! 5. When two clusters on one storage backend merge, their members discard their activations and start again at
+//!    rule 1. A new activation thus loads its state after the last write of the other cluster.
 //!
 //! # Why two members never run the same identity
 //! Two serving members know each other. Any member that has confirmed the first one's topology knows the first one. It
@@ -32,7 +34,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 
 use super::clock::Clock;
 use super::rendezvous::Rendezvous;
@@ -65,6 +67,8 @@ pub(super) struct Handover {
     me: MemberId,
     pub(super) clock: Clock,
     serves: bool,
+    /// Confirmations of earlier topologies do not let this node serve.
+    first_version: TopologyVersion,
     rendezvous: Arc<Rendezvous>,
     /// The owners in the last topology that all leaving members have confirmed, and in each one since.
     owners: Vec<Arc<Rendezvous>>,
@@ -99,6 +103,7 @@ impl Handover {
             me,
             clock: Clock::new(since_1970),
             serves: false,
+            first_version: TopologyVersion::default(),
             rendezvous: Arc::default(),
             owners: Vec::new(),
             hash: Topology::default().handover_hash(),
@@ -122,6 +127,13 @@ impl Handover {
         for id in others.into_iter().filter(|id| *id != self.me) {
             self.peers.entry(id).or_default();
         }
+        self.update_serving();
+    }
+
+    /// Stops serving until every member has confirmed the topology with this version, or a later one.
+    pub(super) fn restart(&mut self, now: Timestamp, version: TopologyVersion) {
+        (self.serves, self.first_version, self.ask_at) = (false, version, Some(now));
+        self.peers.values_mut().for_each(|peer| peer.confirmed = None);
         self.update_serving();
     }
 
@@ -262,7 +274,8 @@ impl Handover {
     fn update_serving(&mut self) {
         let topology = self.rendezvous.topology();
         let confirmed = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.confirmed == Some(self.hash));
-        if !self.serves && topology.member(self.me).is_some() && self.peers.keys().all(confirmed) {
+        let may_serve = topology.version() >= self.first_version && topology.member(self.me).is_some();
+        if !self.serves && may_serve && self.peers.keys().all(confirmed) {
             if self.peers.keys().all(|other| self.me < *other) {
                 self.clock.start();
             }

@@ -101,8 +101,13 @@ impl<G: Grain> Cell<G> {
         };
         let mut running = self.running(false);
         let mut turn = TurnState { grain: Some(grain), message: None, overload: LoadShedder::default(), lease: None };
-        let mut turns: u32 = 0;
+        let (mut is_first, mut budget) = (true, TURN_BUDGET);
         loop {
+            // The task yields between messages, so that a discard in the meantime returns all that have not run.
+            if budget == 0 {
+                budget = TURN_BUDGET;
+                tokio::task::yield_now().await;
+            }
             if !poll_fn(|_| self.poll_turn(&mut turn)).await {
                 self.await_lease().await;
                 continue;
@@ -120,15 +125,16 @@ impl<G: Grain> Cell<G> {
                     InternalStep::Done => continue,
                 }
             }
-            turns = turns.wrapping_add(1);
-            if turns.is_multiple_of(TURN_BUDGET) {
-                tokio::task::yield_now().await;
-                self.await_lease().await;
-            }
+            budget -= 1;
             let driver = self.context.known_driver();
             let (earlier, is_full) = driver.and_then(|driver| driver.earlier()).unzip();
             if let (Some(driver), Some(true)) = (driver, is_full) {
                 Box::pin(self.await_commits(driver)).await;
+                // The turn of a reserved message has already begun.
+                let is_plain = turn.message.as_ref().is_some_and(|message| !message.is_reserved());
+                if is_plain && !Box::pin(self.may_resume(message)).await {
+                    continue;
+                }
             }
             if let Some(running) = &mut running {
                 if let Some(driver) = driver {
@@ -148,7 +154,7 @@ impl<G: Grain> Cell<G> {
                 {
                     self.record(message, running, &handled);
                 }
-                if turns == 1 {
+                if std::mem::take(&mut is_first) {
                     self.context.apply_deferred_stop();
                 }
                 match (handled, self.context.known_driver().filter(|driver| driver.is_exclusive())) {
@@ -295,7 +301,7 @@ impl<G: Grain> Cell<G> {
         let reason = self.lock().drain.unwrap_or(DeactivationReason::Stopped);
         let mut running = self.running(false);
         let ended = self.run(None, &mut running, || grain.on_deactivate(reason, &self.context));
-        if ended.await.is_err() {
+        if reason != DeactivationReason::Discarded && ended.await.is_err() {
             warn_throttled!(
                 self.context.cluster.instance(),
                 identity = %self.context.identity,
@@ -320,6 +326,20 @@ impl<G: Grain> Cell<G> {
             // Boxed, so that this rare path does not enlarge every task's future.
             Box::pin(cluster.lease().held()).await;
         }
+    }
+
+    /// Waits for the lease after a dequeued message has waited for its turn. If the activation was discarded in the
+    /// meantime, puts the message back and returns `false`.
+    pub(super) async fn may_resume(&self, message: &Envelope) -> bool {
+        self.await_lease().await;
+        if !self.lock().is_discarded() {
+            return true;
+        }
+        let Envelope { message, data, origin, .. } = message;
+        let reply = self.take_caller().0;
+        let unhandled = Envelope { message: message.clone(), data: data.clone(), origin: origin.clone(), reply };
+        self.lock().mailbox.push_front(unhandled);
+        false
     }
 
     pub(super) fn running(&self, activates: bool) -> Option<Box<Running>> {
@@ -391,6 +411,9 @@ impl<G: Grain> Cell<G> {
             if self.stopped.load(Ordering::Relaxed) {
                 // `stop` has woken the task, which exits when it is polled again.
                 return Poll::Pending;
+            }
+            if inner.is_discarded() {
+                return Poll::Ready(true);
             }
             if inner.mailbox.is_empty() {
                 turn.overload = LoadShedder::default();

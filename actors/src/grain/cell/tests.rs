@@ -107,6 +107,8 @@ impl Activator for Reports {
 
     fn deactivate(&self, _: &Arc<Node>, _: &ClusterIdentity) {}
 
+    fn discard(&self, _: &Arc<Node>, _: Option<gristmill_messages::TopologyVersion>) {}
+
     fn halt(&self, _: &Arc<Node>) {}
 
     fn close(&self) {}

@@ -103,7 +103,11 @@ impl<G: Grain> Cell<G> {
         };
         let Some(call) = driver.begin_durable(callers_wait).await else { return InternalStep::Done };
         self.await_lease().await;
-        lock(&self.work).get_or_insert_default().queue.push_front(Envelope::ticket());
+        let mut work = lock(&self.work);
+        if self.lock().is_discarded() {
+            return InternalStep::Done;
+        }
+        work.get_or_insert_default().queue.push_front(Envelope::ticket());
         InternalStep::Call(Box::new(call), true)
     }
 
@@ -130,7 +134,9 @@ impl<G: Grain> Cell<G> {
                 }
                 KeyedStep::NeedsLookup => Box::pin(self.look_up(driver, message, key.clone())).await?,
             }
-            self.await_lease().await;
+            if !Box::pin(self.may_resume(message)).await {
+                return Ok(InternalStep::Done);
+            }
             let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
             if is_late || lock(&self.work).as_ref().is_some_and(|work| work.caller.is_cancelled()) {
                 self.take_caller().0.not_delivered(NotDeliveredReason::Expired);

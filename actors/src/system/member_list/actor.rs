@@ -377,9 +377,14 @@ impl MemberListState {
     }
 
     /// Publishes the topology if it has changed.
-    fn refresh(&self) {
+    fn refresh(&mut self) {
         let node = &self.node;
-        if let Some(updated) = self.membership.topology_after(node.view.load().topology(), node.clock.now()) {
+        let last = Arc::clone(node.view.load().topology());
+        let updated = self.membership.topology_after(&last, node.clock.now());
+        if let Some(parts) = node.parts().filter(|_| self.membership.take_merge() && node.config.storage.is_some()) {
+            parts.directory.discard(node, Some(updated.as_ref().map_or(&last, |new| &new.topology).version()));
+        }
+        if let Some(updated) = updated {
             let block = |dead: Quarantine| (dead.member.id, Block { reason: dead.to_string(), until: dead.until });
             node.blocks.store(Arc::new(self.membership.quarantined().into_iter().map(block).collect()));
             publish(node, updated);

@@ -10,15 +10,15 @@ use fnv::FnvBuildHasher;
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Unresolved, wire};
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_core::{KindName, Outbox, RequestId};
+use gristmill_core::{KindName, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
 use gristmill_transport::Lane;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::TOPIC_KIND;
+use crate::call::reserved::{TOPIC_KIND, is_reserved};
 use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
@@ -138,7 +138,12 @@ impl Directory {
         for action in actions.unwrap_or_default() {
             match action {
                 DeferredAction::Begin(handle) => handle.begin(),
-                DeferredAction::Drain(activation, reason) => drains.push((activation, reason)),
+                DeferredAction::Drain(activation, reason) => {
+                    if reason == DeactivationReason::Discarded {
+                        node.activation_handle(activation).into_iter().for_each(|handle| handle.discard());
+                    }
+                    drains.push((activation, reason));
+                }
                 DeferredAction::Stop(activation) => {
                     node.activation_handle(activation).into_iter().for_each(|handle| handle.stop());
                     drains.push((activation, DeactivationReason::Unresponsive));
@@ -253,6 +258,20 @@ impl Activator for Directory {
         });
     }
 
+    fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
+        let mut activations = 0;
+        self.with(node, |inner| {
+            inner.apply(node, |directory, now, out| {
+                merge.into_iter().for_each(|version| directory.restart_handover(now, version, out));
+                // The library's own grains, such as topics, keep no stored state in memory.
+                activations = directory.discard(now, |kind| !is_reserved(kind), out);
+            })
+        });
+        if activations > 0 {
+            node.telemetry.event(ClusterEvent::ActivationsDiscarded { activations });
+        }
+    }
+
     fn halt(&self, node: &Arc<Node>) {
         self.step(node, Input::Halt);
     }
@@ -265,8 +284,16 @@ impl Activator for Directory {
 
 impl DirectoryState {
     fn step(&mut self, node: &Arc<Node>, input: Input) -> Vec<DeferredAction> {
+        self.apply(node, |activations, now, out| activations.handle(now, input, out))
+    }
+
+    fn apply(
+        &mut self,
+        node: &Arc<Node>,
+        change: impl FnOnce(&mut Activations, Timestamp, &mut Outbox<Effect, Event>),
+    ) -> Vec<DeferredAction> {
         let mut out = std::mem::take(&mut self.out);
-        self.activations.handle(node.clock.now(), input, &mut out);
+        change(&mut self.activations, node.clock.now(), &mut out);
         node.telemetry.metrics.held_identities.set(self.activations.held() as u64);
         let actions = out.drain_effects().filter_map(|effect| self.perform(node, effect)).collect();
         for event in out.drain_events() {

@@ -4,9 +4,11 @@ use std::sync::atomic::Ordering;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
+use super::comparison::compare_storages;
 use super::configuration;
 use super::indexer::maintain_indexes;
-use super::ownership::{Ownership, StorageRefusal, compare_storages};
+use super::owners;
+use super::ownership::{OwnershipDriver, StorageRefusal};
 use super::sweeper::sweep;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -47,14 +49,19 @@ impl Actor for StorageActor {
         myself: ActorRef<StorageMessage>,
         (node, storage): Self::Arguments,
     ) -> Result<StorageState, ActorProcessingErr> {
-        let mut ownership = Ownership::new(Arc::clone(&node), storage.clone());
-        let (acquired, checked) = tokio::join!(ownership.acquire(), configuration::check(&node, &storage));
+        let mut tasks = Tasks::default();
+        let acquire = async {
+            let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage.clone());
+            ownership.acquire().await?;
+            // Without waiting for the check, since a pause between two polls would count as a stall.
+            let renewal = renew_ownership(Arc::clone(&node), ownership);
+            tasks.spawn("storage ownership renewal", renewal, &myself, StorageMessage::Panicked);
+            Ok::<_, StorageRefusal>(())
+        };
+        let (acquired, checked) = tokio::join!(acquire, configuration::check(&node, &storage));
         checked.map_err(StorageRefusal::Misconfigured)?;
         acquired?;
         node.may_activate.store(true, Ordering::Release);
-        let mut tasks = Tasks::default();
-        let renewal = renew_ownership(Arc::clone(&node), ownership);
-        tasks.spawn("storage ownership renewal", renewal, &myself, StorageMessage::Panicked);
         let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
         tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);
         let sizes = configuration::report_cluster_size(Arc::clone(&node), storage.clone());
@@ -86,10 +93,10 @@ impl Actor for StorageActor {
             StorageMessage::Release(released) => {
                 tasks.shutdown().await;
                 // In a task, so that a backend that hangs does not keep this actor from stopping.
-                let ownership = Ownership::new(Arc::clone(node), storage.clone());
+                let (storage, member) = (storage.clone(), node.me.id);
                 let release = async move {
                     // If this fails, the next member to start detects with a challenge that this one is gone.
-                    drop(ownership.release().await);
+                    drop(owners::release(&storage, member).await);
                     let _ = released.send(());
                 };
                 tasks.spawn("storage ownership release", release, &myself, StorageMessage::Panicked);
@@ -107,7 +114,7 @@ impl Actor for StorageActor {
 }
 
 /// Stops the node if another cluster turns out to own the backend.
-async fn renew_ownership(node: Arc<Node>, ownership: Ownership) {
+async fn renew_ownership(node: Arc<Node>, ownership: OwnershipDriver) {
     let others = ownership.renew().await;
     node.halt_for_storage_conflict(others);
     if let Some(parts) = node.parts() {

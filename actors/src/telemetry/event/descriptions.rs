@@ -36,6 +36,9 @@ impl Events {
                 format!("uses a different storage backend from {member}"),
                 "grains that move lose their state",
             ),
+            E::ActivationsDiscarded { .. } => {
+                Note::new(Grains, Warning, "discarded its activations", "another cluster may have used the storage")
+            }
             E::PartFailed { part, reason } => Note::new(Members, Error, "has failed", format!("{part}: {reason}")),
             E::Ordered { operation, user, reason } => {
                 let text = match operation {

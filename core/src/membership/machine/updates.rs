@@ -36,6 +36,7 @@ impl Membership {
             return false;
         }
         self.track_witness_use(id);
+        self.detect_merge(id, &merged);
         self.queue_broadcast(id, to, own_finding.is_some());
         let begins = self.update_suspicion(id, &merged, own_finding);
         let is_up = self.cx.table.get(id).is_some_and(|record| record.is_active());

@@ -1,0 +1,122 @@
+//! Reads and writes the [`Owners`] record.
+
+use std::fs::{read_link, read_to_string};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::Address;
+use gristmill_core::ownership::{self, CHALLENGE_POLLS, Owners, Process, Reading};
+use gristmill_messages::MemberId;
+use gristmill_storage::internal::version;
+use gristmill_storage::{Record, StorageError};
+use prost::Message;
+use tokio::time::{Instant, sleep};
+
+use crate::node::Node;
+use crate::node::store::Store;
+
+/// The addresses of the owners, if they answer a challenge. If they do not, they are removed from the record. Owners
+/// that use the witness are neither challenged nor returned.
+#[expect(dead_code)]
+pub(crate) async fn live_owners(node: &Arc<Node>, storage: &Store) -> Result<Vec<Address>, StorageError> {
+    let interval = poll_interval(node);
+    // The author of the pending challenge, and the deadline for the answer.
+    let mut pending: Option<(String, Instant)> = None;
+    loop {
+        let Reading { version, mut owners, .. } = read(storage).await?;
+        if owners.members.is_empty() || owners.has_witness {
+            return Ok(Vec::new());
+        }
+        let written = match &pending {
+            Some(_) if owners.challenged_by.is_empty() => {
+                return Ok(owners.members.iter().map(|owner| owner.address.as_str().into()).collect());
+            }
+            None if owners.challenged_by.is_empty() => {
+                owners.challenged_by = node.me.id.to_string();
+                write(storage, version, &owners).await
+            }
+            // The record loses its generation too, so the next owner starts a new one.
+            Some((by, deadline)) if *by == owners.challenged_by && Instant::now() >= *deadline => {
+                write(storage, version, &Owners { cluster: owners.cluster.clone(), ..Owners::default() }).await
+            }
+            // Concurrent callers share one challenge.
+            Some(_) | None => Ok(()),
+        };
+        match written {
+            Ok(()) if pending.as_ref().is_none_or(|(by, _)| *by != owners.challenged_by) => {
+                pending = Some((owners.challenged_by, Instant::now() + interval * CHALLENGE_POLLS));
+            }
+            Ok(()) | Err(StorageError::StaleWriter) => {}
+            Err(error) => return Err(error),
+        }
+        sleep(interval / CHALLENGE_POLLS).await;
+    }
+}
+
+/// How often the record is polled for challenges and answers.
+pub(super) fn poll_interval(node: &Node) -> Duration {
+    node.config.timing.membership.probe_interval / 2
+}
+
+pub(super) async fn read(storage: &Store) -> Result<Reading, StorageError> {
+    let record = storage.load(&ownership::record()).await?;
+    let (version, data) = record.map(|record| (record.version, record.data)).unzip();
+    let mut owners = data.and_then(|data| Owners::decode(data).ok()).unwrap_or_default();
+    if owners.process.as_ref().is_some_and(has_exited) {
+        owners.members.clear();
+    }
+    Ok(Reading { version, owners, is_shared: false })
+}
+
+pub(super) async fn write(storage: &Store, old: Option<u64>, owners: &Owners) -> Result<(), StorageError> {
+    let record = Record { version: version(), schema: 0, data: owners.encode_to_vec().into() };
+    storage.replace(&ownership::record(), old, Some(record)).await
+}
+
+/// Removes a member from the owners, so that the next member to start need not challenge it.
+pub(super) async fn release(storage: &Store, member: MemberId) -> Result<(), StorageError> {
+    let id = member.to_string();
+    loop {
+        let Reading { version, mut owners, .. } = read(storage).await?;
+        let named = owners.members.len();
+        owners.members.retain(|member| member.id != id);
+        if owners.members.len() == named {
+            return Ok(());
+        }
+        match write(storage, version, &owners).await {
+            // Another member is leaving concurrently.
+            Err(StorageError::StaleWriter) => {}
+            written => return written,
+        }
+    }
+}
+
+/// None where there is no `/proc`.
+pub(super) fn this_process() -> Option<Process> {
+    let (boot, namespace) = (read_to_string("/proc/sys/kernel/random/boot_id"), read_link("/proc/self/ns/pid"));
+    let namespace = format!("{} {}", boot.ok()?.trim(), namespace.ok()?.display());
+    Some(Process { namespace, pid: std::process::id() })
+}
+
+/// True only if the process is certain to have exited.
+fn has_exited(process: &Process) -> bool {
+    let is_local = this_process().is_some_and(|this| this.namespace == process.namespace);
+    is_local && !Path::new(&format!("/proc/{}", process.pid)).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exited_process_is_detected() {
+        let Some(this) = this_process() else { return println!("skipped: there is no /proc") };
+        assert!(!has_exited(&this));
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let ended = Process { pid: child.id(), ..this };
+        child.wait().unwrap();
+        assert!(has_exited(&ended));
+        assert!(!has_exited(&Process { namespace: "another machine".into(), ..ended }));
+    }
+}

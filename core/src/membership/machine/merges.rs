@@ -1,0 +1,36 @@
+//! Detects that this node's cluster has merged with another one, which may have run the same grains.
+
+use core::mem;
+
+use gristmill_messages::MemberId;
+
+use super::Membership;
+use crate::member::MemberStatus;
+use crate::membership::config::Downing;
+use crate::membership::table::Merged;
+use crate::membership::table::record::Stage;
+
+impl Membership {
+    /// Whether this node has met members of another cluster since the last call. The driver calls it on
+    /// [`Event::TopologyChanged`](crate::membership::Event::TopologyChanged).
+    #[doc(hidden)]
+    pub fn take_merge(&mut self) -> bool {
+        mem::take(&mut self.has_merged)
+    }
+
+    /// Examines a change to the record of a member, before its suspicion is updated.
+    pub(super) fn detect_merge(&mut self, id: MemberId, change: &Merged) {
+        let is_merge = match change.from {
+            // A joiner introduces itself to every member before it is up.
+            None => self.cx.table.get_live(id).is_some_and(|record| record.stage() >= Stage::Up),
+            // This node has not evicted the other side of a partition, which may have evicted and forgotten it.
+            Some(MemberStatus::Suspect) if change.to != MemberStatus::Suspect || change.rewritten => {
+                let first = self.suspicions.explain(id).and_then(|suspicion| suspicion.accusations.first());
+                self.cx.config.downing == Downing::Off
+                    && first.is_some_and(|first| self.cx.now.since(first.at) >= self.cx.config.quarantine_ttl)
+            }
+            Some(_) => false,
+        };
+        self.has_merged |= is_merge && self.may_run_grains();
+    }
+}

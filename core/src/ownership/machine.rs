@@ -1,0 +1,397 @@
+//! The [`Ownership`] state machine of one member.
+
+use alloc::string::{String, ToString};
+use core::mem;
+use core::time::Duration;
+
+use gristmill_messages::MemberId;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
+use super::record::{MAX_OWNERS, Owners, Process};
+use crate::outbox::Outbox;
+use crate::time::Timestamp;
+use crate::topology::Topology;
+
+/// The number of poll intervals within which live owners answer a challenge.
+pub const CHALLENGE_POLLS: u32 = 4;
+
+/// How long a member waits for the backend while its grains wait for it: at startup, and after a stall.
+pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The lease in poll intervals. It ends before a challenge succeeds, even if clocks drift by a tenth.
+const LEASE_POLLS: u32 = CHALLENGE_POLLS - 1;
+
+/// The number of poll intervals without a new conflict after which the other cluster is gone.
+const QUIET_POLLS: u32 = 2 * CHALLENGE_POLLS;
+
+/// How often a poll starts over because another member wrote concurrently.
+const MAX_RETRIES: u32 = 20;
+
+/// The settings of one member.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// This member.
+    pub me: MemberId,
+    /// Its process, if that can be identified.
+    pub process: Option<Process>,
+    /// How often the owners read the record.
+    pub poll_interval: Duration,
+    /// Whether both sides of a partition keep running.
+    pub allows_split_brain: bool,
+}
+
+/// What the member knows about its cluster at the time of an input.
+#[derive(Debug, Clone, Copy)]
+pub struct Environment<'a> {
+    /// The current time.
+    pub now: Timestamp,
+    /// The current topology.
+    pub topology: &'a Topology,
+    /// The member may have been declared dead, so it must not speak for its cluster.
+    pub may_be_dead: bool,
+    /// The witness decides which members serve.
+    pub has_witness: bool,
+}
+
+/// The result of [`Effect::Read`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reading {
+    /// The version of the record, if it exists.
+    pub version: Option<u64>,
+    /// The record, without members that are certain to have exited.
+    pub owners: Owners,
+    /// An older member of this cluster is known to use the same backend. Matters only at startup.
+    pub is_shared: bool,
+}
+
+/// An input to [`Ownership`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Input {
+    /// A poll interval has passed since the last tick. The driver sends the first one at once, and does not wait for
+    /// the backend between ticks.
+    Tick,
+    /// The record was read.
+    Read(Reading),
+    /// The driver cannot tell yet whether the backend [is shared](Reading::is_shared). The next tick reads again.
+    Postponed,
+    /// The record was written.
+    Written,
+    /// The record was not written, because its version had changed.
+    Outdated,
+    /// The read or write failed. A write may have taken effect.
+    Failed,
+}
+
+/// An action for the driver. A read or a write replaces the one in progress, whose result must not be reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Read the record.
+    Read,
+    /// Write the record, if it still has this version.
+    Write(Option<u64>, Owners),
+    /// Discard all activations, before applying the [lease](Ownership::lease).
+    Discard,
+}
+
+/// An event emitted by [`Ownership`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// The member has challenged these owners.
+    Challenged(Owners),
+    /// The member has replaced the record of the cluster with this other name.
+    Renamed(String),
+    /// These owners are alive, and the member has not joined them. It must stop.
+    Refused(Owners),
+}
+
+type OwnershipOut = Outbox<Effect, Event>;
+
+/// Whether the member's grains run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Service {
+    Starting,
+    Serving,
+    /// The member has stalled, and has not verified the ownership since.
+    Paused,
+    Stopped,
+}
+
+/// The progress of a member in acquiring the ownership.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Phase {
+    /// The member does not know who owns the backend.
+    Unknown,
+    /// The owners must answer the challenge of this member, which may be another one, before this time.
+    Challenging { by: String, until: Timestamp },
+    /// The member's cluster owns the backend.
+    Owning,
+}
+
+/// A read of the record, and the write that follows from it.
+#[derive(Debug)]
+struct Poll {
+    begun_at: Timestamp,
+    retries: u32,
+    has_discarded: bool,
+    /// The write in progress.
+    write: Option<Write>,
+}
+
+#[derive(Debug)]
+enum Write {
+    Challenge,
+    Own { generation: u64, former_name: Option<String> },
+}
+
+/// Acquires the ownership for one member, answers challenges, and detects that another cluster has used the backend.
+/// See the [module](crate::ownership).
+#[derive(Debug)]
+pub struct Ownership {
+    config: Config,
+    rng: Xoshiro256PlusPlus,
+    service: Service,
+    phase: Phase,
+    poll: Option<Poll>,
+    ticked_at: Timestamp,
+    /// The ticks since the last poll began.
+    idle_ticks: usize,
+    /// An input after this time follows a stall.
+    awake_until: Timestamp,
+    /// The generation that the activations belong to.
+    generation: Option<u64>,
+    /// The record has passed to another cluster, so it needs a new generation when it is taken back.
+    is_displaced: bool,
+    /// The last count of conflicts, and when it was first read.
+    conflicts: (u64, Timestamp),
+}
+
+impl Ownership {
+    /// Creates the machine of a member that has joined its cluster. `seed` is random, and determines new generations.
+    #[must_use]
+    pub fn new(config: Config, now: Timestamp, seed: u64) -> Self {
+        Self {
+            awake_until: now + config.poll_interval * LEASE_POLLS,
+            config,
+            rng: Xoshiro256PlusPlus::seed_from_u64(seed),
+            service: Service::Starting,
+            phase: Phase::Unknown,
+            poll: None,
+            ticked_at: now,
+            idle_ticks: 0,
+            generation: None,
+            is_displaced: false,
+            conflicts: (0, now),
+        }
+    }
+
+    /// Processes one input, appending effects and events to `out`.
+    pub fn handle(&mut self, environment: Environment<'_>, input: Input, out: &mut OwnershipOut) {
+        let now = environment.now;
+        if self.service == Service::Stopped {
+            return;
+        }
+        if now >= self.awake_until {
+            // A challenge may have gone unanswered, and the poll in progress may be older than that.
+            (self.phase, self.poll, self.ticked_at) = (Phase::Unknown, None, now);
+            if self.service == Service::Serving {
+                self.service = Service::Paused;
+            }
+            return self.tick(environment, out);
+        }
+        match (input, self.poll.take()) {
+            (Input::Tick, poll) => {
+                self.poll = poll;
+                self.tick(environment, out);
+            }
+            // The poll was abandoned.
+            (_, None) | (Input::Postponed, _) => {}
+            (Input::Read(reading), Some(poll)) => self.read(environment, reading, poll, out),
+            (Input::Written, Some(poll)) => self.written(now, poll, out),
+            (Input::Outdated, Some(poll)) if poll.retries < MAX_RETRIES => {
+                self.poll = Some(Poll { retries: poll.retries + 1, write: None, ..poll });
+                out.effect(Effect::Read);
+            }
+            (Input::Outdated | Input::Failed, Some(_)) => self.failed(out),
+        }
+    }
+
+    /// The time until which turns may start, because no other cluster can have taken the ownership from a stalled
+    /// member.
+    #[must_use]
+    pub fn lease(&self) -> Timestamp {
+        if self.service == Service::Serving { self.awake_until } else { Timestamp::ZERO }
+    }
+
+    /// Whether the member may not activate grains yet. It may once its cluster owns the backend, or the backend has
+    /// failed to respond.
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.service == Service::Starting
+    }
+
+    fn tick(&mut self, Environment { now, topology, may_be_dead, .. }: Environment<'_>, out: &mut OwnershipOut) {
+        // A late tick does not renew the lease, or a series of short stalls could outlast a challenge.
+        if now.since(mem::replace(&mut self.ticked_at, now)) <= self.config.poll_interval * 3 / 2 {
+            self.stay_awake(now);
+        }
+        self.idle_ticks += 1;
+        if let Some(poll) = &self.poll {
+            if self.service != Service::Serving && now.since(poll.begun_at) >= STORAGE_TIMEOUT {
+                self.poll = None;
+                self.failed(out);
+            }
+            return;
+        }
+        // All other members together read as often as the owners.
+        let interval = topology.members().len().saturating_sub(MAX_OWNERS).div_ceil(MAX_OWNERS);
+        let is_due = self.phase != Phase::Owning || self.is_owner(topology) || self.idle_ticks >= interval;
+        if is_due && (!may_be_dead || self.is_starting()) {
+            self.idle_ticks = 0;
+            self.poll = Some(Poll { begun_at: now, retries: 0, has_discarded: false, write: None });
+            out.effect(Effect::Read);
+        }
+    }
+
+    fn stay_awake(&mut self, since: Timestamp) {
+        self.awake_until = self.awake_until.max(since + self.config.poll_interval * LEASE_POLLS);
+    }
+
+    fn is_owner(&self, topology: &Topology) -> bool {
+        topology.members().iter().take(MAX_OWNERS).any(|member| member.id == self.config.me)
+    }
+
+    fn read(&mut self, environment: Environment<'_>, reading: Reading, mut poll: Poll, out: &mut OwnershipOut) {
+        let Environment { now, topology, has_witness, .. } = environment;
+        let is_joined = reading.owners.is_joined(topology) || reading.is_shared && self.is_starting();
+        if self.observe(now, &reading, is_joined) {
+            self.discard(&mut poll, out);
+        }
+        let Reading { version, owners: stored, .. } = reading;
+        let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
+        own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
+        (own.generation, own.conflicts) = (stored.generation, stored.conflicts);
+        let is_unsure = self.phase != Phase::Owning;
+        let maintains = self.is_owner(topology) || self.is_starting();
+        if !maintains && (!is_unsure || is_joined && stored.challenged_by.is_empty()) {
+            return self.verified(&poll);
+        }
+        let is_younger = stored.members.first().map(|first| &first.id) > own.members.first().map(|first| &first.id);
+        let is_new_generation = match &self.phase {
+            _ if is_joined => {
+                stored.conflicts > 0 && now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS
+            }
+            _ if stored.members.is_empty() => self.is_displaced || stored.conflicts > 0,
+            _ if has_witness && stored.has_witness => true,
+            Phase::Owning if is_younger => {
+                own.conflicts = own.conflicts.saturating_add(1);
+                self.is_displaced
+            }
+            Phase::Challenging { .. } if stored.challenged_by.is_empty() => return self.refused(topology, stored, out),
+            Phase::Challenging { by, until } if *by == stored.challenged_by && now >= *until => true,
+            Phase::Challenging { by, .. } if *by == stored.challenged_by => return,
+            _ if stored.challenged_by.is_empty() => return self.challenge(version, stored, poll, out),
+            // Replacing the challenge of another member could hide the answer from it.
+            _ => return self.await_answer(now, stored.challenged_by),
+        };
+        if is_new_generation {
+            // A cluster that is displaced without a challenge is still running.
+            own.conflicts -= stored.conflicts;
+            own.generation = self.rng.random_range(1..=u64::MAX);
+        }
+        if own == stored {
+            return self.verified(&poll);
+        }
+        let former_name = Some(stored.cluster).filter(|name| !name.is_empty() && *name != own.cluster);
+        self.poll = Some(Poll { write: Some(Write::Own { generation: own.generation, former_name }), ..poll });
+        out.effect(Effect::Write(version, own));
+    }
+
+    /// Takes note of the record. Returns whether it shows that another cluster may have used the backend.
+    fn observe(&mut self, now: Timestamp, reading: &Reading, is_joined: bool) -> bool {
+        let Owners { generation, conflicts, .. } = reading.owners;
+        if self.conflicts.0 != conflicts {
+            self.conflicts = (conflicts, now);
+        }
+        if reading.version.is_none() && self.generation.is_none() {
+            // No cluster has used the backend before.
+            self.is_displaced = true;
+            return false;
+        }
+        let known = self.generation.replace(generation);
+        if is_joined {
+            self.is_displaced = false;
+            return generation != 0 && known.is_some_and(|known| known != generation);
+        }
+        // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
+        let is_unproven = generation == 0 || self.service == Service::Paused;
+        let has_changed = known != Some(generation) || is_unproven && !self.is_displaced;
+        self.is_displaced |= has_changed;
+        has_changed
+    }
+
+    fn challenge(&mut self, version: Option<u64>, stored: Owners, poll: Poll, out: &mut OwnershipOut) {
+        let conflicts = stored.conflicts.saturating_add(u64::from(self.service == Service::Serving));
+        let challenge = Owners { challenged_by: self.config.me.to_string(), conflicts, ..stored.clone() };
+        self.poll = Some(Poll { write: Some(Write::Challenge), ..poll });
+        out.effect(Effect::Write(version, challenge));
+        out.event(Event::Challenged(stored));
+    }
+
+    fn await_answer(&mut self, now: Timestamp, by: String) {
+        self.phase = Phase::Challenging { by, until: now + self.config.poll_interval * CHALLENGE_POLLS };
+        // This side of a partition may continue, whatever the answer.
+        if self.config.allows_split_brain && self.service == Service::Paused {
+            self.service = Service::Serving;
+        }
+    }
+
+    fn written(&mut self, now: Timestamp, mut poll: Poll, out: &mut OwnershipOut) {
+        match poll.write.take() {
+            Some(Write::Challenge) => self.await_answer(now, self.config.me.to_string()),
+            Some(Write::Own { generation, former_name }) => {
+                if self.generation.replace(generation).is_some_and(|known| known != generation) {
+                    self.discard(&mut poll, out);
+                }
+                self.is_displaced = false;
+                former_name.into_iter().for_each(|name| out.event(Event::Renamed(name)));
+                self.verified(&poll);
+            }
+            None => {}
+        }
+    }
+
+    /// Handles the answer to a challenge.
+    fn refused(&mut self, topology: &Topology, owners: Owners, out: &mut OwnershipOut) {
+        self.phase = Phase::Unknown;
+        // A starting member continues only if it has joined one side of a partition.
+        if self.config.allows_split_brain && (!self.is_starting() || topology.members().len() > 1) {
+            self.service = Service::Serving;
+            return;
+        }
+        self.service = Service::Stopped;
+        out.event(Event::Refused(owners));
+    }
+
+    fn verified(&mut self, poll: &Poll) {
+        self.phase = Phase::Owning;
+        self.stay_awake(poll.begun_at);
+        self.service = Service::Serving;
+    }
+
+    /// Serves without the backend. A later poll retries.
+    fn failed(&mut self, out: &mut OwnershipOut) {
+        if self.service == Service::Paused {
+            out.effect(Effect::Discard);
+        }
+        self.service = Service::Serving;
+    }
+
+    fn discard(&self, poll: &mut Poll, out: &mut OwnershipOut) {
+        if !self.is_starting() && !mem::replace(&mut poll.has_discarded, true) {
+            out.effect(Effect::Discard);
+        }
+    }
+}

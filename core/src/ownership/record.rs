@@ -1,0 +1,126 @@
+//! The stored record that names the owners of a storage backend.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+use gristmill_messages::{ClusterIdentity, MemberId};
+use prost::Message;
+
+use crate::topology::Topology;
+
+/// The number of members that the record names, and that answer challenges: those with the lowest ids.
+pub const MAX_OWNERS: usize = 3;
+
+/// The grain under which [`Owners`] is stored.
+#[must_use]
+pub fn record() -> ClusterIdentity {
+    ClusterIdentity::new("gristmill", "members")
+}
+
+/// The stored record.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Owners {
+    /// The name of the cluster.
+    #[prost(string, tag = "1")]
+    pub cluster: String,
+    /// Some of its members, in ascending order of their ids.
+    #[prost(message, repeated, tag = "2")]
+    pub members: Vec<Owner>,
+    /// The member whose challenge is unanswered, or empty.
+    #[prost(string, tag = "3")]
+    pub challenged_by: String,
+    /// The process of the only member. After a crash, it can be restarted on its machine without a challenge.
+    #[prost(message, optional, tag = "4")]
+    pub process: Option<Process>,
+    /// A random number that changes whenever another cluster may have used the backend. Zero means unknown: versions
+    /// 0.1.0 and 0.1.1 drop this field and the following ones when they write the record.
+    #[prost(fixed64, tag = "5")]
+    pub generation: u64,
+    /// Whether the cluster uses the backend as its witness.
+    #[prost(bool, tag = "6")]
+    pub has_witness: bool,
+    /// How often, in this generation, a member that runs grains has found the record naming another cluster.
+    #[prost(uint64, tag = "7")]
+    pub conflicts: u64,
+}
+
+/// A member in [`Owners`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Owner {
+    /// Its [`MemberId`].
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// Its advertised address.
+    #[prost(string, tag = "2")]
+    pub address: String,
+}
+
+/// Identifies an operating system process.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Process {
+    /// The boot id of the machine and the PID namespace.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// The process id.
+    #[prost(uint32, tag = "2")]
+    pub pid: u32,
+}
+
+impl Owners {
+    /// The record that a cluster with this topology writes.
+    #[must_use]
+    pub fn of(cluster: &str, topology: &Topology) -> Self {
+        let members = topology.members().iter().take(MAX_OWNERS);
+        let members = members.map(|member| Owner { id: member.id.to_string(), address: member.address.to_string() });
+        Self { cluster: cluster.into(), members: members.collect(), ..Self::default() }
+    }
+
+    /// Whether the topology contains one of the owners.
+    #[must_use]
+    pub fn is_joined(&self, topology: &Topology) -> bool {
+        let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);
+        self.members.iter().any(|owner| owner.id.parse().is_ok_and(known))
+    }
+}
+
+impl fmt::Display for Owners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses: Vec<_> = self.members.iter().map(|member| member.address.as_str()).collect();
+        write!(f, "the cluster {:?} at {}", self.cluster, addresses.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+
+    #[test]
+    fn record_encoding_never_changes() {
+        let owner = |id: u64| Owner { id: id.to_string(), address: format!("10.0.0.{id}:7711") };
+        let released = Owners {
+            cluster: "shop".into(),
+            members: [3, 4].map(owner).into(),
+            challenged_by: "5".into(),
+            process: Some(Process { namespace: "boot".into(), pid: 300 }),
+            ..Owners::default()
+        };
+        let current = Owners { generation: 9, has_witness: true, conflicts: 2, ..released.clone() };
+        let fields: [&[u8]; 8] = [
+            b"\x0a\x04shop",
+            b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
+            b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
+            b"\x1a\x015",
+            b"\x22\x09\x0a\x04boot\x10\xac\x02",
+            b"\x29\x09\0\0\0\0\0\0\0",
+            b"\x30\x01",
+            b"\x38\x02",
+        ];
+        for (owners, bytes) in [(released, fields[..5].concat()), (current, fields.concat())] {
+            assert_eq!(owners.encode_to_vec(), bytes);
+            assert_eq!(Owners::decode(&*bytes), Ok(owners));
+        }
+    }
+}

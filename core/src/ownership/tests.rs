@@ -1,0 +1,88 @@
+use alloc::string::ToString;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use gristmill_messages::{MemberId, TopologyVersion};
+
+use super::*;
+use crate::topology::Topology;
+use crate::{Member, Outbox, Timestamp};
+
+fn topology(id: u128) -> Topology {
+    Topology::new(TopologyVersion::new(1), vec![Member::new(MemberId::new(id), "a:1", [])], Vec::new())
+}
+
+/// Member 5, alone in its cluster, and the record.
+struct Fixture {
+    machine: Ownership,
+    record: Owners,
+    has_witness: bool,
+    discards: usize,
+    is_refused: bool,
+}
+
+impl Fixture {
+    fn new(record: Owners) -> Self {
+        let (me, poll_interval) = (MemberId::new(5), Duration::from_secs(1));
+        let config = Config { cluster: "shop".into(), me, process: None, poll_interval, allows_split_brain: false };
+        let machine = Ownership::new(config, Timestamp::ZERO, 1);
+        let mut fixture = Self { machine, record, has_witness: false, discards: 0, is_refused: false };
+        fixture.tick(0);
+        fixture
+    }
+
+    /// Runs a tick and the poll that follows it.
+    fn tick(&mut self, second: u64) {
+        let (now, topology) = (Timestamp::from_millis(second * 1000), &topology(5));
+        let (mut next, mut out) = (Some(Input::Tick), Outbox::new());
+        while let Some(input) = next.take() {
+            let environment = Environment { now, topology, may_be_dead: false, has_witness: self.has_witness };
+            self.machine.handle(environment, input, &mut out);
+            self.is_refused |= out.drain_events().any(|event| matches!(event, Event::Refused(_)));
+            for effect in out.drain_effects() {
+                match effect {
+                    Effect::Read => {
+                        let owners = self.record.clone();
+                        next = Some(Input::Read(Reading { version: Some(1), owners, is_shared: false }));
+                    }
+                    Effect::Write(_, owners) => (self.record, next) = (owners, Some(Input::Written)),
+                    Effect::Discard => self.discards += 1,
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn live_members_answer_and_dead_ones_are_replaced() {
+    for answers in [true, false] {
+        let mut member = Fixture::new(Owners { generation: 7, ..Owners::of("shop", &topology(3)) });
+        assert_eq!(member.record.challenged_by, MemberId::new(5).to_string());
+        (1..4).for_each(|second| member.tick(second));
+        assert!(member.machine.is_starting());
+        if answers {
+            member.record.challenged_by.clear();
+        }
+        member.tick(4);
+        assert_eq!((member.is_refused, member.record.generation == 7, member.discards), (answers, answers, 0));
+    }
+}
+
+#[test]
+fn rewrite_by_an_older_version_discards_nothing() {
+    let mut member = Fixture::new(Owners::default());
+    member.record = Owners { challenged_by: "6".into(), ..Owners::of("shop", &topology(5)) };
+    member.tick(1);
+    assert_eq!((member.record, member.discards), (Owners::of("shop", &topology(5)), 0));
+}
+
+#[test]
+fn witness_replaces_other_owners_without_a_challenge() {
+    let mut member = Fixture::new(Owners::default());
+    member.has_witness = true;
+    member.record = Owners { generation: 7, has_witness: true, ..Owners::of("shop", &topology(3)) };
+    member.tick(1);
+    assert!(member.record.is_joined(&topology(5)) && member.record.has_witness && member.record.generation != 7);
+    assert_eq!(member.discards, 1);
+}
