@@ -52,6 +52,8 @@ pub struct Environment<'a> {
     pub topology: &'a Topology,
     /// The member may have been declared dead, so it must not speak for its cluster.
     pub may_be_dead: bool,
+    /// The member hears from no other member, and evicts none.
+    pub is_isolated: bool,
     /// The witness decides which members serve.
     pub has_witness: bool,
 }
@@ -232,7 +234,8 @@ impl Ownership {
         self.service == Service::Starting
     }
 
-    fn tick(&mut self, Environment { now, topology, may_be_dead, .. }: Environment<'_>, out: &mut OwnershipOut) {
+    fn tick(&mut self, environment: Environment<'_>, out: &mut OwnershipOut) {
+        let Environment { now, topology, may_be_dead, .. } = environment;
         // A late tick does not renew the lease, or a series of short stalls could outlast a challenge.
         if now.since(mem::replace(&mut self.ticked_at, now)) <= self.config.poll_interval * 3 / 2 {
             self.stay_awake(now);
@@ -247,7 +250,8 @@ impl Ownership {
         }
         // All other members together read as often as the owners.
         let interval = topology.members().len().saturating_sub(MAX_OWNERS).div_ceil(MAX_OWNERS);
-        let is_due = self.phase != Phase::Owning || self.is_owner(topology) || self.idle_ticks >= interval;
+        let is_active = self.is_owner(topology) || self.is_split_off(environment);
+        let is_due = self.phase != Phase::Owning || is_active || self.idle_ticks >= interval;
         if is_due && (!may_be_dead || self.is_starting()) {
             self.idle_ticks = 0;
             self.poll = Some(Poll { begun_at: now, retries: 0, has_discarded: false, write: None });
@@ -257,6 +261,11 @@ impl Ownership {
 
     fn stay_awake(&mut self, since: Timestamp) {
         self.awake_until = self.awake_until.max(since + self.config.poll_interval * LEASE_POLLS);
+    }
+
+    /// Whether the member runs grains that the others may have taken over, although it still counts them as members.
+    fn is_split_off(&self, environment: Environment<'_>) -> bool {
+        environment.is_isolated && self.config.allows_split_brain && !self.is_starting()
     }
 
     fn is_owner(&self, topology: &Topology) -> bool {
@@ -274,12 +283,16 @@ impl Ownership {
         own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
         (own.generation, own.conflicts) = (stored.generation, stored.conflicts);
         let is_unsure = self.phase != Phase::Owning;
-        let maintains = self.is_owner(topology) || self.is_starting();
-        if !maintains && (!is_unsure || is_joined && stored.challenged_by.is_empty()) {
+        let maintains = self.is_owner(topology) || self.is_starting() || self.is_split_off(environment);
+        if !maintains && is_joined && (!is_unsure || stored.challenged_by.is_empty()) {
             return self.verified(&poll);
         }
         let is_younger = stored.members.first().map(|first| &first.id) > own.members.first().map(|first| &first.id);
         let is_new_generation = match &self.phase {
+            _ if is_joined && self.is_split_off(environment) => {
+                own.conflicts = own.conflicts.saturating_add(1);
+                false
+            }
             _ if is_joined => {
                 stored.conflicts > 0 && now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS
             }
@@ -292,7 +305,7 @@ impl Ownership {
             Phase::Challenging { .. } if stored.challenged_by.is_empty() => return self.refused(topology, stored, out),
             Phase::Challenging { by, until } if *by == stored.challenged_by && now >= *until => true,
             Phase::Challenging { by, .. } if *by == stored.challenged_by => return,
-            _ if stored.challenged_by.is_empty() => return self.challenge(version, stored, poll, out),
+            _ if stored.challenged_by.is_empty() => return self.challenge(topology, version, stored, poll, out),
             // Replacing the challenge of another member could hide the answer from it.
             _ => return self.await_answer(now, stored.challenged_by),
         };
@@ -332,8 +345,17 @@ impl Ownership {
         has_changed
     }
 
-    fn challenge(&mut self, version: Option<u64>, stored: Owners, poll: Poll, out: &mut OwnershipOut) {
-        let conflicts = stored.conflicts.saturating_add(u64::from(self.service == Service::Serving));
+    fn challenge(
+        &mut self,
+        topology: &Topology,
+        version: Option<u64>,
+        stored: Owners,
+        poll: Poll,
+        out: &mut OwnershipOut,
+    ) {
+        // A paused member counts too, because the turns that were running during its stall may still write.
+        let runs_grains = !self.is_starting() || self.outlives_refusal(topology);
+        let conflicts = stored.conflicts.saturating_add(u64::from(runs_grains));
         let challenge = Owners { challenged_by: self.config.me.to_string(), conflicts, ..stored.clone() };
         self.poll = Some(Poll { write: Some(Write::Challenge), ..poll });
         out.effect(Effect::Write(version, challenge));
@@ -366,13 +388,18 @@ impl Ownership {
     /// Handles the answer to a challenge.
     fn refused(&mut self, topology: &Topology, owners: Owners, out: &mut OwnershipOut) {
         self.phase = Phase::Unknown;
-        // A starting member continues only if it has joined one side of a partition.
-        if self.config.allows_split_brain && (!self.is_starting() || topology.members().len() > 1) {
+        if self.outlives_refusal(topology) {
             self.service = Service::Serving;
             return;
         }
         self.service = Service::Stopped;
         out.event(Event::Refused(owners));
+    }
+
+    /// Whether the member serves although the owners are alive. A starting member does only if it has joined one side
+    /// of a partition.
+    fn outlives_refusal(&self, topology: &Topology) -> bool {
+        self.config.allows_split_brain && (!self.is_starting() || topology.members().len() > 1)
     }
 
     fn verified(&mut self, poll: &Poll) {

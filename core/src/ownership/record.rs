@@ -40,7 +40,7 @@ pub struct Owners {
     /// Whether the cluster uses the backend as its witness.
     #[prost(bool, tag = "6")]
     pub has_witness: bool,
-    /// How often, in this generation, a member that runs grains has found the record naming another cluster.
+    /// How often, in this generation, a member that runs grains has found itself outside the cluster of the owners.
     #[prost(uint64, tag = "7")]
     pub conflicts: u64,
 }

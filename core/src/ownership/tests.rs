@@ -37,7 +37,8 @@ impl Fixture {
         let (now, topology) = (Timestamp::from_millis(second * 1000), &topology(5));
         let (mut next, mut out) = (Some(Input::Tick), Outbox::new());
         while let Some(input) = next.take() {
-            let environment = Environment { now, topology, may_be_dead: false, has_witness: self.has_witness };
+            let environment =
+                Environment { now, topology, may_be_dead: false, is_isolated: false, has_witness: self.has_witness };
             self.machine.handle(environment, input, &mut out);
             self.is_refused |= out.drain_events().any(|event| matches!(event, Event::Refused(_)));
             for effect in out.drain_effects() {
