@@ -1,5 +1,6 @@
-//! Checks the invariants of membership, gossip and placement against the model.
+//! Checks the invariants of membership, gossip, placement and storage against the model.
 
 pub(super) mod invariant;
+pub(super) mod staleness;
 mod values;
 pub(super) mod violation;

@@ -7,6 +7,7 @@ mod lifecycle;
 mod messages;
 mod placement;
 mod step;
+mod storage;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use self::event::SimulationEvent;
 pub use self::placement::GrainCounts;
 use self::placement::Workload;
+use self::storage::Backend;
 use super::check::invariant::Checker;
 use super::check::violation::Violation;
 use super::model::config::SimulationConfig;
@@ -48,6 +50,8 @@ pub struct Simulation {
     rng: Xoshiro256PlusPlus,
     gossip_rng: Xoshiro256PlusPlus,
     pub(super) placement: Workload,
+    /// `None` unless the schedule has started it.
+    backend: Option<Backend>,
     /// A hash of all steps, in order.
     pub(super) trace: u64,
     history: History,
@@ -78,6 +82,7 @@ impl Simulation {
             rng: rng(0x6e6f_6465_7300_0000),
             gossip_rng: rng(0x7368_6172_696e_6700),
             placement: Workload::new(config.seed),
+            backend: None,
             trace: config.seed,
             history: History::default(),
             checker: Checker::new(&config.membership),

@@ -9,4 +9,5 @@ pub(super) mod history;
 pub(super) mod host;
 pub(super) mod network;
 pub(super) mod process;
+pub(super) mod storage;
 pub(super) mod view;

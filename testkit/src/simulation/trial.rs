@@ -10,7 +10,7 @@ use super::check::violation::Violation;
 use super::engine::{GrainCounts, Simulation};
 use super::model::bug::Bug;
 use super::model::config::SimulationConfig;
-use super::model::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random};
+use super::model::fault::{Fault, Kind, SPARE_HOSTS, Schedule, deploys, random, takeovers};
 use super::model::history::{End, Life};
 use super::model::host::Host;
 
@@ -73,6 +73,12 @@ impl Trial {
     #[must_use]
     pub fn overlaps(seed: u64, most_hosts: usize) -> Self {
         Self { grains: true, ..Self::random(seed, most_hosts) }
+    }
+
+    /// Generates a trial with grains and a storage backend, in which a second cluster may come to use the backend.
+    #[must_use]
+    pub fn takeovers(seed: u64, most_hosts: usize) -> Self {
+        Self { grains: true, ..Self::new(seed, takeovers(seed, most_hosts, &Self::timing())) }
     }
 
     fn new(seed: u64, (hosts, schedule): (usize, Schedule)) -> Self {
@@ -241,6 +247,10 @@ impl Bug {
         // Without partitions, gossip reaches every member and anti-entropy has nothing to repair.
         let trial = match self {
             Self::NeverCompares => Trial::splits(seed, 12),
+            Self::HidesConflicts | Self::IgnoresMerge | Self::SkipsMergeHandover => {
+                Trial { downing: Downing::Off, ..Trial::takeovers(seed, 4) }
+            }
+            _ if rule.starts_with('S') => Trial::takeovers(seed, 4),
             _ if rule.starts_with('A') => Trial::deploys(seed, 5),
             _ => Trial::random(seed, 8),
         };

@@ -6,5 +6,6 @@ mod measurements;
 mod membership;
 mod planted;
 mod schedules;
+mod storage;
 mod transactions;
 mod witness;

@@ -25,6 +25,10 @@ fn every_rule_has_a_defect() {
     let rules: BTreeSet<_> = Bug::PLANTED.map(|(_, rule, _)| rule).into();
     assert_eq!(
         rules,
-        ["M1", "M2", "M4", "M5", "M6", "M8", "P2", "P3", "G1", "G2", "G3", "G4", "G5", "A1", "A2", "A3", "A4"].into()
+        [
+            "M1", "M2", "M4", "M5", "M6", "M8", "P2", "P3", "G1", "G2", "G3", "G4", "G5", "A1", "A2", "A3", "A4", "S1",
+            "S2", "S3"
+        ]
+        .into()
     );
 }

@@ -22,6 +22,7 @@ mod sqlite;
 mod sqlite_answers;
 mod sqlite_rows;
 mod sqlite_wal;
+mod stale;
 mod state;
 
 use std::process::Command;

@@ -64,7 +64,11 @@ impl<const SCHEMA: u32> Account for Ledger<SCHEMA> {
 }
 
 pub(crate) async fn start(members: usize, storage: impl GrainStorage + Clone) -> TestCluster {
-    let configure = move |builder: gristmill::ClusterConfigBuilder| builder.storage(storage.clone());
+    start_with(members, storage, Downing::KeepMajority).await
+}
+
+pub(crate) async fn start_with(members: usize, storage: impl GrainStorage + Clone, downing: Downing) -> TestCluster {
+    let configure = move |builder: gristmill::ClusterConfigBuilder| builder.storage(storage.clone()).downing(downing);
     let kind = Ledger::<1>::kind(Ledger::default);
     TestCluster::builder().members(members).kind(kind).configure(configure).start().await
 }

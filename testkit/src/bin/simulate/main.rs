@@ -13,9 +13,10 @@ use gristmill_testkit::simulation::witness::{Family, Plan};
 use gristmill_testkit::simulation::{Outcome, Schedule, Trial};
 
 const USAGE: &str = "\
-simulate --scenario chaos|splits|deploys|overlaps [--nodes N] [--seed N] [--trials N] [--downing off]
+simulate --scenario chaos|splits|deploys|overlaps|takeovers [--nodes N] [--seed N] [--trials N] [--downing off]
     Runs random fault schedules on at most N nodes. chaos: any faults. splits: partitions, and no faults that permit
     split brain. deploys: grains, with members joining and leaving. overlaps: grains, with the faults of chaos.
+    takeovers: grains with a storage backend, which a second cluster may come to use.
 simulate --schedule FILE --nodes N --seed N [--grains] [--downing off]
     Replays a schedule, and prints what each node learned.
 simulate --scenario transactions [--seed N] [--trials N]
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
         (None, "splits") => Ok(campaign(&options, Trial::splits)),
         (None, "deploys") => Ok(campaign(&options, Trial::deploys)),
         (None, "overlaps") => Ok(campaign(&options, Trial::overlaps)),
+        (None, "takeovers") => Ok(campaign(&options, Trial::takeovers)),
         (None, "transactions") => Ok(transactions(&options)),
         (None, "witness") => Ok(witness(&options)),
         (None, name) => measurements::measure(name, options.quick),

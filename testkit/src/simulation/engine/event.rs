@@ -3,6 +3,7 @@
 use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::gossip::{Delta, DeltaAck, DeltaId};
 use gristmill_core::membership::{ContactFailure, JoinAnswer, Message, Record, SendFailure};
+use gristmill_core::ownership;
 use gristmill_core::placement::activations::Input;
 use gristmill_core::{RequestId, Timestamp};
 use gristmill_messages::MemberId;
@@ -28,6 +29,10 @@ pub(super) enum SimulationEvent {
     Placement {
         process: ProcessId,
         step: PlacementStep,
+    },
+    Storage {
+        process: ProcessId,
+        step: StorageStep,
     },
     SendFailed {
         process: ProcessId,
@@ -64,6 +69,7 @@ impl SimulationEvent {
             | Self::Timer { process, .. }
             | Self::Gossip { process, .. }
             | Self::Placement { process, .. }
+            | Self::Storage { process, .. }
             | Self::SendFailed { process, .. }
             | Self::Reconnect { from: process, .. }
             | Self::Join { to: process, .. }
@@ -99,4 +105,12 @@ pub(super) enum PlacementStep {
     Input(Input),
     /// A caller on this process calls the next identity.
     Call,
+}
+
+/// A storage event of one process.
+#[derive(Debug)]
+pub(super) enum StorageStep {
+    Tick,
+    /// The result of the operation with this number.
+    Done(u64, ownership::Input),
 }

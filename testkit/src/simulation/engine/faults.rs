@@ -41,7 +41,8 @@ impl Simulation {
                 }
             }
             Kind::Stall if begins => state.stalled_until = state.stalled_until.max(self.now + fault.lasts),
-            Kind::Stall => {}
+            Kind::Stall | Kind::Outage => {}
+            Kind::Storage => self.start_storage(),
             Kind::Drift => {
                 state.clock.set_rate(self.now, fault.amount);
                 if let Some(process) = state.process {
@@ -54,7 +55,7 @@ impl Simulation {
     }
 
     /// Kills the process on a host. Its peers see the connection reset, reconnect and are refused.
-    fn kill(&mut self, host: Host) {
+    pub(super) fn kill(&mut self, host: Host) {
         let Some(id) = self.process_on(host) else { return };
         self.end_process(host);
         let peers: Vec<_> = self.running_processes().map(|(id, process)| (id, process.host)).collect();

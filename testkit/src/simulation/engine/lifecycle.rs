@@ -61,7 +61,16 @@ impl Simulation {
         (state.process, state.crashed) = (Some(process), false);
         let clock = state.clock;
         let (gossip_state, placement_state) = (self.new_gossip_state(id), self.new_placement_state(id, clock));
-        self.processes.push(Process { host, id, node, runs: true, gossip_state, placement_state, clock });
+        self.processes.push(Process {
+            host,
+            id,
+            node,
+            runs: true,
+            gossip_state,
+            placement_state,
+            ownership_state: None,
+            clock,
+        });
         self.history.lives.push(Life::default());
         self.log(|all| format!("{} starts", all.name(process)));
         process

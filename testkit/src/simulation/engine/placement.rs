@@ -4,6 +4,7 @@
 //! and to drain. Messages that a node sends over connections are datagrams here; the next call or confirmation request
 //! makes up for a lost one.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +12,16 @@ use std::time::Duration;
 use gristmill_core::membership::{Membership, Phase};
 use gristmill_core::placement::activations::{Activations, Config, Effect, Event, Input};
 use gristmill_core::placement::{DeactivationReason, Location, Rendezvous, Unresolved};
-use gristmill_core::{Outbox, RequestId, Timestamp};
+use gristmill_core::{Member, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyVersion};
 use prost::Message;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::Simulation;
 use super::event::{PlacementStep, SimulationEvent};
+use crate::simulation::model::bug::Bug;
 use crate::simulation::model::history::{End, ProcessId};
 use crate::simulation::model::host::Clock;
 use crate::simulation::model::process::Process;
@@ -119,6 +121,7 @@ impl Simulation {
             activations: Activations::new(config, me, since_1970),
             rendezvous: Arc::default(),
             settled: Vec::new(),
+            entered_at: BTreeMap::new(),
             bug: self.config.bug,
             started: Vec::new(),
         })
@@ -143,13 +146,31 @@ impl Simulation {
 
     /// Applies a membership change, which may move identities to other owners.
     pub(super) fn refresh_placement(&mut self, id: ProcessId) {
-        let process = &self.processes[id.0];
-        let Some(placement_state) = &process.placement_state else { return };
-        let machine = process.node.machine();
-        if let Some(updated) = machine.topology_after(placement_state.rendezvous.topology(), process.clock.at(self.now))
-        {
-            self.feed_placement(id, Input::TopologyChanged(Arc::new(Rendezvous::new(updated.topology))));
+        let process = &mut self.processes[id.0];
+        let Some(placement_state) = &mut process.placement_state else { return };
+        let (machine, last) = (process.node.machine_mut(), Arc::clone(placement_state.rendezvous.topology()));
+        let updated = machine.topology_after(&last, process.clock.at(self.now)).map(|updated| updated.topology);
+        let topology = updated.as_ref().unwrap_or(&last);
+        let entered = |member: &Member| (member.id, *placement_state.entered_at.get(&member.id).unwrap_or(&self.now));
+        placement_state.entered_at = topology.members().iter().chain(topology.leaving()).map(entered).collect();
+        if machine.take_merge() && self.backend.is_some() && self.config.bug != Some(Bug::IgnoresMerge) {
+            self.discard(id, Some(topology.version()).filter(|_| self.config.bug != Some(Bug::SkipsMergeHandover)));
         }
+        if let Some(topology) = updated {
+            self.feed_placement(id, Input::TopologyChanged(Arc::new(Rendezvous::new(topology))));
+        }
+    }
+
+    /// Discards the activations of a process. After a merge, it also restarts the handover for this topology.
+    pub(super) fn discard(&mut self, id: ProcessId, merge: Option<TopologyVersion>) {
+        let process = &mut self.processes[id.0];
+        let Some(placement_state) = &mut process.placement_state else { return };
+        let (now, mut out) = (process.clock.at(self.now), Outbox::new());
+        placement_state.settled.clear();
+        merge.into_iter().for_each(|version| placement_state.activations.restart_handover(now, version, &mut out));
+        let count = placement_state.activations.discard(now, |_| true, &mut out);
+        self.count_discard(id, count);
+        self.perform_placement(id, out);
     }
 
     /// Drains the grains of a leaving process. Returns `false` if grains are not simulated.
@@ -178,6 +199,7 @@ impl Simulation {
         match step {
             PlacementStep::Input(input) => {
                 if let Input::Ended(activation, _) | Input::ActivationFailed(activation, _) = &input {
+                    self.finish_turn(id, *activation);
                     self.grain_ended(id, *activation);
                 }
                 self.feed_placement(id, input);
@@ -214,15 +236,18 @@ impl Simulation {
         }
     }
 
-    fn schedule_placement(&mut self, process: ProcessId, after: Duration, input: Input) {
+    pub(super) fn schedule_placement(&mut self, process: ProcessId, after: Duration, input: Input) {
         self.push(self.now + after, SimulationEvent::Placement { process, step: PlacementStep::Input(input) });
     }
 
     /// Feeds one input to a process's activations.
     fn feed_placement(&mut self, id: ProcessId, input: Input) {
+        if matches!(input, Input::Requested(..) | Input::RequestedEarly(..)) && !self.may_activate(id) {
+            return;
+        }
         let process = &mut self.processes[id.0];
         let Some(placement_state) = &mut process.placement_state else { return };
-        let (me, clock) = (placement_state.me, process.clock);
+        let clock = process.clock;
         let is_settled = match &input {
             Input::Requested(_, identity) | Input::RequestedEarly(_, identity) => {
                 placement_state.settled.contains(identity)
@@ -233,7 +258,6 @@ impl Simulation {
         let served = placement_state.activations.serves();
         let waits = placement_state.handle(clock.at(self.now), input, &mut out);
         let (running, serves) = (placement_state.activations.len() as u64, placement_state.activations.serves());
-        let (topology, shared_clock) = (placement_state.activations.topology(), placement_state.activations.clock());
         if serves != served {
             self.begin_to_serve(id);
         }
@@ -243,13 +267,26 @@ impl Simulation {
             let name = self.name(id);
             self.checker.report(self.now, "A2", format!("{name} holds a request for a grain that has not moved"));
         }
+        self.perform_placement(id, out);
+    }
+
+    fn perform_placement(&mut self, id: ProcessId, mut out: Outbox<Effect, Event>) {
+        let Process { id: me, clock, placement_state: Some(placement_state), .. } = &self.processes[id.0] else {
+            return;
+        };
+        let (me, clock) = (*me, *clock);
+        let (topology, shared_clock) = (placement_state.activations.topology(), placement_state.activations.clock());
         if out.drain_events().any(|event| matches!(event, Event::Drained(_))) {
             self.push(self.now, SimulationEvent::Drained(id));
         }
         for effect in out.drain_effects() {
             match effect {
                 Effect::Spawn(location, identity) => self.spawn(id, location, identity),
-                Effect::Answer(request, Ok(_)) => self.answered(request),
+                Effect::Answer(request, Ok(location)) => {
+                    if self.run_turn(id, location.activation) {
+                        self.answered(request);
+                    }
+                }
                 Effect::Answer(_, Err(_)) => {}
                 // The request id is the number of the requesting process.
                 Effect::AskConfirmation(member) => {
@@ -317,6 +354,7 @@ impl Simulation {
             self.checker.report(self.now, "A1", what);
         }
         self.log(|all| format!("{name} starts on {}", all.name(process)));
+        self.open_state(process, activation, &name);
         let mut is_late = false;
         let Workload { identities, counts, grains, .. } = &mut self.placement;
         if let Some(identity) = identities.iter_mut().find(|identity| identity.name == name) {
@@ -349,6 +387,7 @@ impl Simulation {
     }
 
     fn grain_ended(&mut self, process: ProcessId, activation: ActivationId) {
+        self.close_state(process, activation);
         let Workload { grains, counts, .. } = &mut self.placement;
         let is_it = |grain: &Grain| (grain.process, grain.activation) == (process, activation);
         let Some(place) = grains.iter().position(is_it) else { return };

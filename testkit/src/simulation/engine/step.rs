@@ -31,6 +31,7 @@ impl Simulation {
             SimulationEvent::Timer { process, epoch } => self.feed(process, Input::Timer(epoch)),
             SimulationEvent::Gossip { process, step } => self.gossip_step(process, step),
             SimulationEvent::Placement { process, step } => self.placement_step(process, step),
+            SimulationEvent::Storage { process, step } => self.storage_step(process, step),
             SimulationEvent::SendFailed { process, member, failure } => {
                 self.feed(process, Input::SendFailed { member, failure });
             }
@@ -51,7 +52,10 @@ impl Simulation {
             SimulationEvent::Fault { number, begins } => self.fault(number, begins),
             SimulationEvent::Reconnect { from, to } => self.not_delivered(from, to),
             SimulationEvent::Start(host) => self.start(host),
-            SimulationEvent::Drained(process) => self.feed(process, Input::Drained),
+            SimulationEvent::Drained(process) => {
+                self.release_storage(process);
+                self.feed(process, Input::Drained);
+            }
         }
     }
 
@@ -105,6 +109,7 @@ impl Simulation {
         } else if changed {
             self.refresh_gossip(id);
             self.refresh_placement(id);
+            self.start_ownership(id);
         }
     }
 

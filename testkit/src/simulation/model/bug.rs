@@ -55,11 +55,23 @@ pub enum Bug {
     NeverAsks,
     /// Lets its grains run after it was declared dead.
     IgnoresHalt,
+    /// Starts turns after a stall before it has read the record of the storage's owners.
+    IgnoresStorageLease,
+    /// Keeps its activations if it cannot read that record after a stall.
+    TrustsUnreadRecord,
+    /// Keeps its activations when that record shows that another cluster has owned the storage.
+    IgnoresGeneration,
+    /// Does not count in that record that it runs grains without owning the storage.
+    HidesConflicts,
+    /// Keeps its activations when its cluster merges with another.
+    IgnoresMerge,
+    /// Activates grains after a merge without waiting for the other cluster's activations to stop.
+    SkipsMergeHandover,
 }
 
 impl Bug {
     /// Each defect, the rule that it violates, and a seed that reproduces the violation.
-    pub const PLANTED: [(Self, &'static str, u64); 26] = [
+    pub const PLANTED: [(Self, &'static str, u64); 32] = [
         (Self::NeverRefutes, "M4", 1),
         (Self::NeverProbes, "M5", 0),
         (Self::NeverCompares, "M5", 333),
@@ -86,5 +98,11 @@ impl Bug {
         (Self::KeepsItsClock, "A4", 8),
         (Self::NeverAsks, "A3", 0),
         (Self::IgnoresHalt, "A1", 185),
+        (Self::IgnoresStorageLease, "S1", 34),
+        (Self::TrustsUnreadRecord, "S1", 166),
+        (Self::IgnoresGeneration, "S3", 87),
+        (Self::HidesConflicts, "S3", 18),
+        (Self::IgnoresMerge, "S2", 3),
+        (Self::SkipsMergeHandover, "S2", 105),
     ];
 }

@@ -43,10 +43,14 @@ pub enum Kind {
     Delay,
     /// A faulty network card: `amount` percent of the host's outgoing messages are lost.
     Bad,
+    /// Not a fault: from now on, the members keep the state of their grains in one storage backend.
+    Storage,
+    /// These hosts cannot reach the storage backend.
+    Outage,
 }
 
 impl Kind {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 16] = [
         Self::Crash,
         Self::Kill,
         Self::Restart,
@@ -61,10 +65,12 @@ impl Kind {
         Self::Duplicate,
         Self::Delay,
         Self::Bad,
+        Self::Storage,
+        Self::Outage,
     ];
 
     const fn lasts(self) -> bool {
-        !matches!(self, Self::Crash | Self::Kill | Self::Restart | Self::Leave | Self::Drift)
+        !matches!(self, Self::Crash | Self::Kill | Self::Restart | Self::Leave | Self::Drift | Self::Storage)
     }
 }
 
@@ -289,6 +295,44 @@ pub(crate) fn deploys(seed: u64, max_hosts: usize, config: &Config) -> (usize, S
                 }
             }
         }
+    }
+    schedule.0.sort_by_key(|(at, _)| *at);
+    (hosts, schedule)
+}
+
+/// Generates a schedule in which a second cluster comes to use the storage backend: members stall or are cut off, while
+/// others restart and form a new cluster, and the backend is sometimes unreachable.
+pub(crate) fn takeovers(seed: u64, max_hosts: usize, config: &Config) -> (usize, Schedule) {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x7461_6b65_6f76_6572);
+    let hosts = rng.random_range(1..=max_hosts.max(1));
+    let mut schedule = Schedule(vec![(Timestamp::ZERO, Fault::new(Kind::Storage, [], Duration::ZERO))]);
+    let mut add =
+        |at, kind, hosts: &[Host], lasts| schedule.0.push((Timestamp::new(at), Fault::new(kind, hosts, lasts)));
+    let time = |rng: &mut Xoshiro256PlusPlus, max: Duration| {
+        Duration::from_millis(rng.random_range(1..=max.as_millis().max(1) as u64))
+    };
+    let mut at = config.probe_interval * 5;
+    for _ in 0..rng.random_range(1..=2) {
+        let first = Host(rng.random_range(0..hosts));
+        let (away, others): (Vec<_>, Vec<_>) =
+            (0..=hosts).map(Host).partition(|host| *host == first || host.0 < hosts && rng.random());
+        // Long enough, at times, for the sides to forget each other.
+        let lasts = time(&mut rng, config.quarantine_ttl * 3);
+        if rng.random() {
+            away.iter().for_each(|host| add(at, Kind::Stall, &[*host], lasts));
+        } else {
+            add(at, Kind::Partition, &away, lasts);
+        }
+        if rng.random_ratio(1, 3) {
+            let cut_off = if rng.random() { away.as_slice() } else { &[] };
+            add(at + time(&mut rng, lasts) / 8, Kind::Outage, cut_off, time(&mut rng, lasts * 3 / 2));
+        }
+        for kinds in [[Kind::Restart; 2], [Kind::Kill, Kind::Leave]] {
+            let (happens, kind) = (rng.random(), kinds[rng.random_range(0..2)]);
+            let when = at + time(&mut rng, if kind == Kind::Restart { lasts / 4 } else { lasts });
+            others.iter().filter(|_| happens).for_each(|host| add(when, kind, &[*host], Duration::ZERO));
+        }
+        at += lasts + time(&mut rng, config.quarantine_ttl);
     }
     schedule.0.sort_by_key(|(at, _)| *at);
     (hosts, schedule)

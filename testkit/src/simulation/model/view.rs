@@ -1,6 +1,7 @@
 //! A read-only view of the whole simulated cluster.
 
 use gristmill_core::Timestamp;
+use gristmill_core::membership::Downing;
 use gristmill_messages::MemberId;
 
 use super::config::SimulationConfig;
@@ -45,7 +46,9 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a fault has started that can keep a live member from learning that it is suspected.
     pub(crate) fn may_miss_suspicion(&self) -> bool {
-        self.faults.iter().any(|(at, fault)| *at <= self.now && fault.hides_suspicion())
+        let sides_survive = self.config.membership.downing == Downing::Off;
+        let hides = |fault: &Fault| fault.hides_suspicion() || sides_survive && fault.kind == Kind::Partition;
+        self.faults.iter().any(|(at, fault)| *at <= self.now && hides(fault))
     }
 
     pub(crate) fn have_clocks_drifted(&self) -> bool {
@@ -55,6 +58,14 @@ impl<'a> ClusterView<'a> {
     /// The time at which the last fault that affects the host ends.
     pub(crate) fn healthy_since(&self, host: Host) -> Timestamp {
         let begun = self.faults.iter().filter(|(at, fault)| *at <= self.now && fault.disturbs(host));
+        begun.map(|(at, fault)| *at + fault.lasts).max().unwrap_or_default()
+    }
+
+    /// The time at which the last outage of the storage backend that affects the host ends.
+    pub(crate) fn reaches_storage_since(&self, host: Host) -> Timestamp {
+        let affects =
+            |fault: &Fault| fault.kind == Kind::Outage && (fault.hosts.is_empty() || fault.hosts.contains(&host));
+        let begun = self.faults.iter().filter(|(at, fault)| *at <= self.now && affects(fault));
         begun.map(|(at, fault)| *at + fault.lasts).max().unwrap_or_default()
     }
 

@@ -1,5 +1,6 @@
 //! The activations of a process, and the defects that are injected around them.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub(crate) struct PlacementState {
     pub(crate) rendezvous: Arc<Rendezvous>,
     /// The identities that have run here and that this member has owned ever since.
     pub(crate) settled: Vec<Arc<ClusterIdentity>>,
+    /// The members in the topology, including leaving ones, and the true time at which each entered it.
+    pub(crate) entered_at: BTreeMap<MemberId, Timestamp>,
     pub(crate) bug: Option<Bug>,
     /// All activations that have ever run here; recorded only if a defect is injected.
     pub(crate) started: Vec<(u64, ActivationId)>,

@@ -1,0 +1,65 @@
+//! Members with a storage backend: stale activations are discarded, and others are kept.
+
+use gristmill_core::Timestamp;
+use gristmill_core::membership::{Config, Downing};
+use gristmill_testkit::simulation::{Bug, End, Simulation, SimulationConfig, Trial};
+
+/// Runs a schedule for eight seconds. Returns the simulation, or the rule that was violated.
+fn run(hosts: usize, downing: Downing, faults: &str, bug: Option<Bug>, seed: u64) -> Result<Simulation, &'static str> {
+    let membership = Config { downing, ..Config::test() };
+    let config = SimulationConfig { spare: 2, membership, grains: true, bug, ..SimulationConfig::new(hosts, seed) };
+    let mut simulation = Simulation::new(config);
+    simulation.schedule(&format!("@0ms storage\n{faults}").parse().unwrap());
+    simulation.run_until(Timestamp::from_millis(8000)).map_err(|violation| violation.rule)?;
+    Ok(simulation)
+}
+
+#[test]
+fn takeover_during_a_stall_discards_activations() {
+    let faults = "@1000ms stall n0 for 2000ms\n@1300ms restart n1";
+    let broken = |bug, seed| run(2, Downing::KeepMajority, faults, bug, seed).err();
+    assert_eq!((0..8).find_map(|seed| broken(None, seed)), None);
+    assert_eq!((0..40).find_map(|seed| broken(Some(Bug::IgnoresStorageLease), seed)), Some("S1"));
+}
+
+#[test]
+fn outage_stall_or_restart_alone_discards_nothing() {
+    let restarts = "@1000ms leave n0\n@2000ms restart n0\n@3000ms leave n1\n@4000ms restart n1";
+    for (hosts, faults) in [(2, "@1000ms outage for 5000ms"), (1, "@1000ms stall n0 for 5000ms"), (5, restarts)] {
+        assert_eq!(run(hosts, Downing::KeepMajority, faults, None, 0).unwrap().discards(), 0, "{faults}");
+    }
+}
+
+#[test]
+fn concurrent_joins_are_no_merge() {
+    for seed in 0..10 {
+        let simulation = run(3, Downing::KeepMajority, "@1000ms restart n3\n@1000ms restart n4", None, seed).unwrap();
+        assert_eq!(simulation.discards(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn lasting_partition_causes_no_repeated_discards() {
+    let simulation = run(6, Downing::Off, "@500ms partition n0,n1,n2 for 20000ms", None, 0).unwrap();
+    assert!(simulation.discards() <= 6, "{} discards", simulation.discards());
+}
+
+#[test]
+fn stale_activations_are_discarded_after_any_takeover() {
+    for (seed, downing) in
+        (0..10).chain([22, 23, 51, 81]).flat_map(|seed| [(seed, Downing::KeepMajority), (seed, Downing::Off)])
+    {
+        assert_eq!(Trial { downing, ..Trial::takeovers(seed, 4) }.run().violation, None, "seed {seed}, {downing:?}");
+    }
+}
+
+#[test]
+fn last_of_three_outlives_only_separate_kills() {
+    let is_fenced = |second: u64, seed| {
+        let faults = format!("@1000ms kill n1\n@{second}ms kill n2");
+        let simulation = run(3, Downing::KeepMajority, &faults, None, seed).unwrap();
+        simulation.history().lives[0].ended.is_some_and(|(_, end)| end == End::Fenced)
+    };
+    let fenced = |second| (0..4).filter(|seed| is_fenced(second, *seed)).count();
+    assert_eq!([fenced(1000), fenced(1020)], [4, 0]);
+}
