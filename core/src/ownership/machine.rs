@@ -138,7 +138,7 @@ struct Poll {
     begun_at: Timestamp,
     retries: u32,
     has_discarded: bool,
-    /// The write in progress.
+    /// The write in progress, if its success changes the state.
     write: Option<Write>,
 }
 
@@ -252,7 +252,7 @@ impl Ownership {
         let interval = topology.members().len().saturating_sub(MAX_OWNERS).div_ceil(MAX_OWNERS);
         let is_active = self.is_owner(topology) || self.is_split_off(environment);
         let is_due = self.phase != Phase::Owning || is_active || self.idle_ticks >= interval;
-        if is_due && (!may_be_dead || self.is_starting()) {
+        if is_due && (!may_be_dead || self.service != Service::Serving) {
             self.idle_ticks = 0;
             self.poll = Some(Poll { begun_at: now, retries: 0, has_discarded: false, write: None });
             out.effect(Effect::Read);
@@ -279,6 +279,14 @@ impl Ownership {
             self.discard(&mut poll, out);
         }
         let Reading { version, owners: stored, .. } = reading;
+        if environment.may_be_dead && !self.is_starting() {
+            // It must not speak for its cluster, but the turns that were running during its stall may have written.
+            if poll.has_discarded && !is_joined {
+                self.poll = Some(Poll { write: None, ..poll });
+                out.effect(Effect::Write(version, Owners { conflicts: stored.conflicts.saturating_add(1), ..stored }));
+            }
+            return;
+        }
         let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
         own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
         (own.generation, own.conflicts) = (stored.generation, stored.conflicts);

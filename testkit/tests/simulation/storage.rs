@@ -51,6 +51,7 @@ fn stale_activations_are_discarded_after_any_takeover() {
     {
         assert_eq!(Trial { downing, ..Trial::takeovers(seed, 4) }.run().violation, None, "seed {seed}, {downing:?}");
     }
+    assert_eq!(Trial::takeovers(394, 5).run().violation, None, "a turn that outlasts a long stall writes");
 }
 
 #[test]
