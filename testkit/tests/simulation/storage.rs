@@ -17,9 +17,14 @@ fn run(hosts: usize, downing: Downing, faults: &str, bug: Option<Bug>, seed: u64
 #[test]
 fn takeover_during_a_stall_discards_activations() {
     let faults = "@1000ms stall n0 for 2000ms\n@1300ms restart n1";
-    let broken = |bug, seed| run(2, Downing::KeepMajority, faults, bug, seed).err();
+    for seed in 0..8 {
+        assert!(run(2, Downing::KeepMajority, faults, None, seed).unwrap().discards() > 0, "seed {seed}");
+    }
+    // The member wakes up and cannot read the record.
+    let faults = format!("{faults}\n@2900ms outage n0 for 2000ms");
+    let broken = |bug, seed| run(2, Downing::KeepMajority, &faults, bug, seed).err();
     assert_eq!((0..8).find_map(|seed| broken(None, seed)), None);
-    assert_eq!((0..40).find_map(|seed| broken(Some(Bug::IgnoresStorageLease), seed)), Some("S1"));
+    assert_eq!((0..40).find_map(|seed| broken(Some(Bug::TrustsUnreadRecord), seed)), Some("S1"));
 }
 
 #[test]
