@@ -29,7 +29,9 @@ use crate::system::member_list::{FollowerActor, MemberListActor};
 use crate::system::placement::{Directory, PidCacheActor, PlacementActor};
 use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
 use crate::system::remoting::{CLOSING, RemotingActor, RemotingArguments, RemotingMessage, Router};
-use crate::system::storage::{ReminderActor, ReminderMessage, StorageActor, StorageMessage, StorageRefusal};
+use crate::system::storage::{
+    ReminderActor, ReminderMessage, StorageActor, StorageMessage, StorageRefusal, live_owners,
+};
 use crate::system::topic::DeliveryActor;
 use crate::telemetry::statistics::Statistics;
 
@@ -187,8 +189,12 @@ impl Instance {
         let arguments = ProviderArguments { node: Arc::clone(&node), provider, is_rejoining: cut_off.is_some(), found };
         self.spawn("provider", ProviderActor, arguments, root).await?;
         let mut seeds = addresses.await.map_err(|_| failed("provider", "it stopped unexpectedly"))?;
-        if !node.config.witness {
-            seeds.extend_from_slice(known);
+        match node.config.storage.as_ref().filter(|_| node.config.witness && node.role == Role::Member) {
+            // The roster lists the members that use the witness. Any others are found through the ownership record.
+            Some(storage) => {
+                seeds = live_owners(&node, storage).await.map_err(|reason| JoinError::WitnessUnavailable { reason })?;
+            }
+            None => seeds.extend_from_slice(known),
         }
         let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
         joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))?.map_err(|error| match error {

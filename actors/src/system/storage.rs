@@ -14,7 +14,6 @@ mod reminders;
 mod sweeper;
 
 pub(crate) use self::actor::{StorageActor, StorageMessage};
-#[expect(unused_imports)]
 pub(crate) use self::owners::live_owners;
 pub(crate) use self::ownership::StorageRefusal;
 pub(crate) use self::reminders::{ReminderActor, ReminderMessage};

@@ -2,7 +2,6 @@
 
 use std::fs::{read_link, read_to_string};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::Address;
@@ -11,15 +10,33 @@ use gristmill_messages::MemberId;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::Node;
 use crate::node::store::Store;
 
 /// The addresses of the owners, if they answer a challenge. If they do not, they are removed from the record. Owners
 /// that use the witness are neither challenged nor returned.
-#[expect(dead_code)]
-pub(crate) async fn live_owners(node: &Arc<Node>, storage: &Store) -> Result<Vec<Address>, StorageError> {
+///
+/// # Errors
+/// Returns the reason if the backend is unavailable for the join timeout.
+pub(crate) async fn live_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, String> {
+    let mut reason = "it does not respond".to_owned();
+    let answered = async {
+        loop {
+            match challenge_owners(node, storage).await {
+                Ok(addresses) => return addresses,
+                Err(error) => reason = error.to_string(),
+            }
+            sleep(poll_interval(node)).await;
+        }
+    };
+    let limit = node.config.timing.membership.join_timeout + poll_interval(node) * CHALLENGE_POLLS;
+    let addresses = timeout(limit, answered).await;
+    addresses.map_err(|_| reason)
+}
+
+async fn challenge_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, StorageError> {
     let interval = poll_interval(node);
     // The author of the pending challenge, and the deadline for the answer.
     let mut pending: Option<(String, Instant)> = None;

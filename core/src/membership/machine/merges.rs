@@ -31,6 +31,6 @@ impl Membership {
             }
             Some(_) => false,
         };
-        self.has_merged |= is_merge && self.may_run_grains();
+        self.has_merged |= is_merge && self.cx.may_run_grains();
     }
 }

@@ -299,8 +299,7 @@ impl Membership {
             self.cx.out.event(if is_lasting { Event::Isolated } else { Event::IsolationEnded });
         }
         if now.since(since) >= config.quarantine_ttl {
-            let unreachable = self.suspicions.suspects().collect();
-            self.fence(Fence { members: Vec::new(), unreachable, since });
+            self.fence(Fence { members: Vec::new(), unreachable: Vec::new(), since });
         }
     }
 

@@ -103,7 +103,8 @@ pub enum Evidence {
     Reported,
 }
 
-/// The details of a self-fencing: the node stopped because it could not reach a majority.
+/// The details of a self-fencing: the node stopped because it could not reach a majority. Both lists are empty if it
+/// could not renew its lease with the witness.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fence {
     /// The members that counted toward the majority, ascending. Includes this node only if it had settled and was not
