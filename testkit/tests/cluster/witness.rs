@@ -180,6 +180,21 @@ async fn nodes_that_replace_a_cluster_together_form_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn thirty_nodes_start_at_once_on_a_slow_database() {
+    let (cluster, _, storage) = start(0).await;
+    storage.before(async |_| {
+        sleep(Duration::from_millis(20)).await;
+        Ok(())
+    });
+    let start = async |host: usize| {
+        ClusterActor::start_member(outsider(&cluster, &format!("node{host}"), &storage).build().unwrap()).await
+    };
+    let started = futures_util::future::try_join_all((0..30).map(start)).await.unwrap();
+    cluster.eventually("they agree", |_| started.iter().all(|(_, it)| it.topology().members().len() == 30)).await;
+    assert!(started.iter().all(|(_, it)| it.topology().blocked().is_empty()), "no node was evicted");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_of_the_database_gets_its_own_cluster() {
     let (cluster, _, storage) = start(2).await;
     let (before, copy) = (roster(&storage).await, copy(&storage).await);
