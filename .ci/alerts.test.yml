@@ -49,6 +49,8 @@ tests:
 
       - { series: 'gristmill_members{job="bad"}', values: 3 2+0x39 }
       - { series: 'gristmill_members{job="good"}', values: 3+0x20 2 2 3+0x17 }
+      - { series: 'gristmill_members{job="good, with a witness"}', values: 2+0x40 }
+      - { series: 'gristmill_witness{job="good, with a witness"}', values: 1+0x40 }
 
       - { series: 'gristmill_lost_messages_total{job="bad"}', values: 0+0x20 1+0x19 }
       - { series: 'gristmill_lost_messages_total{job="good"}', values: 4+0x20 0+0x19 }

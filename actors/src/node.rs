@@ -308,6 +308,9 @@ impl Node {
     /// Records and publishes that this node is isolated for this reason or, with `None`, that the isolation has ended.
     pub(crate) fn set_isolated(&self, reason: Option<String>) {
         let event = if reason.is_some() { ClusterEvent::Isolated } else { ClusterEvent::IsolationEnded };
+        if let Some(reason) = &reason {
+            tracing::warn!(reason, "this node is isolated");
+        }
         self.isolated.store(reason.map(Arc::new));
         self.telemetry.event(event);
     }

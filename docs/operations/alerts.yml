@@ -66,11 +66,11 @@ groups:
           summary: "{{ $labels.instance }} is not ready, or cannot be scraped"
 
       - alert: GristmillTooFewMembers
-        expr: max by (job) (gristmill_members) < 3
+        expr: max by (job) (gristmill_members + gristmill_witness or gristmill_members) < 3
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Fewer than three members are running: losing one more may stop the cluster"
+          summary: "Too few members are running: losing one more may stop the cluster"
 
       - alert: GristmillMessagesAreLost
         expr: increase(gristmill_lost_messages_total[15m]) > 0

@@ -1,6 +1,6 @@
 //! Three members that run as they would in containers, and a client that keeps calling while they fail.
 //!
-//! Each member is a process with the `main` of the guide. It is configured by environment variables, and its seeds are
+//! Each member is a process with the `main` of `seeds.md`. It is configured by environment variables, and its seeds are
 //! host names. One member is killed, all go through a rolling restart, and one is paused until the others evict it. The
 //! example fails if a call exceeds its deadline, if a call ran although its error says otherwise, or if the evicted
 //! process does not exit:

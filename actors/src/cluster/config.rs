@@ -168,7 +168,7 @@ impl ClusterConfigBuilder {
 
     /// Joins through these [`SeedNodes`], each given as `host:port`. Use the same list on all members, including the
     /// seeds. If no cluster exists, the first running seed forms one. A DNS name may resolve to all members, and a
-    /// string may contain several comma-separated addresses.
+    /// string may contain several comma-separated addresses. A member with a [`witness`](Self::witness) ignores them.
     pub fn seeds<A: Into<Address>>(self, addresses: impl IntoIterator<Item = A>) -> Self {
         let seeds = SeedNodes::new(addresses);
         Self { seeds: seeds.addresses().to_vec(), ..self.provider(seeds) }
@@ -245,7 +245,8 @@ impl ClusterConfigBuilder {
         self
     }
 
-    /// The split-brain strategy; default [`Downing::KeepMajority`]. All members need the same value.
+    /// The split-brain strategy without a [`witness`](Self::witness); default [`Downing::KeepMajority`]. All members
+    /// need the same value.
     pub const fn downing(mut self, downing: Downing) -> Self {
         self.config.settings.downing = downing;
         self

@@ -46,7 +46,8 @@ pub enum Unhealthy {
     /// The node had to stop its grains. It shuts down or rejoins, depending on [`OnEviction`](crate::OnEviction).
     #[error("fenced: {0}")]
     Fenced(FenceReason),
-    /// The node cannot reach any member. On a client, all calls fail. The node may recover without intervention.
+    /// The node cannot reach any member, or has paused because it cannot renew its lease with the witness. On a client,
+    /// all calls fail. The node may recover without intervention.
     #[error("isolated: {0}")]
     Isolated(String),
     /// The member is rejoining in order to [drain](crate::Operator::drain) or to resume hosting. Its outgoing calls

@@ -39,11 +39,11 @@ pub enum FenceReason {
 /// The two lists of a fence cannot be compared: `members` omits new and dead members, and `unreachable` may be empty
 /// if the node was leaving.
 fn describe_fence(fence: &Fence) -> String {
-    match (fence.members.len(), fence.unreachable.len()) {
-        (0, 0) => "it could not renew its lease with the witness".into(),
-        (_, 0) => "it could not confirm that it is still a member of its cluster".into(),
-        (_, 1) => "it could not reach 1 member, and cannot continue without it".into(),
-        (_, count) => format!("it could not reach {count} members, and cannot continue without them"),
+    match fence.unreachable.len() {
+        _ if fence.is_of_witness() => "it could not renew its lease with the witness".into(),
+        0 => "it could not confirm that it is still a member of its cluster".into(),
+        1 => "it could not reach 1 member, and cannot continue without it".into(),
+        count => format!("it could not reach {count} members, and cannot continue without them"),
     }
 }
 
@@ -126,7 +126,8 @@ pub enum ClusterEvent {
         suspects: usize,
     },
     /// This node hears from no other member. It assumes that it is isolated, and evicts no member. On a client, this
-    /// means that no member responds. [`ClusterContext::health`](crate::ClusterContext::health) returns the reason.
+    /// means that no member responds, and with a witness that the member has paused because it cannot renew its lease.
+    /// [`ClusterContext::health`](crate::ClusterContext::health) returns the reason.
     Isolated,
     /// This node can reach a member again.
     IsolationEnded,
@@ -317,7 +318,6 @@ impl ClusterEvent {
             Self::ShutdownFailed { reason } => warn!(reason, "this node has stopped with an error"),
             Self::PartFailed { part, reason } => error!(part, reason, "a system actor of this node has failed"),
             Self::Fenced { member, reason } => warn!(%member, %reason, "this node was fenced; stopping its grains"),
-            Self::Isolated => warn!("this node is isolated: it cannot reach any other member"),
             Self::IsolationEnded => info!("this node is no longer isolated"),
             Self::ActivationsDiscarded { activations } => {
                 warn!(activations, "discarding all activations: another cluster may have used the storage backend")
@@ -501,6 +501,17 @@ mod tests {
             }
             assert_eq!(node.subscribe().next().now_or_never(), Some(None), "subscribed after the end");
         }
+    }
+
+    #[test]
+    fn fence_reason_counts_only_the_unreachable() {
+        let text = |members: u128, unreachable: u128| {
+            let [members, unreachable] = [members, unreachable].map(|count| (0..count).map(MemberId::new).collect());
+            FenceReason::Partition(Fence { members, unreachable, since: Timestamp::ZERO }).to_string()
+        };
+        assert_eq!(text(1, 0), "it could not confirm that it is still a member of its cluster");
+        assert_eq!(text(1, 2), "it could not reach 2 members, and cannot continue without them");
+        assert_eq!(text(0, 0), "it could not renew its lease with the witness");
     }
 
     #[tokio::test]

@@ -182,6 +182,8 @@ metrics! {
     /// Members that count when the sides of a partition are compared: those that have settled and not left, including
     /// this node. The partition guarantees for `n` members hold once each of them reports `n`.
     settled_members: Gauge as u64,
+    /// 1 if all members use the [witness](crate::ClusterConfigBuilder::witness), otherwise 0.
+    witness: Gauge as u64,
     /// Local health score, which rates this node's own probes from 0 (reliable) to 8 (unreliable).
     local_health: Gauge as u64,
     /// Round-trip time of the last answered probe, or zero before the first.

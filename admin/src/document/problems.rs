@@ -139,7 +139,7 @@ fn reported_problems<'a>(view: &ClusterView, who: &'a str, report: &NodeReport) 
     };
     if let Some(why) = &report.isolated {
         let effect = format!("Its calls fail, but the rest of the cluster may be healthy: {why}.");
-        add(Level::Error, "cannot reach any member", logged_at(ISOLATED_EVENT), &effect);
+        add(Level::Error, "is isolated", logged_at(ISOLATED_EVENT), &effect);
     }
     if !report.warnings.is_empty() {
         add(Level::Warning, "has a configuration warning", None, &report.warnings.join("; "));

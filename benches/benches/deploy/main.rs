@@ -2,7 +2,7 @@
 //!
 //! Members and clients are processes with a cluster secret. 64 callers share 1,000 grains, some of which persist each
 //! change, while the clients publish to a topic and set reminders. Rolling restarts use PostgreSQL where it is
-//! installed, and then also send durable calls; everything else uses redb. The run fails if a grain had two activations
+//! installed, and then also send durable calls; everything else uses redb. Members that restart in place use the witness. The run fails if a grain had two activations
 //! at once, a call failed, an increment, a reminder or a durable call was lost, a durable call or a message was
 //! duplicated, or a message arrived out of order. Latencies depend on the machine and are only printed.
 //!

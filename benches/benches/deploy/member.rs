@@ -109,6 +109,16 @@ impl Grain for Counter {
     }
 }
 
+/// Versions before 0.1.2 have no witness. In later ones, the builder's own method takes precedence.
+#[allow(dead_code)]
+trait WithoutWitness: Sized {
+    fn witness(self) -> Self {
+        self
+    }
+}
+
+impl WithoutWitness for gristmill::ClusterConfigBuilder {}
+
 /// Runs a member until its standard input closes. `directory` contains the grains' folder, and the database or its URL.
 pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&str]) {
     let grains = directory.join("grains");
@@ -123,6 +133,8 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
         }
         None => config.storage(RedbStorage::open(directory.join("state.redb")).unwrap()),
     };
+    // A restart in place also turns the witness on and off, if the builds differ in having it.
+    let config = if listen.ends_with(":0") { config } else { config.witness() };
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     say(context.address());
     if pays && url.is_some() {

@@ -67,7 +67,7 @@ async fn isolation_is_reported_with_its_start_time() {
     let server = TestServer::serve(Admin::new(&config)).await;
     let _client = ClusterActor::start_client(config).await.unwrap();
     seed.shutdown(Shutdown::graceful(DEADLINE)).await.unwrap();
-    let is_isolation = |problem: &Value| problem["text"] == "cannot reach any member" && problem["since"].is_string();
+    let is_isolation = |problem: &Value| problem["text"] == "is isolated" && problem["since"].is_string();
     until(|| server.get("/api/cluster").json(), |it| it["problems"].as_array().unwrap().iter().any(is_isolation));
 }
 

@@ -60,7 +60,7 @@ pub(super) enum Task {
     JoinDeadline,
     Form,
     Contact,
-    /// Polls the roster of the witness.
+    /// Reads the roster of the witness.
     Witness,
     /// A motion or its verdict may be due.
     Motion,
@@ -74,7 +74,7 @@ pub(super) struct Context {
     pub(super) phase: Phase,
     /// This node may have been dead for so long that others have forgotten it. It must not introduce itself again.
     pub(super) may_be_forgotten: bool,
-    /// All members use the witness, so the rules of the majority do not apply.
+    /// All members use the witness, so the majority rules do not apply.
     pub(super) is_witness_in_charge: bool,
     pub(super) table: MemberTable,
     pub(super) broadcasts: BroadcastQueue,

@@ -2,11 +2,10 @@
 //!
 //! # Guarantee
 //! A member is declared dead only after its lease has expired, whoever suspects whom, provided that clocks run at 0.9
-//! to 1.1 times the true rate. There are two exceptions: a member that reaches neither the backend nor a node that
-//! replaces its whole cluster, and a failover of the backend that loses an eviction.
+//! to 1.1 times the true rate. `docs/semantics.md` lists the exceptions.
 //!
 //! # How it works
-//! One record, the [`Roster`], lists the members. Every member polls it, and every write is a compare-and-swap.
+//! One record, the [`Roster`], lists the members. Every member reads it periodically, and every write is a compare-and-swap.
 //!
 //! ```text
 //!   A suspects B    A's motion is stored        B's lease has expired     verdict: B is removed from the roster
@@ -19,16 +18,22 @@
 //! - SWIM detects failures, but an eviction takes a *motion* and then a *verdict* in the roster (`motion`).
 //! - A joining node forms the cluster if it is the only entry. If it cannot join the listed members, it *challenges*
 //!   them with a motion against all, which any live member clears.
+//! - A client finds the members through the roster too (`query`).
 //! - While some members lack the witness, the rules of `partition` apply in addition.
 //!
 //! # Source
 //! The conditional write follows the membership table of Orleans, and the lease during an outage follows Patroni's
 //! failsafe mode. Decision record 0028 has the alternatives.
 //!
+//! # Driving it
+//! The released enums [`Input`](super::Input) and [`Effect`](super::Effect) are exhaustive, so storage operations pass
+//! through the methods `take_operation` and `operation_completed` of [`Membership`](super::Membership) instead.
+//!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the roster is stable.
 
 mod lease;
 mod motion;
+mod query;
 mod roster;
 
 use alloc::string::String;
@@ -38,7 +43,8 @@ use core::time::Duration;
 use gristmill_messages::MemberId;
 
 use self::lease::WitnessLease;
-use self::motion::{Motions, Surroundings};
+use self::motion::{MotionInputs, Motions};
+pub use self::query::{Query, QueryStep};
 pub use self::roster::{Entry, KIND, Motion, Roster, record, uses_witness};
 use super::context::{Context, Phase, Task};
 use super::detector::Detector;
@@ -91,7 +97,7 @@ pub(super) enum Standing {
     Removed { by_challenge: bool },
 }
 
-/// One node's dealings with the witness.
+/// One node's view of the roster, its lease, and its storage operations.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
     /// The last roster that this node has read or written.
@@ -132,9 +138,9 @@ impl Witness {
         self.motions.was_challenge_answered()
     }
 
-    /// Whether an ack or a refusal may complete a poll.
-    pub(super) const fn is_polling(&self) -> bool {
-        self.motions.is_polling()
+    /// Whether an ack or a refusal may complete a ping round.
+    pub(super) const fn is_in_ping_round(&self) -> bool {
+        self.motions.is_in_ping_round()
     }
 
     pub(super) const fn take_operation(&mut self) -> Option<Operation> {
@@ -148,14 +154,14 @@ impl Witness {
         }
     }
 
-    /// Runs once per polling interval.
+    /// Runs at the interval at which the roster is read.
     pub(super) fn tick(&mut self, detector: &mut Detector, cx: &mut Context) {
         cx.timers.schedule(Task::Witness, cx.now + cx.config.witness_interval());
         self.load(cx);
         if !cx.may_run_grains() {
             return;
         }
-        if self.lease.is_running_out(cx) || self.motions.is_polling() {
+        if self.lease.is_running_out(cx) || self.motions.is_in_ping_round() {
             self.lease.ping_all(detector, cx);
         }
         // Round-robin probes can miss a member for several intervals; this probe bounds the time to detect a failure.
@@ -213,7 +219,8 @@ impl Witness {
     /// that they can refute it.
     pub(super) fn act(
         &mut self,
-        (joining, partition): (&Joining, &Partition),
+        joining: &Joining,
+        partition: &Partition,
         detector: &mut Detector,
         cx: &mut Context,
     ) -> Vec<MemberId> {
@@ -221,7 +228,7 @@ impl Witness {
         if cx.timers.lateness(cx.now) >= cx.config.probe_timeout {
             return Vec::new();
         }
-        if self.motions.update_poll(&self.roster, cx) {
+        if self.motions.update_ping_round(&self.roster, cx) {
             self.lease.ping_all(detector, cx);
         }
         if self.in_flight.is_some() || !self.is_current {
@@ -246,9 +253,9 @@ impl Witness {
         if me.stage() == Stage::Removed {
             return self.deregister_at.is_some_and(|at| at <= cx.now).then(|| self.roster.without(&[me.id()], me.id()));
         }
-        let surroundings = Surroundings { roster: &self.roster, lease: &self.lease, joining, partition };
+        let inputs = MotionInputs { roster: &self.roster, lease: &self.lease, joining, partition };
         let answers_clients = self.roster.is_queried && cx.may_run_grains();
-        let next = self.motions.next(&surroundings, self.version, cx);
+        let next = self.motions.next(&inputs, self.version, cx);
         let next = next.or_else(|| answers_clients.then(|| self.roster.clone()))?;
         Some(Roster { is_queried: next.is_queried && !answers_clients, ..next })
     }
@@ -259,7 +266,7 @@ impl Witness {
     }
 
     /// Records a farewell that came from the member itself.
-    pub(super) fn took_leave(&mut self, member: MemberId) {
+    pub(super) fn member_left(&mut self, member: MemberId) {
         self.lease.release(member);
     }
 
@@ -275,15 +282,16 @@ impl Witness {
     }
 
     /// Whether this node may acknowledge the pings of a member that uses the witness. One that is not listed may have
-    /// been removed by this node before it entered the table.
-    pub(super) fn answers(&mut self, member: MemberId, cx: &Context) -> bool {
-        self.roster.lists(member) && !self.motions.withholds_from(member, cx)
+    /// been removed by this node before it entered the table. If the member has refuted a motion, this spares it.
+    pub(super) fn may_answer(&mut self, member: MemberId, cx: &Context) -> bool {
+        self.motions.spare(cx);
+        self.roster.lists(member) && !self.motions.names(member)
     }
 
     /// Prepares to deregister. Returns whether this node may announce that it has left: not while a verdict of its own
     /// may still be applied, because the members that it names would stop depending on its acks.
     pub(super) fn leave(&mut self, cx: &Context) -> bool {
-        // The farewell should arrive first, or the others would take this node for dead.
+        // The farewell should arrive first, or the others would declare this node dead.
         self.deregister_at = Some(cx.now + cx.config.witness_interval());
         !self.motions.is_verdict_in_doubt()
     }
@@ -296,7 +304,7 @@ impl Witness {
     /// Excludes the duration of a local stall.
     pub(super) fn postpone(&mut self, by: Duration, cx: &Context) {
         self.motions.postpone(by, cx.now);
-        if by >= motion::min_challenge_time(&cx.config) {
+        if by >= cx.config.objection_time(false, true) {
             self.lease.stalled(cx.now);
         }
     }

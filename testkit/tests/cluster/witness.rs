@@ -65,6 +65,7 @@ fn is_alone(node: &TestNode) -> bool {
 async fn members_and_clients_need_no_seeds() {
     let (mut cluster, _, storage) = start(3).await;
     let client = cluster.add_client().await;
+    assert_eq!(cluster.member(0).context().metrics().unwrap().witness, 1);
     let grain = cluster.owned_by(1, "test").next().unwrap();
     assert_eq!(call(cluster.member(client), &grain).await, cluster.member(1).id().to_string());
 
@@ -174,6 +175,8 @@ async fn nodes_that_replace_a_cluster_together_form_one() {
     cluster.crash(0).await;
     cluster.crash(1).await;
     let start = async |host| ClusterActor::start_member(outsider(&cluster, host, &storage).build().unwrap()).await;
+    // All register before the first challenge, whose verdict makes the others start again.
+    ["a", "b", "c"].iter().for_each(|host| cluster.network().partition(host, cluster.member(0).host()));
     let started = futures_util::future::try_join_all(["a", "b", "c"].map(start)).await.unwrap();
     cluster.eventually("they agree", |_| started.iter().all(|(_, it)| it.topology().members().len() == 3)).await;
     assert_eq!(roster(&storage).await.members.len(), 3);
@@ -277,7 +280,11 @@ async fn a_shutdown_leaves_no_entry() {
         ClusterActor::start_member(outsider(&cluster, "second", &storage).build().unwrap()).await.unwrap();
     second.shutdown(Shutdown::graceful(Duration::from_secs(1))).await.unwrap();
     assert_eq!(roster(&storage).await.members.len(), 1);
-    assert!(!cluster.member(0).saw(|event| matches!(event, ClusterEvent::MemberQuarantined { .. })));
+    sleep(Duration::from_secs(10)).await;
+    assert!(
+        is_alone(cluster.member(0))
+            && !cluster.member(0).saw(|event| matches!(event, ClusterEvent::MemberQuarantined { .. }))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,9 +297,14 @@ async fn copy_storage_leaves_the_roster_behind() {
 }
 
 #[test]
-fn the_witness_needs_storage_and_excludes_downing_off() {
+fn invalid_configurations_are_rejected() {
     let error = |builder: ClusterConfigBuilder| builder.witness().build().unwrap_err().to_string();
     assert!(error(ClusterConfig::builder("shop")).contains("call storage()"));
     let off = ClusterConfig::builder("shop").storage(MemoryStorage::new()).downing(Downing::Off);
     assert!(error(off).contains("Downing::Off"));
+    let with_kinds = |count: usize| {
+        let kinds = (0..count).map(|number| Probe::new().kind(&format!("kind{number}")));
+        kinds.fold(ClusterConfig::builder("shop").storage(MemoryStorage::new()), ClusterConfigBuilder::kind)
+    };
+    assert!(with_kinds(1021).witness().build().is_ok() && error(with_kinds(1022)).contains("1,021"));
 }

@@ -22,7 +22,7 @@ use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerReq
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::Timer;
 use crate::system::member_list::publish::publish;
-use crate::system::member_list::witness::Witness;
+use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, FenceReason};
 
 /// Owns the membership table of a member and publishes its topology.
@@ -39,7 +39,7 @@ pub(crate) struct MemberListState {
     joined: Option<oneshot::Sender<Result<(), NotJoined>>>,
     departed: Option<oneshot::Sender<()>>,
     timer: Timer,
-    witness: Option<Arc<Witness>>,
+    witness: Option<Arc<RosterStore>>,
     /// The latest storage operation of the witness.
     operation: Tasks,
 }
@@ -65,7 +65,7 @@ impl Actor for MemberListActor {
             joined: None,
             departed: None,
             timer: Timer::default(),
-            witness: Witness::of(&node.config).map(Arc::new),
+            witness: RosterStore::of(&node.config).map(Arc::new),
             operation: Tasks::default(),
             node,
         })
@@ -189,6 +189,7 @@ impl MemberListState {
             let (witness, actor) = (Arc::clone(witness), myself.clone());
             let performed =
                 async move { drop(actor.cast(MemberListMessage::Witness(witness.perform(operation).await))) };
+            // The previous operation has ended; this frees its task.
             self.operation = Tasks::default();
             self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);
         }
@@ -249,6 +250,7 @@ impl MemberListState {
         metrics.local_health.set(stats.health.into());
         metrics.probe_round_trip.set(stats.round_trip.unwrap_or_default());
         metrics.settled_members.set(stats.settled as u64);
+        metrics.witness.set(self.membership.is_witness_in_charge().into());
         if !changed {
             return;
         }
@@ -381,7 +383,8 @@ impl MemberListState {
         let node = &self.node;
         let last = Arc::clone(node.view.load().topology());
         let updated = self.membership.topology_after(&last, node.clock.now());
-        if let Some(parts) = node.parts().filter(|_| self.membership.take_merge() && node.config.storage.is_some()) {
+        let has_merged = self.membership.take_merge();
+        if let Some(parts) = node.parts().filter(|_| has_merged && node.config.storage.is_some()) {
             parts.directory.discard(node, Some(updated.as_ref().map_or(&last, |new| &new.topology).version()));
         }
         if let Some(updated) = updated {

@@ -17,7 +17,7 @@ use crate::node::{
 };
 use crate::runtime::timer::deadline_in;
 use crate::system::member_list::publish::publish;
-use crate::system::member_list::witness::Witness;
+use crate::system::member_list::witness::RosterStore;
 use crate::telemetry::event::{ClusterEvent, TopologyPart};
 
 /// The member list of a client, which polls one member for the topology. It stays with that member for as long as it
@@ -28,7 +28,7 @@ pub(crate) struct FollowerActor;
 pub(crate) struct FollowerState {
     node: Arc<Node>,
     addresses: Vec<Address>,
-    witness: Option<Arc<Witness>>,
+    witness: Option<Arc<RosterStore>>,
     /// The member that responded last.
     followed: Option<MemberId>,
     /// The number of failed requests since then.
@@ -54,7 +54,7 @@ impl Actor for FollowerActor {
     ) -> Result<FollowerState, ActorProcessingErr> {
         Ok(FollowerState {
             addresses: Vec::new(),
-            witness: Witness::of(&node.config).map(Arc::new),
+            witness: RosterStore::of(&node.config).map(Arc::new),
             followed: None,
             failures: 0,
             asked_at: Instant::now(),

@@ -1,32 +1,33 @@
 //! The storage operations of [the witness](gristmill_core::membership::witness), for members and for clients.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Mutex;
 
 use gristmill_core::Address;
-use gristmill_core::membership::witness::{Operation, Outcome, Roster, record};
+use gristmill_core::membership::witness::{Operation, Outcome, Query, QueryStep, Roster, record};
 use gristmill_storage::internal::{Caller, version};
 use gristmill_storage::{Record, StorageError};
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use crate::node::settings::Settings;
 use crate::node::store::Store;
+use crate::runtime::sync::lock;
 
 /// The storage backend of a node that uses it as the witness.
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct RosterStore {
     storage: Store,
     interval: Duration,
     timeout: Duration,
-    /// A member has cleared a query of this client.
-    is_verified: AtomicBool,
+    /// Used only by a client.
+    query: Mutex<Query>,
 }
 
-impl Witness {
+impl RosterStore {
     /// `None` if the node does not use the witness.
     pub(super) fn of(settings: &Settings) -> Option<Self> {
         let (storage, timing) = (settings.storage.clone().filter(|_| settings.witness)?, &settings.timing.membership);
         let (interval, timeout) = (timing.witness_interval(), timing.witness_timeout());
-        Some(Self { storage, interval, timeout, is_verified: AtomicBool::new(false) })
+        Some(Self { storage, interval, timeout, query: Mutex::default() })
     }
 
     pub(super) async fn perform(&self, operation: Operation) -> Outcome {
@@ -47,32 +48,20 @@ impl Witness {
     }
 
     /// The addresses of the members, for a client.
-    ///
-    /// A copy of a database lists the members of the original, so the first call sets a flag in the roster and waits
-    /// for a member to clear it.
     pub(super) async fn addresses(&self) -> Result<Vec<Address>, String> {
-        let (deadline, mut has_queried) = (Instant::now() + self.timeout, false);
-        let mut operation = Operation::Load;
+        let (deadline, mut operation) = (Instant::now() + self.timeout, Operation::Load);
         while Instant::now() < deadline {
-            match self.perform(std::mem::replace(&mut operation, Operation::Load)).await {
+            let (version, roster) = match self.perform(std::mem::replace(&mut operation, Operation::Load)).await {
+                Outcome::Stored { version, roster } => (version, roster),
+                Outcome::Conflict => continue,
                 Outcome::Failed(reason) => return Err(format!("the witness is unavailable: {reason}")),
-                Outcome::Conflict => {}
-                Outcome::Stored { roster, .. } if roster.members.is_empty() => {
-                    return Err("the witness lists no member".into());
-                }
-                Outcome::Stored { roster, .. }
-                    if self.is_verified.load(Ordering::Relaxed) || has_queried && !roster.is_queried =>
-                {
-                    self.is_verified.store(true, Ordering::Relaxed);
-                    return Ok(roster.members.into_iter().map(|entry| entry.address).collect());
-                }
-                Outcome::Stored { roster, .. } if roster.is_queried => {
-                    has_queried = true;
-                    sleep(self.interval / 2).await;
-                }
-                Outcome::Stored { version, roster } => {
-                    operation = Operation::Replace { expected: version, roster: Roster { is_queried: true, ..roster } };
-                }
+            };
+            let step = lock(&self.query).next(roster);
+            match step {
+                QueryStep::Write(roster) => operation = Operation::Replace { expected: version, roster },
+                QueryStep::Wait => sleep(self.interval / 2).await,
+                QueryStep::Found(addresses) if addresses.is_empty() => return Err("the witness lists no member".into()),
+                QueryStep::Found(addresses) => return Ok(addresses),
             }
         }
         Err("none of the members that the witness lists is running on this database".into())

@@ -79,6 +79,37 @@ impl Config {
     pub(crate) fn witness_lease(&self) -> Duration {
         self.witness_interval() * 3
     }
+
+    /// How long a motion stands before its verdict, so that those it names can refute it or replace it. The larger side
+    /// waits less, and so prevails. It need not wait for processes that appear to have exited.
+    pub(crate) fn objection_time(&self, keeps_half: bool, have_exited: bool) -> Duration {
+        match (keeps_half, have_exited) {
+            (true, true) => Duration::ZERO,
+            (true, false) => self.probe_interval * 5 / 2,
+            (false, true) => self.probe_interval * 2,
+            (false, false) => self.probe_interval * 5,
+        }
+    }
+
+    /// The age at which any node may replace a motion, because its mover has evidently failed.
+    pub(crate) fn motion_abandoned_after(&self) -> Duration {
+        self.objection_time(false, false) * 3 / 2
+    }
+
+    /// How long a node tries to join before it challenges the listed members.
+    pub(crate) const fn challenge_after(&self) -> Duration {
+        self.probe_interval
+    }
+
+    /// The time from an answered challenge to the next one.
+    pub(crate) fn challenge_interval(&self) -> Duration {
+        self.objection_time(true, false)
+    }
+
+    /// How long a listed node may be unknown before a member moves against it. By then it has had time to challenge.
+    pub(crate) fn stranger_after(&self) -> Duration {
+        self.challenge_after() * 2
+    }
 }
 
 fn spread(members: usize) -> f64 {

@@ -16,11 +16,11 @@ use crate::membership::table::record::{Record, Stage};
 impl Membership {
     pub(super) fn received(&mut self, from: MemberId, message: Message) {
         let Message { updates, digest, body } = message;
-        // Even if gossip has brought the news first.
+        // A farewell counts even if gossip has already reported the departure.
         if let Some(witnessed) = &mut self.witnessed
             && updates.iter().any(|record| record.id() == from && record.stage() == Stage::Removed)
         {
-            witnessed.witness.took_leave(from);
+            witnessed.witness.member_left(from);
         }
         if !self.accepts_sender(from, &updates, &body) {
             return;
@@ -60,7 +60,7 @@ impl Membership {
                 }
                 if let Some(witnessed) = &mut self.witnessed {
                     witnessed.witness.acknowledged(from, sequence, &self.cx);
-                    if witnessed.witness.is_polling() {
+                    if witnessed.witness.is_in_ping_round() {
                         self.cx.timers.schedule(Task::Motion, self.cx.now);
                     }
                 }

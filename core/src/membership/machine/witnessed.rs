@@ -1,5 +1,5 @@
 //! Connects the [witness](crate::membership::witness) to the rest of the machine: joining through the roster, applying
-//! its evictions, and switching between its rules and those of the majority.
+//! its evictions, and switching between its rules and the majority rules.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -28,9 +28,9 @@ pub(super) struct Witnessed {
     pub(super) witness: Witness,
     /// The addresses of members without the witness that run on this node's storage backend. If there are any, this
     /// node must join them, and never forms a cluster.
-    seeds: Vec<Address>,
+    owners_without_witness: Vec<Address>,
     /// The live members that do not use the witness.
-    others: BTreeSet<MemberId>,
+    members_without_witness: BTreeSet<MemberId>,
     /// When this node noticed that its lease had expired.
     paused_since: Option<Timestamp>,
     /// The pause was reported with [`Event::Isolated`].
@@ -77,9 +77,9 @@ impl Membership {
 }
 
 impl Membership {
-    pub(super) fn start_with_witness(&mut self, seeds: Vec<Address>) {
+    pub(super) fn start_with_witness(&mut self, owners_without_witness: Vec<Address>) {
         if let Some(witnessed) = &mut self.witnessed {
-            witnessed.seeds = seeds;
+            witnessed.owners_without_witness = owners_without_witness;
             witnessed.witness.tick(&mut self.detector, &mut self.cx);
         }
     }
@@ -103,7 +103,7 @@ impl Membership {
         else {
             return;
         };
-        for member in witness.act((&self.joining, &self.partition), &mut self.detector, &mut self.cx) {
+        for member in witness.act(&self.joining, &self.partition, &mut self.detector, &mut self.cx) {
             if self.status(member) != Some(MemberStatus::Suspect) {
                 self.apply_finding(Some(Finding::Suspect(member, Evidence::ProbeUnanswered)));
             }
@@ -124,7 +124,7 @@ impl Membership {
                 self.progress(JoinProgress::Failed(JoinError::Displaced));
             }
             Some(Standing::Removed { .. }) if self.cx.phase == Phase::Joining => {
-                let progress = self.joining.turned_away(&self.cx);
+                let progress = self.joining.join_rejected(&self.cx);
                 self.progress(progress);
             }
             Some(Standing::Removed { .. }) => {
@@ -146,13 +146,13 @@ impl Membership {
 
     /// Contacts the listed nodes, or forms the cluster if there are none.
     fn join_listed(&mut self) {
-        let Some(Witnessed { witness, seeds, .. }) =
+        let Some(Witnessed { witness, owners_without_witness, .. }) =
             self.witnessed.as_ref().filter(|_| self.cx.phase == Phase::Joining)
         else {
             return;
         };
         let listed = witness.roster().members.iter().filter(|entry| entry.id != self.cx.me());
-        let addresses: Vec<_> = listed.map(|entry| &entry.address).chain(seeds).cloned().collect();
+        let addresses: Vec<_> = listed.map(|entry| &entry.address).chain(owners_without_witness).cloned().collect();
         let progress = if addresses.is_empty() && self.cx.table.live().all(|record| record.stage() < Stage::Up) {
             JoinProgress::Joined
         } else {
@@ -173,12 +173,12 @@ impl Membership {
 
     /// The state of the join at its deadline, if no member has accepted this node and the witness decides what follows.
     pub(super) fn witness_deadline(&mut self) -> Option<JoinProgress> {
-        let Witnessed { witness, seeds, .. } = self.witnessed.as_ref()?;
-        if self.joining.is_accepted() || !seeds.is_empty() {
+        let Witnessed { witness, owners_without_witness, .. } = self.witnessed.as_ref()?;
+        if self.joining.is_accepted() || !owners_without_witness.is_empty() {
             return None;
         }
         if witness.was_challenge_answered() && !self.joining.is_any_seed_leaving() {
-            return Some(self.joining.turned_away(&self.cx));
+            return Some(self.joining.join_rejected(&self.cx));
         }
         self.cx.timers.schedule(Task::JoinDeadline, self.cx.now + self.cx.config.join_timeout);
         Some(JoinProgress::Waiting)
@@ -194,8 +194,8 @@ impl Membership {
 
     /// Whether an acceptance comes from a node that uses this node's storage backend.
     pub(super) fn trusts_acceptance(&self, address: &Address, by: &Record) -> bool {
-        let Some(Witnessed { witness, seeds, .. }) = &self.witnessed else { return true };
-        witness.roster().lists(by.id()) || seeds.contains(address)
+        let Some(Witnessed { witness, owners_without_witness, .. }) = &self.witnessed else { return true };
+        witness.roster().lists(by.id()) || owners_without_witness.contains(address)
     }
 
     /// Defers a join request until the roster lists the joiner, which it never does if the joiner uses a copy.
@@ -220,7 +220,7 @@ impl Membership {
     }
 
     /// Whether a gossiped record reports a death that the roster has not shown yet. The roster is then read at once.
-    /// While the rules of the majority apply, gossip counts, or this node's acks would renew the dead member's lease.
+    /// While the majority rules apply, gossip counts, or this node's acks would renew the dead member's lease.
     pub(super) fn awaits_verdict(&mut self, record: &Record) -> bool {
         let Some(Witnessed { witness, .. }) = self.witnessed.as_mut().filter(|_| self.cx.is_witness_in_charge) else {
             return false;
@@ -235,7 +235,7 @@ impl Membership {
 
     /// Whether this node may acknowledge the member's pings, which may renew that member's lease.
     pub(super) fn may_answer(&mut self, member: MemberId) -> bool {
-        !self.needs_verdict(member) || self.witnessed.as_mut().is_some_and(|it| it.witness.answers(member, &self.cx))
+        !self.needs_verdict(member) || self.witnessed.as_mut().is_some_and(|it| it.witness.may_answer(member, &self.cx))
     }
 
     /// Once this node has left, any message may carry its farewell. That frees the receiver from needing its acks, so
@@ -260,14 +260,14 @@ impl Membership {
         }
     }
 
-    /// Tracks a member whose record has changed. One without the witness brings back the rules of the majority.
+    /// Tracks a member whose record has changed. One without the witness brings back the majority rules.
     pub(super) fn track_witness_use(&mut self, member: MemberId) {
         let (Some(witnessed), Some(record)) = (&mut self.witnessed, self.cx.table.get(member)) else { return };
         if record.is_gone() {
-            witnessed.others.remove(&member);
+            witnessed.members_without_witness.remove(&member);
         } else if uses_witness(record.member()) {
             witnessed.witness.met(member, &self.cx);
-        } else if witnessed.others.insert(member) && self.cx.is_witness_in_charge {
+        } else if witnessed.members_without_witness.insert(member) && self.cx.is_witness_in_charge {
             self.cx.is_witness_in_charge = false;
             self.partition.resume(&mut self.cx);
             if self.cx.may_run_grains() {
@@ -277,10 +277,13 @@ impl Membership {
         }
     }
 
-    /// Drops the rules of the majority once no member needs them, and none can have evicted this node under them.
+    /// Drops the majority rules once no member needs them, and none can have evicted this node under them.
     pub(super) fn let_witness_take_charge(&mut self) {
         let is_safe = self.cx.phase == Phase::Joining || self.cx.may_run_grains() && self.cx.now < self.lease.until();
-        if !self.cx.is_witness_in_charge && is_safe && self.witnessed.as_ref().is_some_and(|it| it.others.is_empty()) {
+        if !self.cx.is_witness_in_charge
+            && is_safe
+            && self.witnessed.as_ref().is_some_and(|it| it.members_without_witness.is_empty())
+        {
             self.cx.is_witness_in_charge = true;
             (self.partition, self.lease) = (Partition::default(), Lease::default());
             [Task::Watch, Task::Confirm, Task::Lease].into_iter().for_each(|task| self.cx.timers.cancel(task));
@@ -299,7 +302,7 @@ impl Membership {
             self.cx.out.event(if is_lasting { Event::Isolated } else { Event::IsolationEnded });
         }
         if now.since(since) >= config.quarantine_ttl {
-            self.fence(Fence { members: Vec::new(), unreachable: Vec::new(), since });
+            self.fence(Fence::of_witness(since));
         }
     }
 

@@ -59,7 +59,8 @@ pub enum Event {
         /// The current number of suspects.
         suspects: usize,
     },
-    /// This node hears from no member. It considers itself cut off and declares no member dead.
+    /// This node hears from no member. It considers itself cut off and declares no member dead. With the witness: it has
+    /// paused, because it cannot renew its lease.
     Isolated,
     /// This node hears from a member again.
     IsolationEnded,
@@ -114,6 +115,19 @@ pub struct Fence {
     pub unreachable: Vec<MemberId>,
     /// When it lost the majority, on its own clock.
     pub since: Timestamp,
+}
+
+impl Fence {
+    pub(crate) const fn of_witness(since: Timestamp) -> Self {
+        Self { members: Vec::new(), unreachable: Vec::new(), since }
+    }
+
+    /// Whether the node stopped because it could not renew its lease with the witness.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_of_witness(&self) -> bool {
+        self.members.is_empty() && self.unreachable.is_empty()
+    }
 }
 
 /// Why a member was declared dead.

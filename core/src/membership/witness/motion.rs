@@ -22,7 +22,6 @@ use gristmill_messages::MemberId;
 use super::lease::WitnessLease;
 use super::roster::{Entry, Motion, Roster, uses_witness};
 use crate::member::MemberStatus;
-use crate::membership::config::Config;
 use crate::membership::context::{Context, Phase, Task};
 use crate::membership::join::Joining;
 use crate::membership::partition::Partition;
@@ -31,7 +30,7 @@ use crate::time::Timestamp;
 
 /// The state that the next motion or verdict depends on.
 #[derive(Debug)]
-pub(super) struct Surroundings<'a> {
+pub(super) struct MotionInputs<'a> {
     pub(super) roster: &'a Roster,
     pub(super) lease: &'a WitnessLease,
     pub(super) joining: &'a Joining,
@@ -45,8 +44,8 @@ pub(super) struct Motions {
     /// The mover and number of the stored motion, and when this node first saw it.
     stored: Option<((MemberId, u64), Timestamp)>,
     last_number: u64,
-    /// Set while this node pings all members to find out which of them it reaches.
-    polling_since: Option<Timestamp>,
+    /// Set during a *ping round*, in which this node pings all members to find out which of them it reaches.
+    ping_round_since: Option<Timestamp>,
     /// The listed nodes that are not live members in this node's table, and since when. They have failed while joining,
     /// or could not deregister.
     strangers: BTreeMap<MemberId, Timestamp>,
@@ -67,14 +66,9 @@ struct OwnMotion {
     verdict_for: Option<u64>,
 }
 
-/// The shortest time in which a challenger can replace a cluster.
-pub(super) fn min_challenge_time(config: &Config) -> Duration {
-    config.probe_interval * 2
-}
-
 impl Motions {
-    pub(super) const fn is_polling(&self) -> bool {
-        self.polling_since.is_some()
+    pub(super) const fn is_in_ping_round(&self) -> bool {
+        self.ping_round_since.is_some()
     }
 
     pub(super) const fn was_challenge_answered(&self) -> bool {
@@ -85,9 +79,9 @@ impl Motions {
         self.own.as_ref().is_some_and(|own| own.verdict_for.is_some())
     }
 
-    /// Whether the stored motion has stood for half as long again as the longest wait, so that any node may replace it.
+    /// Whether the stored motion has stood for so long that any node may replace it.
     pub(super) fn is_abandoned(&self, cx: &Context) -> bool {
-        self.stored.is_some_and(|(_, since)| cx.now.since(since) >= cx.config.probe_interval * 15 / 2)
+        self.stored.is_some_and(|(_, since)| cx.now.since(since) >= cx.config.motion_abandoned_after())
     }
 
     pub(super) fn exit_reason(&self, member: MemberId) -> Option<QuarantineReason> {
@@ -103,8 +97,7 @@ impl Motions {
     }
 
     /// Whether this node's motion names the member, which must then get no acks.
-    pub(super) fn withholds_from(&mut self, member: MemberId, cx: &Context) -> bool {
-        self.spare(cx);
+    pub(super) fn names(&self, member: MemberId) -> bool {
         self.own.as_ref().is_some_and(|own| own.motion.against.contains(&member))
     }
 
@@ -117,7 +110,7 @@ impl Motions {
             let was_challenge = self.own.as_ref().is_some_and(|own| own.motion.is_challenge());
             if was_challenge && roster.members.len() > 1 && !roster.motion.as_ref().is_some_and(Motion::is_challenge) {
                 self.was_challenge_answered = true;
-                self.challenge_at = Some(cx.now + cx.config.probe_interval * 5 / 2);
+                self.challenge_at = Some(cx.now + cx.config.challenge_interval());
             }
             let own = roster.motion.clone().filter(|motion| motion.by == cx.me());
             self.own = own.map(|motion| OwnMotion { motion, since: cx.now, verdict_for: None });
@@ -131,7 +124,7 @@ impl Motions {
         self.strangers = strangers.map(|node| (node, self.strangers.get(&node).copied().unwrap_or(cx.now))).collect();
         self.exited.retain(|member, _| cx.table.get_live(*member).is_some());
         if roster.lists(cx.me()) {
-            self.challenge_at.get_or_insert(cx.now + cx.config.probe_interval);
+            self.challenge_at.get_or_insert(cx.now + cx.config.challenge_after());
         }
     }
 
@@ -146,15 +139,15 @@ impl Motions {
     pub(super) fn postpone(&mut self, by: Duration, now: Timestamp) {
         let times = self.strangers.values_mut().chain(self.own.as_mut().map(|own| &mut own.since));
         times.for_each(|since| *since = now.min(*since + by));
-        self.polling_since = None;
+        self.ping_round_since = None;
     }
 
-    /// Starts or stops polling. Returns whether it has started.
-    pub(super) fn update_poll(&mut self, roster: &Roster, cx: &mut Context) -> bool {
+    /// Starts or stops a ping round. Returns whether it has started.
+    pub(super) fn update_ping_round(&mut self, roster: &Roster, cx: &mut Context) -> bool {
         let is_opposed = roster.accuses(cx.me()) && !roster.motion.as_ref().is_some_and(Motion::is_challenge);
-        let polls = cx.may_run_grains() && (is_opposed || self.accused(roster, cx).next().is_some());
-        let starts = polls && self.polling_since.is_none();
-        self.polling_since = polls.then_some(self.polling_since.unwrap_or(cx.now));
+        let is_needed = cx.may_run_grains() && (is_opposed || self.accused(roster, cx).next().is_some());
+        let starts = is_needed && self.ping_round_since.is_none();
+        self.ping_round_since = is_needed.then_some(self.ping_round_since.unwrap_or(cx.now));
         if starts {
             cx.timers.schedule(Task::Motion, cx.now + cx.config.probe_timeout);
         }
@@ -162,7 +155,7 @@ impl Motions {
     }
 
     /// The roster to write now, if any. `version` is that of the current one.
-    pub(super) fn next(&mut self, at: &Surroundings<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
+    pub(super) fn next(&mut self, at: &MotionInputs<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
         if self.own.is_some() {
             return self.conclude(at, version, cx);
         }
@@ -174,10 +167,10 @@ impl Motions {
         if at.roster.motion.as_ref().is_some_and(Motion::is_challenge) {
             return clears();
         }
-        if !self.is_polling() {
+        if !self.is_in_ping_round() {
             return clears().filter(|_| is_free);
         }
-        let motion = self.poll_result(at, cx)?;
+        let motion = self.motion_against_silent(at, cx)?;
         let prevails = match at.roster.motion.as_ref().filter(|_| at.roster.accuses(cx.me())) {
             Some(opposed) => is_free || motion.keeps > opposed.keeps,
             None => is_free && self.accused(at.roster, cx).any(|node| motion.against.contains(&node)),
@@ -199,17 +192,17 @@ impl Motions {
             Some(MemberStatus::Joining | MemberStatus::Up | MemberStatus::Leaving) => false,
             // A leaving member admits no node, so it cannot tell whether one has failed.
             Some(MemberStatus::Removed) | None => {
-                let is_overdue = |since: &Timestamp| cx.now.since(*since) >= cx.config.probe_interval * 2;
+                let is_overdue = |since: &Timestamp| cx.now.since(*since) >= cx.config.stranger_after();
                 cx.phase == Phase::Up && self.strangers.get(node).is_some_and(is_overdue)
             }
         };
         roster.members.iter().map(|entry| entry.id).filter(is_accused)
     }
 
-    /// The motion against all who have not answered the poll. `None` while some still may, and if this node must not
+    /// The motion against all who have not answered in the ping round. `None` while some still may, and if this node must not
     /// move.
-    fn poll_result(&self, at: &Surroundings<'_>, cx: &Context) -> Option<Motion> {
-        let started = self.polling_since?;
+    fn motion_against_silent(&self, at: &MotionInputs<'_>, cx: &Context) -> Option<Motion> {
+        let started = self.ping_round_since?;
         let window = cx.config.probe_timeout + cx.config.witness_interval();
         let since = started.max(Timestamp::new(cx.now.since_origin().saturating_sub(window)));
         let is_reached = |member: MemberId| member == cx.me() || at.lease.has_acked(member, since);
@@ -228,7 +221,7 @@ impl Motions {
     }
 
     /// A motion against all other entries, if joining them takes too long or none of them is a running member.
-    fn challenge(&mut self, at: &Surroundings<'_>, cx: &Context) -> Option<Roster> {
+    fn challenge(&mut self, at: &MotionInputs<'_>, cx: &Context) -> Option<Roster> {
         let others: Vec<_> = at.roster.members.iter().filter(|entry| entry.id != cx.me()).collect();
         let are_gone = !self.was_challenge_answered && others.iter().all(|entry| self.has_exited(entry, at, cx));
         if others.is_empty() || !are_gone && self.challenge_at.is_none_or(|due| cx.now < due) {
@@ -236,11 +229,11 @@ impl Motions {
         }
         self.last_number += 1;
         let against = others.iter().map(|entry| entry.id).collect();
-        Some(at.roster.with_motion(Some(Motion { by: cx.me(), number: self.last_number, against, keeps: 0 })))
+        Some(at.roster.with_motion(Some(Motion::challenge(cx.me(), self.last_number, against))))
     }
 
     /// Withdraws this node's motion, narrows it, or turns it into a verdict.
-    fn conclude(&mut self, at: &Surroundings<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
+    fn conclude(&mut self, at: &MotionInputs<'_>, version: Option<u64>, cx: &mut Context) -> Option<Roster> {
         self.spare(cx);
         let OwnMotion { motion, since, .. } = self.own.as_ref()?;
         if motion.against.is_empty() {
@@ -260,7 +253,7 @@ impl Motions {
     }
 
     /// Drops the members that have refuted their suspicion from this node's motion. A challenge ends with the join.
-    fn spare(&mut self, cx: &Context) {
+    pub(super) fn spare(&mut self, cx: &Context) {
         let Some(OwnMotion { motion, verdict_for: None, .. }) = &mut self.own else { return };
         if motion.is_challenge() {
             return motion.against.retain(|_| cx.phase == Phase::Joining);
@@ -271,22 +264,18 @@ impl Motions {
     }
 
     /// The time from a motion to its verdict: see the [module](self).
-    fn wait(&self, motion: &Motion, at: &Surroundings<'_>, cx: &Context) -> Duration {
+    fn wait(&self, motion: &Motion, at: &MotionInputs<'_>, cx: &Context) -> Duration {
         let named = at.roster.members.iter().filter(|entry| motion.against.contains(&entry.id));
         let keeps_half = 2 * motion.keeps as usize >= cx.table.size();
-        let for_objections = match (keeps_half, named.clone().all(|entry| self.has_exited(entry, at, cx))) {
-            (true, true) => Duration::ZERO,
-            (true, false) => cx.config.probe_interval * 5 / 2,
-            (false, true) => min_challenge_time(&cx.config),
-            (false, false) => cx.config.probe_interval * 5,
-        };
+        let have_exited = named.clone().all(|entry| self.has_exited(entry, at, cx));
+        let for_objections = cx.config.objection_time(keeps_half, have_exited);
         // A quarter more outlasts a lease on a clock that runs at 0.9, measured on one that runs at 1.1.
         let longest_lease = named.map(|entry| entry.lease).max().unwrap_or_default();
         for_objections.max(longest_lease.saturating_add(longest_lease / 4))
     }
 
     /// Whether there is evidence that no member runs under this entry.
-    fn has_exited(&self, entry: &Entry, at: &Surroundings<'_>, cx: &Context) -> bool {
+    fn has_exited(&self, entry: &Entry, at: &MotionInputs<'_>, cx: &Context) -> bool {
         self.exited.contains_key(&entry.id)
             || cx.table.get(entry.id).is_some_and(|record| record.is_gone())
             || cx.phase == Phase::Joining && at.joining.has_no_member_at(&entry.address, cx)

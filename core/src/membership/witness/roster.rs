@@ -61,6 +61,10 @@ pub struct Motion {
 }
 
 impl Motion {
+    pub(super) const fn challenge(by: MemberId, number: u64, against: Vec<MemberId>) -> Self {
+        Self { by, number, against, keeps: 0 }
+    }
+
     /// Whether a joining node is asking if any member is alive.
     #[must_use]
     pub const fn is_challenge(&self) -> bool {
