@@ -13,7 +13,7 @@ use gristmill_core::transaction::Appended;
 use crate::databases::save;
 use crate::postgres::{Pooler, Server};
 use crate::record;
-use crate::replication::count;
+use crate::standby::count;
 
 const ENTRIES: &str = "CREATE TABLE parents (id BIGINT PRIMARY KEY); INSERT INTO parents VALUES (0);
     CREATE TABLE entries (

@@ -23,6 +23,7 @@ mod sqlite_answers;
 mod sqlite_rows;
 mod sqlite_wal;
 mod stale;
+mod standby;
 mod state;
 
 use std::process::Command;

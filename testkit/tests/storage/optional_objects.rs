@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use crate::databases::save;
 use crate::postgres::Server;
-use crate::replication::{count, until};
+use crate::standby::{count, until};
 use crate::suite;
 
 const AS_IN_0_1_1: &str = "DROP FUNCTION gristmill_commit_2, gristmill_commit_small_1, gristmill_scan_1,

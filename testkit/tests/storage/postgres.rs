@@ -24,6 +24,8 @@ pub(crate) struct Server {
     process: Child,
     pub(crate) port: u16,
     pub(crate) folder: Folder,
+    /// The network namespace of the server, if it is not that of this process.
+    namespace: Option<String>,
 }
 
 /// The newest version that Debian has installed.
@@ -47,6 +49,14 @@ fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
         command.uid(user).gid(group);
     }
     command.current_dir(folder);
+    command
+}
+
+/// Like [`as_ordinary_user`], in a network namespace. Only root may enter one, so the user changes afterwards.
+fn in_namespace(namespace: &str, folder: &Path, program: &Path) -> Command {
+    let mut command = Command::new("ip");
+    command.args(["netns", "exec", namespace, "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]);
+    command.arg(program).current_dir(folder).stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
 
@@ -110,6 +120,11 @@ impl Server {
     }
 
     pub(crate) async fn start_with(name: &str, setting: &str) -> Option<Self> {
+        Self::start_in(None, name, setting).await
+    }
+
+    /// In a network namespace, the server accepts connections from its whole subnet.
+    pub(crate) async fn start_in(namespace: Option<String>, name: &str, setting: &str) -> Option<Self> {
         let Some(programs) = programs() else {
             println!("skipped: PostgreSQL is not installed (apt-get install postgresql)");
             return None;
@@ -132,25 +147,31 @@ impl Server {
         run(Path::new("openssl"), &certificate.split(' ').chain(names.split(' ')).collect::<Vec<_>>());
         let rules = folder.0.join("data/pg_hba.conf");
         let others = std::fs::read_to_string(&rules).unwrap();
+        let subnet = if namespace.is_some() { "host all all samenet trust\n" } else { "" };
         std::fs::write(
             &rules,
-            format!("hostnossl {ENCRYPTED} all all reject\nhost all secret all scram-sha-256\n{others}"),
+            format!("hostnossl {ENCRYPTED} all all reject\nhost all secret all scram-sha-256\n{others}{subnet}"),
         )
         .unwrap();
 
-        Some(Self::run(folder, port, setting).await)
+        Some(Self::run(namespace, folder, port, setting).await)
     }
 
-    async fn run(folder: Folder, port: u16, setting: &str) -> Self {
-        let server = Self { process: Self::spawn(&folder, port, setting), port, folder };
+    async fn run(namespace: Option<String>, folder: Folder, port: u16, setting: &str) -> Self {
+        let server =
+            Self { process: Self::spawn(namespace.as_deref(), &folder, port, setting), port, folder, namespace };
         server.wait_until_up().await;
         server
     }
 
-    fn spawn(folder: &Folder, port: u16, setting: &str) -> Child {
-        let mut server = as_ordinary_user(&folder.0, programs().unwrap().join("postgres"));
+    fn spawn(namespace: Option<&str>, folder: &Folder, port: u16, setting: &str) -> Child {
+        let program = programs().unwrap().join("postgres");
+        let (mut server, addresses) = match namespace {
+            Some(namespace) => (in_namespace(namespace, &folder.0, &program), "listen_addresses=0.0.0.0"),
+            None => (as_ordinary_user(&folder.0, program), "listen_addresses=127.0.0.1"),
+        };
         server.args(["-D", "data", "-k"]).arg(&folder.0).args(["-p", &port.to_string()]);
-        for setting in ["listen_addresses=127.0.0.1", "ssl=on", setting] {
+        for setting in [addresses, "ssl=on", setting] {
             server.args(["-c", setting]);
         }
         server.spawn().unwrap()
@@ -166,12 +187,16 @@ impl Server {
 
     /// Starts a streaming standby of this server.
     pub(crate) async fn standby(&self) -> Self {
+        self.standby_in(None).await
+    }
+
+    pub(crate) async fn standby_in(&self, namespace: Option<String>) -> Self {
         let (port, primary) = (free_port(), self.url("postgres"));
         let folder = Folder::new(&format!("standby-{port}"));
         let mut backup = as_ordinary_user(&folder.0, programs().unwrap().join("pg_basebackup"));
         backup.args(["-d", &primary, "-D", "data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"]);
         assert!(backup.status().unwrap().success());
-        Self::run(folder, port, "fsync=off").await
+        Self::run(namespace, folder, port, "fsync=off").await
     }
 
     pub(crate) fn stop(&mut self) {
@@ -180,7 +205,7 @@ impl Server {
 
     /// Restarts the server after [`stop`](Self::stop).
     pub(crate) async fn restart(&mut self) {
-        self.process = Self::spawn(&self.folder, self.port, "fsync=off");
+        self.process = Self::spawn(self.namespace.as_deref(), &self.folder, self.port, "fsync=off");
         self.wait_until_up().await;
     }
 
@@ -207,8 +232,11 @@ impl Server {
         self.url(name)
     }
 
+    /// The URL for this process, which reaches a server in another network namespace through its Unix socket.
     pub(crate) fn url(&self, database: &str) -> String {
-        format!("postgres://test@127.0.0.1:{}/{database}", self.port)
+        let socket = || self.folder.0.display().to_string().replace('/', "%2F");
+        let host = if self.namespace.is_some() { socket() } else { "127.0.0.1".to_owned() };
+        format!("postgres://test@{host}:{}/{database}", self.port)
     }
 
     /// A session of another program, such as `psql`.

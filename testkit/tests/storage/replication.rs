@@ -1,48 +1,20 @@
 //! A real primary with a standby: data loss in a failover, warnings, and commits that wait for the standby.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use deadpool_postgres::tokio_postgres::{Client, NoTls};
+use deadpool_postgres::tokio_postgres::NoTls;
 use deadpool_postgres::{Manager, Pool};
 use futures_util::future::join_all;
 use gristmill::{
     Cluster, ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainStorage, Health, PostgresStorage, RowChange,
     Shutdown, Sql, StorageError,
 };
-use tokio::time::sleep;
 
 use crate::databases::{retry_until_saved, save};
 use crate::postgres::{Pooler, Server};
 use crate::record;
+use crate::standby::{TIMEOUT, count, promote, require_standby, until, until_standby_is};
 use crate::state::{AccountClient, start};
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-pub(crate) async fn count(session: &Client, rows: &str) -> i64 {
-    session.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await.unwrap().get(0)
-}
-
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn until_standby_is(admin: &Client, state: &str) {
-    let standbys = format!("pg_stat_replication WHERE state = 'streaming' AND sync_state = '{state}'");
-    until(state, async || count(admin, &standbys).await == 1).await;
-}
-
-/// Makes commits wait for the standby.
-async fn require_standby(primary: &Server) {
-    primary.configure("synchronous_standby_names", "*").await;
-    let admin = primary.session("postgres").await;
-    // Commits wait only once the checkpointer has reloaded the setting, which it does before its next checkpoint.
-    admin.batch_execute("CHECKPOINT").await.unwrap();
-    until_standby_is(&admin, "sync").await;
-}
 
 /// The warnings, without that of `fsync`, which is off for speed.
 async fn warnings(storage: &PostgresStorage) -> String {
@@ -54,10 +26,6 @@ async fn member(storage: PostgresStorage) -> (Cluster, Health) {
     let config = ClusterConfig::builder("replicated").storage(storage).build().unwrap();
     let health = config.health();
     (ClusterActor::start_member(config).await.unwrap().0, health)
-}
-
-async fn promote(standby: &Server) {
-    standby.session("postgres").await.batch_execute("SELECT pg_promote()").await.unwrap();
 }
 
 fn both(primary: &Server, standby: &Server) -> String {

@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use tokio::sync::Notify;
 
 use crate::Folder;
-use crate::replication::until;
+use crate::standby::until;
 
 const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 16 * MIB;
