@@ -5,6 +5,8 @@
 #[allow(dead_code)] // the other tests use the rest
 #[path = "e2e/process.rs"]
 mod process;
+#[path = "e2e/program.rs"]
+mod program;
 
 use std::time::{Duration, Instant};
 

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use yaml_rust2::{Yaml, YamlLoader};
 
-use crate::lab::{self, Lab};
-use crate::netns::skip;
+use crate::lab::{self, Lab, skip};
 use crate::process::{Node, WAIT_TIMEOUT};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_shop");

@@ -1,5 +1,6 @@
 //! Network namespaces, joined by a bridge that can drop packets.
 
+use std::io::Write as _;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -90,6 +91,13 @@ impl Drop for Lab {
     }
 }
 
+/// Prints why a test is skipped, bypassing the output capture of the test harness.
+pub(crate) fn skip(why: &str) {
+    assert!(std::env::var_os("GRISTMILL_REQUIRE_NETNS").is_none(), "must not be skipped: {why}");
+    let line = format!("skipped: {}: {why}\n", std::thread::current().name().unwrap_or_default());
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
 /// The IP address of a host.
 pub(crate) fn address(host: usize) -> String {
     format!("10.77.0.{host}")
@@ -120,7 +128,8 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
     run(Command::new("ip").args(arguments))
 }
 
-fn run(command: &mut Command) -> Result<String, String> {
+/// Runs a command, and returns its output or the reason for its failure.
+pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| match error.kind() {
         // `.ci/run` recognizes a missing tool by these words.
         std::io::ErrorKind::NotFound => format!("{} is not installed", command.get_program().display()),

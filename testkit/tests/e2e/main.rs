@@ -5,6 +5,7 @@ mod kubernetes;
 mod lab;
 mod netns;
 mod process;
+mod program;
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

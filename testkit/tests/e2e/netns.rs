@@ -3,12 +3,12 @@
 //! These tests need root and `ip`, and one needs `nft`. A test that lacks a prerequisite prints `skipped: …` and
 //! passes, unless `GRISTMILL_REQUIRE_NETNS` is set.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lab::Lab;
-use crate::process::{Node, PROGRAM, agree, assert_none_died, grains_of, settle};
+use crate::lab::{Lab, skip};
+use crate::process::{Node, agree, assert_none_died, grains_of, settle};
+use crate::program::PROGRAM;
 
 const FAST: &[&str] = &["--fast"];
 
@@ -30,13 +30,6 @@ fn start(lab: &Lab, host: usize, environment: &[(&str, &str)], flags: &[&str]) -
     command.envs(environment.iter().copied());
     let all = ["--listen", &here, "--seed", &first, "--seed", &second];
     Node::launch(command, &[&all, flags].concat())
-}
-
-/// Prints why a test is skipped, bypassing the output capture of the test harness.
-pub(crate) fn skip(why: &str) {
-    assert!(std::env::var_os("GRISTMILL_REQUIRE_NETNS").is_none(), "must not be skipped: {why}");
-    let line = format!("skipped: {}: {why}\n", std::thread::current().name().unwrap_or_default());
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
 #[test]

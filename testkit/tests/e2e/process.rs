@@ -9,9 +9,6 @@ use std::time::{Duration, Instant};
 /// Only a failing test waits this long.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The node binary; see `src/bin/node.rs`.
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_node");
-
 /// A node process. Dropping it kills the process, and prints its output if the test is failing.
 pub(crate) struct Node {
     child: Mutex<Child>,
@@ -27,12 +24,7 @@ struct Output {
 }
 
 impl Node {
-    /// Starts a process, and does not wait for it to join.
-    pub(crate) fn spawn(flags: &[&str]) -> Self {
-        Self::launch(Command::new(PROGRAM), flags)
-    }
-
-    /// Like [`spawn`](Self::spawn), with a custom command that runs [`PROGRAM`].
+    /// Runs a command, and does not wait for its node to join.
     pub(crate) fn launch(mut command: Command, flags: &[&str]) -> Self {
         command.args(flags).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the node's program starts");
@@ -62,10 +54,16 @@ impl Node {
         self.started().1
     }
 
-    /// Sends a command and waits for the response.
-    pub(crate) fn ask(&self, command: &str) -> Result<String, String> {
+    /// Sends a command, and returns its tag.
+    pub(crate) fn tell(&self, command: &str) -> u64 {
         let tag = self.last_tag.fetch_add(1, Ordering::Relaxed);
         writeln!(self.stdin.lock().unwrap(), "{tag} {command}").expect("stdin is open");
+        tag
+    }
+
+    /// Sends a command and waits for the response.
+    pub(crate) fn ask(&self, command: &str) -> Result<String, String> {
+        let tag = self.tell(command);
         let (ok, error) = (format!("{tag} ok "), format!("{tag} err "));
         self.line(command, |line| {
             let answer = line.strip_prefix(&ok).map(|answer| Ok(answer.to_owned()));
@@ -118,6 +116,11 @@ impl Node {
         self.output.lines.lock().unwrap().clone()
     }
 
+    /// The first line so far that has this prefix.
+    pub(crate) fn printed(&self, prefix: &str) -> Option<String> {
+        self.output.lines.lock().unwrap().iter().find(|line| line.starts_with(prefix)).cloned()
+    }
+
     /// Waits for the first line, past or future, for which `pick` returns a value.
     fn line<T>(&self, what: &str, mut pick: impl FnMut(&str) -> Option<T>) -> T {
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -144,9 +147,13 @@ impl Node {
         child.wait().expect("it ends");
     }
 
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.lock().unwrap().id()
+    }
+
     /// Sends the named signal to the process.
     pub(crate) fn signal(&self, signal: &str) {
-        let id = self.child.lock().unwrap().id().to_string();
+        let id = self.process_id().to_string();
         assert!(Command::new("kill").args([&format!("-{signal}"), &id]).status().unwrap().success());
     }
 }
@@ -202,10 +209,14 @@ pub(crate) fn grains_of(owner: &Node, asked: &Node, count: usize) -> Vec<String>
 /// Asserts that none of these nodes saw another as dead, fenced itself, or wrote to stderr.
 pub(crate) fn assert_none_died(nodes: &[&Node]) {
     let addresses: Vec<String> = nodes.iter().map(|node| format!(" {} ", node.address())).collect();
-    let dies = |line: &String| {
-        (line.ends_with(" dead") && addresses.iter().any(|address| line.contains(address)))
-            || ["* event Fenced", "stderr:"].iter().any(|start| line.starts_with(start))
+    let dies = |line: &String| line.ends_with(" dead") && addresses.iter().any(|address| line.contains(address));
+    let death = |node: &&Node| {
+        node.lines()
+            .into_iter()
+            .find(dies)
+            .or_else(|| node.printed("* event Fenced"))
+            .or_else(|| node.printed("stderr:"))
     };
-    let deaths: Vec<_> = nodes.iter().filter_map(|node| node.lines().into_iter().find(dies)).collect();
+    let deaths: Vec<_> = nodes.iter().filter_map(death).collect();
     assert!(deaths.is_empty(), "{deaths:?}");
 }
