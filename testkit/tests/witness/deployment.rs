@@ -1,0 +1,119 @@
+//! The processes of one cluster, with the default timing.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::{env, thread};
+
+use super::database::{self, Database};
+use super::history::History;
+use super::lab::Lab;
+use super::process::{self, Node};
+use super::program::{DATABASE, DEADLINE, LISTEN, SEEDS};
+use super::replica::Replica;
+
+pub(crate) struct Deployment<'a> {
+    lab: &'a Lab,
+    url: String,
+    /// How the nodes that start from now on find their cluster.
+    pub(crate) discovery: Discovery,
+    /// All processes, including those that have ended.
+    replicas: RefCell<Vec<Arc<Replica>>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Discovery {
+    Witness,
+    /// No witness. The seeds are the hosts from 1 to this one.
+    Seeds(usize),
+}
+
+impl<'a> Deployment<'a> {
+    pub(crate) fn new(lab: &'a Lab, servers: &[&Database], discovery: Discovery) -> Self {
+        Self { lab, url: database::url(servers), discovery, replicas: RefCell::default() }
+    }
+
+    /// Starts members at the same time, and waits until they form one cluster.
+    pub(crate) fn members<const N: usize>(&self, hosts: [usize; N]) -> [Arc<Replica>; N] {
+        let members = hosts.map(|host| self.launch_member(host));
+        agree(&members.each_ref());
+        members
+    }
+
+    /// Starts a member, and waits until it has joined.
+    pub(crate) fn member(&self, host: usize) -> Arc<Replica> {
+        joined(self.launch_member(host))
+    }
+
+    /// Starts a member again after each failed start, as a platform does, until it has joined.
+    pub(crate) fn member_with_retries(&self, host: usize) -> Arc<Replica> {
+        let mut attempts = (0..5).map(|_| self.launch_member(host));
+        attempts.find(|member| member.has_started()).expect("the member does not start")
+    }
+
+    /// Starts a client, and waits until it has a topology.
+    pub(crate) fn client(&self, host: usize) -> Arc<Replica> {
+        joined(self.launch_client(host))
+    }
+
+    /// One step of a rolling restart. On another host, the new member joins before the old one leaves.
+    pub(crate) fn replace(&self, member: &mut Arc<Replica>, host: usize) {
+        let surge = (host != member.host).then(|| self.member(host));
+        member.leave(DEADLINE).unwrap();
+        *member = surge.unwrap_or_else(|| self.member(host));
+    }
+
+    pub(crate) fn launch_member(&self, host: usize) -> Arc<Replica> {
+        self.launch(host, Some(self.lab.address(host)))
+    }
+
+    pub(crate) fn launch_client(&self, host: usize) -> Arc<Replica> {
+        self.launch(host, None)
+    }
+
+    /// Disconnects hosts and kills their processes, so that nothing answers or refuses a connection.
+    pub(crate) fn vanish(&self, replicas: &[&Arc<Replica>]) {
+        replicas.iter().for_each(|replica| self.lab.unplug(replica.host));
+        replicas.iter().for_each(|replica| replica.kill());
+    }
+
+    /// Waits for the calls in flight, and returns what all processes have recorded.
+    pub(crate) fn history(&self) -> History {
+        let replicas = self.replicas.borrow();
+        for replica in replicas.iter().filter(|replica| replica.ended().is_none() && replica.has_started()) {
+            replica.ask("flush").unwrap();
+        }
+        History::parse(replicas.iter().flat_map(|replica| replica.lines()))
+    }
+
+    fn launch(&self, host: usize, listen: Option<String>) -> Arc<Replica> {
+        let mut command = self.lab.on(host, env::current_exe().unwrap().to_str().unwrap());
+        command.env(DATABASE, &self.url).envs(listen.map(|address| (LISTEN, address)));
+        if let Discovery::Seeds(last) = self.discovery {
+            command.env(SEEDS, (1..=last).map(|seed| self.lab.address(seed)).collect::<Vec<_>>().join(","));
+        }
+        // The thread of a test has the name of that test. A benchmark ignores the arguments.
+        let node = Node::launch(command, &[thread::current().name().unwrap(), "--exact", "--nocapture"]);
+        let replica = Arc::new(Replica { host, node });
+        self.replicas.borrow_mut().push(Arc::clone(&replica));
+        replica
+    }
+}
+
+/// Waits until each member's topology consists of exactly these members.
+pub(crate) fn agree(members: &[&Arc<Replica>]) {
+    process::agree(&nodes(members));
+}
+
+/// Waits until the members count each other towards the majority.
+pub(crate) fn settle(members: &[&Arc<Replica>]) {
+    process::settle(&nodes(members));
+}
+
+fn nodes<'a>(replicas: &[&'a Arc<Replica>]) -> Vec<&'a Node> {
+    replicas.iter().map(|replica| &replica.node).collect()
+}
+
+fn joined(replica: Arc<Replica>) -> Arc<Replica> {
+    assert!(replica.has_started(), "host {}: {:?}", replica.host, replica.printed("* failed"));
+    replica
+}

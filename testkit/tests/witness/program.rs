@@ -1,0 +1,165 @@
+//! The program of a member or client: the running test or benchmark, executed again with other environment variables.
+//!
+//! It calls the grains continuously, prints its [history](super::history), and follows the protocol of
+//! `src/bin/node.rs` with these commands:
+//!
+//! | command | response |
+//! | --- | --- |
+//! | `sweep OPERATION MILLISECONDS` | how many grains answered, when all were called at once with this deadline |
+//! | `flush` | empty, after all calls that have begun are in the history |
+//! | `pause` | empty, after the process has stopped itself with `SIGSTOP`, continued, and read all journals |
+//! | `leave MILLISECONDS` | empty, after a graceful shutdown with this grace period |
+//! | `topology`, `settled` | as in `src/bin/node.rs` |
+//!
+//! When the node has stopped, the program prints `* stopped RESULT`. It exits when its stdin closes.
+
+use std::process::{self, Command};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, fmt};
+
+use futures_util::future::join_all;
+use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterContext, PostgresStorage, Shutdown};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::sync::{Notify, RwLock};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+
+use super::grains::{self, GRAINS};
+use super::history::{Operation, now};
+
+/// The URL of the database. Its presence makes the process a node.
+pub(crate) const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
+/// The address of a member. A node without one is a client.
+pub(crate) const LISTEN: &str = "GRISTMILL_NODE_LISTEN";
+/// A node without seeds uses the witness.
+pub(crate) const SEEDS: &str = "GRISTMILL_NODE_SEEDS";
+
+/// Long enough that no call fails only because the machine is busy.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+
+/// The time between two calls of the continuous load. A call does not wait for the previous one.
+const INTERVAL: Duration = Duration::from_millis(20);
+
+struct Program {
+    cluster: Cluster,
+    context: ClusterContext,
+    /// Each call of the continuous load holds a read lock.
+    in_flight: Arc<RwLock<()>>,
+    leaving: Notify,
+}
+
+/// Does not return in the process of a node.
+pub(crate) fn run_if_node() {
+    let Ok(url) = env::var(DATABASE) else { return };
+    // The test harness may have left a line unfinished.
+    println!();
+    let timer: fn(&mut Writer<'_>) -> fmt::Result = |line| write!(line, "{}", now());
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,gristmill=info"));
+    tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_timer(timer)
+        .with_ansi(false)
+        .with_writer(std::io::stderr)
+        .init();
+    // With one thread, `pause` cannot stop a turn that has been admitted but has not read the clock yet. The oracle
+    // would take that for a turn that began after the pause.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    match runtime.block_on(start(&url)) {
+        Ok(program) => runtime.block_on(Arc::new(program).serve()),
+        Err(error) => println!("* failed {error}"),
+    }
+    process::exit(0)
+}
+
+async fn start(url: &str) -> Result<Program, Box<dyn std::error::Error>> {
+    let config = ClusterConfig::builder("shop")
+        .secret("the same for all clusters")
+        .storage(PostgresStorage::connect(url).await?);
+    let config = match env::var(SEEDS) {
+        Ok(seeds) => config.seeds([seeds]),
+        Err(_) => config.witness(),
+    };
+    let (cluster, context) = match env::var(LISTEN) {
+        Ok(address) => {
+            let config = grains::kinds().into_iter().fold(config.listen(address), |config, kind| config.kind(kind));
+            ClusterActor::start_member(config.build()?).await?
+        }
+        Err(_) => ClusterActor::start_client(config.build()?).await?,
+    };
+    println!("* started {} {}", context.address(), context.id());
+    Ok(Program { cluster, context, in_flight: Arc::default(), leaving: Notify::new() })
+}
+
+impl Program {
+    async fn serve(self: Arc<Self>) {
+        let program = Arc::clone(&self);
+        tokio::spawn(async move {
+            // Like a server, the program takes no new requests once it is told to shut down.
+            tokio::select! {
+                biased;
+                () = program.leaving.notified() => {}
+                _ = program.cluster.ended() => {}
+                () = program.load() => {}
+            }
+            println!("* stopped {:?}", program.cluster.ended().await);
+        });
+        let mut commands = BufReader::new(tokio::io::stdin()).lines();
+        while let Some(line) = commands.next_line().await.unwrap() {
+            let program = Arc::clone(&self);
+            tokio::spawn(async move {
+                let (tag, command) = line.split_once(' ').unwrap();
+                match program.execute(command).await {
+                    Ok(answer) => println!("{tag} ok {answer}"),
+                    Err(error) => println!("{tag} err {error}"),
+                }
+            });
+        }
+    }
+
+    async fn load(&self) {
+        loop {
+            let (operation, number) = (Operation::ALL[rand::random_range(0..3)], rand::random_range(0..GRAINS));
+            let (context, in_flight) = (self.context.clone(), Arc::clone(&self.in_flight).read_owned().await);
+            tokio::spawn(async move {
+                grains::call(&context, operation, number, DEADLINE).await;
+                drop(in_flight);
+            });
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn execute(&self, command: &str) -> Result<String, Box<dyn std::error::Error>> {
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["sweep", operation, milliseconds] => {
+                let deadline = Duration::from_millis(milliseconds.parse()?);
+                return Ok(self.sweep(Operation::parse(operation), deadline).await.to_string());
+            }
+            ["flush"] => drop(self.in_flight.write().await),
+            ["pause"] => {
+                Command::new("kill").args(["-STOP", &process::id().to_string()]).status()?;
+                self.sweep(Operation::Read, DEADLINE).await;
+            }
+            ["topology"] => {
+                let topology = self.context.topology();
+                let mut members: Vec<_> =
+                    topology.members().iter().map(|it| format!("{}={}", it.address, it.id)).collect();
+                members.sort_unstable();
+                return Ok(members.join(" "));
+            }
+            ["settled"] => return Ok(self.context.metrics()?.settled_members.to_string()),
+            ["leave", milliseconds] => {
+                self.leaving.notify_one();
+                self.cluster.shutdown(Shutdown::graceful(Duration::from_millis(milliseconds.parse()?))).await?;
+                drop(self.in_flight.write().await);
+            }
+            _ => return Err(format!("no such command: {command:?}").into()),
+        }
+        Ok(String::new())
+    }
+
+    async fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
+        let calls = (0..GRAINS).map(|number| grains::call(&self.context, operation, number, deadline));
+        join_all(calls).await.into_iter().filter(|&is_answered| is_answered).count()
+    }
+}

@@ -1,0 +1,78 @@
+//! Controls one process that runs the [program](super::program).
+
+use std::ops::Deref;
+use std::time::{Duration, Instant};
+
+use super::grains::GRAINS;
+use super::history::{Operation, now};
+use super::process::{Node, WAIT_TIMEOUT};
+
+/// A member or a client, on its own host.
+pub(crate) struct Replica {
+    pub(crate) host: usize,
+    pub(crate) node: Node,
+}
+
+impl Replica {
+    /// Waits until the start has succeeded or failed.
+    pub(crate) fn has_started(&self) -> bool {
+        until("a start ends", || self.printed("* started").or_else(|| self.printed("* failed")).is_some());
+        self.printed("* started").is_some()
+    }
+
+    /// Whether the node has stopped, on its own or after a leave.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.printed("* stopped").is_some()
+    }
+
+    /// Calls all grains at once, and returns how many answered.
+    pub(crate) fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
+        self.ask(&format!("sweep {operation:?} {}", deadline.as_millis())).unwrap().parse().unwrap()
+    }
+
+    /// Waits until every grain answers every operation through this node.
+    pub(crate) fn serves(&self) {
+        for operation in [Operation::Read, Operation::Write, Operation::Ping] {
+            until(&format!("all grains answer a {operation:?} through host {}", self.host), || {
+                assert_eq!(self.printed("* stopped"), None, "host {}", self.host);
+                self.sweep(operation, Duration::from_secs(3)) == GRAINS
+            });
+        }
+    }
+
+    /// Stops the process with `SIGSTOP`, and returns when it has stopped.
+    pub(crate) fn pause(&self) {
+        self.tell("pause");
+        let status = format!("/proc/{}/status", self.process_id());
+        until("the process is paused", || std::fs::read_to_string(&status).unwrap().contains("T (stopped)"));
+    }
+
+    /// Continues the process after [`pause`](Self::pause). It immediately reads all journals.
+    pub(crate) fn resume(&self) {
+        self.signal("CONT");
+    }
+
+    /// Shuts the node down gracefully, and ends the process.
+    pub(crate) fn leave(&self, grace: Duration) -> Result<(), String> {
+        let ended = self.ask(&format!("leave {}", grace.as_millis()));
+        self.kill();
+        ended.map(drop)
+    }
+}
+
+impl Deref for Replica {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.node
+    }
+}
+
+/// Waits for a condition.
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out at {} waiting until {what}", now());
+        std::thread::sleep(Duration::from_millis(25));
+    }
+}
