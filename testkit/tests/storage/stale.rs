@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterEvent, Downing, GrainStorage, MemoryStorage, Record};
 use gristmill_core::ownership::{Owners, record};
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Add, Probe, TestCluster, Total};
 use prost::Message;
 
@@ -75,5 +76,35 @@ async fn merge_discards_the_activations_of_both_sides() {
     cluster.eventually("the sides have merged", TestCluster::all_agree).await;
     for owner in [0, 1] {
         assert_eq!(account(owner, owner).balance().await, Ok(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn merge_waits_for_the_save_of_the_other_side() {
+    for (owner, other) in [(0, 1), (1, 0)] {
+        let storage = FaultyStorage::new(MemoryStorage::new());
+        let cluster = start_with(2, storage.clone(), Downing::Off).await;
+        let name = cluster.owned_by(owner, "account").next().unwrap().identity;
+        let account = |node: usize| AccountClient::new(cluster.member(node).context(), &name);
+        cluster.partition([0], [1]);
+        let is_alone = |cluster: &TestCluster| {
+            let mut topologies = cluster.running().map(|node| node.context().topology());
+            topologies.all(|topology| topology.members().len() == 1 && topology.blocked().is_empty())
+        };
+        cluster.eventually("each side has evicted the other", is_alone).await;
+        tokio::time::sleep(gristmill::Timing::test().membership.quarantine_ttl).await;
+        assert_eq!(account(owner).deposit(1).await, Ok(1));
+        storage.before(async |operation| {
+            if let StorageOperation::Commit(commit) = operation
+                && commit.state.is_some_and(|state| state.grain.kind == "account")
+            {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+            }
+            Ok(())
+        });
+        account(other).give(1).await.unwrap();
+        cluster.heal();
+        cluster.eventually("the sides have merged", TestCluster::all_agree).await;
+        assert_eq!(account(owner).balance().await, Ok(2));
     }
 }

@@ -6,6 +6,7 @@ mod backpressure;
 mod bad_rows;
 mod bank;
 mod crash_loop;
+mod discards;
 mod edges;
 mod failing;
 mod faults;
