@@ -3,6 +3,7 @@
 
 mod addresses;
 mod api;
+mod churn;
 mod clients;
 mod connections;
 mod downing;
