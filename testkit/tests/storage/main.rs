@@ -14,6 +14,7 @@ mod optional_objects;
 mod ownership;
 mod postgres;
 mod reminders;
+mod replaced;
 mod replication;
 mod schemas;
 mod script;

@@ -30,7 +30,7 @@ pub(crate) trait Account {
 }
 
 #[derive(Default)]
-struct Ledger<const SCHEMA: u32> {
+pub(crate) struct Ledger<const SCHEMA: u32> {
     balance: State<Balance, SCHEMA>,
 }
 
