@@ -22,10 +22,13 @@
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the record is stable.
 
+mod challenge;
+mod decision;
 mod machine;
 mod record;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{CHALLENGE_POLLS, Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
+pub use challenge::CHALLENGE_POLLS;
+pub use machine::{Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};

@@ -8,13 +8,12 @@ use gristmill_messages::MemberId;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
+use super::challenge::{CHALLENGE_POLLS, Challenge};
+use super::decision::{Decision, Phase, Situation, decide};
 use super::record::{MAX_OWNERS, Owners, Process};
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::Topology;
-
-/// The number of poll intervals within which live owners answer a challenge.
-pub const CHALLENGE_POLLS: u32 = 4;
 
 /// How long a member waits for the backend while its grains wait for it: at startup, and after a stall.
 pub const STORAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -25,7 +24,7 @@ const LEASE_POLLS: u32 = CHALLENGE_POLLS - 1;
 /// The number of poll intervals without a new conflict after which the other cluster is gone.
 const QUIET_POLLS: u32 = 2 * CHALLENGE_POLLS;
 
-/// How often a poll starts over because another member wrote concurrently.
+/// The maximum number of times that a poll is retried because another member wrote concurrently.
 const MAX_RETRIES: u32 = 20;
 
 /// The settings of one member.
@@ -50,7 +49,7 @@ pub struct Environment<'a> {
     pub now: Timestamp,
     /// The current topology.
     pub topology: &'a Topology,
-    /// The member may have been declared dead, so it must not speak for its cluster.
+    /// The member may have been declared dead, so it must not claim the record for its cluster.
     pub may_be_dead: bool,
     /// The member hears from no other member, and evicts none.
     pub is_isolated: bool,
@@ -119,17 +118,6 @@ enum Service {
     /// The member has stalled, and has not verified the ownership since.
     Paused,
     Stopped,
-}
-
-/// The progress of a member in acquiring the ownership.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Phase {
-    /// The member does not know who owns the backend.
-    Unknown,
-    /// The owners must answer the challenge of this member, which may be another one, before this time.
-    Challenging { by: String, until: Timestamp },
-    /// The member's cluster owns the backend.
-    Owning,
 }
 
 /// A read of the record, and the write that follows from it.
@@ -279,49 +267,48 @@ impl Ownership {
             self.discard(&mut poll, out);
         }
         let Reading { version, owners: stored, .. } = reading;
-        if environment.may_be_dead && !self.is_starting() {
-            // It must not speak for its cluster, but the turns that were running during its stall may have written.
-            if poll.has_discarded && !is_joined {
+        let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
+        own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
+        let is_split_off = self.is_split_off(environment);
+        let situation = Situation {
+            now,
+            phase: &self.phase,
+            stored: &stored,
+            own: &own,
+            is_joined,
+            is_maintainer: self.is_owner(topology) || self.is_starting() || is_split_off,
+            is_split_off,
+            is_displaced: self.is_displaced,
+            is_quiet: now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS,
+            may_be_dead: environment.may_be_dead && !self.is_starting(),
+            has_discarded: poll.has_discarded,
+        };
+        match decide(situation) {
+            Decision::Wait => {}
+            Decision::Accept => self.verified(&poll),
+            Decision::Claim { starts_generation, counts_conflict } => {
+                own.generation = stored.generation;
+                own.conflicts = stored.conflicts.saturating_add(u64::from(counts_conflict));
+                if starts_generation {
+                    own.generation = self.rng.random_range(1..=u64::MAX);
+                    // Conflicts are counted per generation, so the stored ones are dropped. One that this write counts
+                    // remains: the other cluster still runs, and another generation must start when it is gone.
+                    own.conflicts -= stored.conflicts;
+                }
+                self.claim(version, stored, own, poll, out);
+            }
+            Decision::CountConflict => {
                 self.poll = Some(Poll { write: None, ..poll });
                 out.effect(Effect::Write(version, Owners { conflicts: stored.conflicts.saturating_add(1), ..stored }));
             }
-            return;
+            Decision::Challenge => self.challenge(topology, version, stored, poll, out),
+            Decision::ShareChallenge => self.await_answer(now, stored.challenged_by),
+            Decision::Yield => self.refused(topology, stored, out),
         }
-        let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
-        own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
-        (own.generation, own.conflicts) = (stored.generation, stored.conflicts);
-        let is_unsure = self.phase != Phase::Owning;
-        let maintains = self.is_owner(topology) || self.is_starting() || self.is_split_off(environment);
-        if !maintains && is_joined && (!is_unsure || stored.challenged_by.is_empty()) {
-            return self.verified(&poll);
-        }
-        let is_younger = stored.members.first().map(|first| &first.id) > own.members.first().map(|first| &first.id);
-        let is_new_generation = match &self.phase {
-            _ if is_joined && self.is_split_off(environment) => {
-                own.conflicts = own.conflicts.saturating_add(1);
-                false
-            }
-            _ if is_joined => {
-                stored.conflicts > 0 && now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS
-            }
-            _ if stored.members.is_empty() => self.is_displaced || stored.conflicts > 0,
-            _ if has_witness && stored.has_witness => true,
-            Phase::Owning if is_younger => {
-                own.conflicts = own.conflicts.saturating_add(1);
-                self.is_displaced
-            }
-            Phase::Challenging { .. } if stored.challenged_by.is_empty() => return self.refused(topology, stored, out),
-            Phase::Challenging { by, until } if *by == stored.challenged_by && now >= *until => true,
-            Phase::Challenging { by, .. } if *by == stored.challenged_by => return,
-            _ if stored.challenged_by.is_empty() => return self.challenge(topology, version, stored, poll, out),
-            // Replacing the challenge of another member could hide the answer from it.
-            _ => return self.await_answer(now, stored.challenged_by),
-        };
-        if is_new_generation {
-            // A cluster that is displaced without a challenge is still running.
-            own.conflicts -= stored.conflicts;
-            own.generation = self.rng.random_range(1..=u64::MAX);
-        }
+    }
+
+    /// Replaces the stored record with that of the member's cluster, if they differ.
+    fn claim(&mut self, version: Option<u64>, stored: Owners, own: Owners, poll: Poll, out: &mut OwnershipOut) {
         if own == stored {
             return self.verified(&poll);
         }
@@ -370,8 +357,8 @@ impl Ownership {
         out.event(Event::Challenged(stored));
     }
 
-    fn await_answer(&mut self, now: Timestamp, by: String) {
-        self.phase = Phase::Challenging { by, until: now + self.config.poll_interval * CHALLENGE_POLLS };
+    fn await_answer(&mut self, now: Timestamp, author: String) {
+        self.phase = Phase::Challenging(Challenge::new(author, now, self.config.poll_interval));
         // This side of a partition may continue, whatever the answer.
         if self.config.allows_split_brain && self.service == Service::Paused {
             self.service = Service::Serving;
