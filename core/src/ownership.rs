@@ -24,11 +24,13 @@
 
 mod challenge;
 mod decision;
+mod liveness;
 mod machine;
 mod record;
 #[cfg(test)]
 mod tests;
 
 pub use challenge::CHALLENGE_POLLS;
+pub use liveness::{LivenessCheck, LivenessStep};
 pub use machine::{Config, Effect, Environment, Event, Input, Ownership, Reading, STORAGE_TIMEOUT};
 pub use record::{MAX_OWNERS, Owner, Owners, Process, record};

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use gristmill_core::Address;
-use gristmill_core::ownership::{self, CHALLENGE_POLLS, Owners, Process, Reading};
+use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
 use gristmill_messages::MemberId;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
 use crate::node::store::Store;
@@ -38,34 +38,17 @@ pub(crate) async fn live_owners(node: &Node, storage: &Store) -> Result<Vec<Addr
 
 async fn challenge_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, StorageError> {
     let interval = poll_interval(node);
-    // The author of the pending challenge, and the deadline for the answer.
-    let mut pending: Option<(String, Instant)> = None;
+    let mut check = LivenessCheck::new(node.me.id, interval);
     loop {
-        let Reading { version, mut owners, .. } = read(storage).await?;
-        if owners.members.is_empty() || owners.has_witness {
-            return Ok(Vec::new());
-        }
-        let written = match &pending {
-            Some(_) if owners.challenged_by.is_empty() => {
-                return Ok(owners.members.iter().map(|owner| owner.address.as_str().into()).collect());
-            }
-            None if owners.challenged_by.is_empty() => {
-                owners.challenged_by = node.me.id.to_string();
-                write(storage, version, &owners).await
-            }
-            // The record loses its generation too, so the next owner starts a new one.
-            Some((by, deadline)) if *by == owners.challenged_by && Instant::now() >= *deadline => {
-                write(storage, version, &Owners { cluster: owners.cluster.clone(), ..Owners::default() }).await
-            }
-            // Concurrent callers share one challenge.
-            Some(_) | None => Ok(()),
-        };
-        match written {
-            Ok(()) if pending.as_ref().is_none_or(|(by, _)| *by != owners.challenged_by) => {
-                pending = Some((owners.challenged_by, Instant::now() + interval * CHALLENGE_POLLS));
-            }
-            Ok(()) | Err(StorageError::StaleWriter) => {}
-            Err(error) => return Err(error),
+        let Reading { version, owners, .. } = read(storage).await?;
+        match check.read(node.clock.now(), owners) {
+            LivenessStep::Wait => {}
+            LivenessStep::Write(record) => match write(storage, version, &record).await {
+                Ok(()) => check.written(node.clock.now()),
+                Err(StorageError::StaleWriter) => {}
+                Err(error) => return Err(error),
+            },
+            LivenessStep::Done(addresses) => return Ok(addresses),
         }
         sleep(interval / CHALLENGE_POLLS).await;
     }
