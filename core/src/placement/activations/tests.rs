@@ -105,6 +105,27 @@ impl DirectoryNode {
         self.does(Input::Deactivate(activation(id), DeactivationReason::Idle))
     }
 
+    /// Discards the activations of a kind. Returns their number and all effects.
+    fn discard(&mut self, kind: &str) -> (usize, Vec<Effect>) {
+        let mut out = Outbox::new();
+        let discarded = self.activations.discard(self.now, |other| other == kind, &mut out);
+        self.activations.check_invariants();
+        (discarded, out.drain_effects().collect())
+    }
+
+    /// The effects of restarting the handover, without timers.
+    fn restart_handover(&mut self, version: u64) -> Vec<Effect> {
+        let mut out = Outbox::new();
+        self.activations.restart_handover(self.now, TopologyVersion::new(version), &mut out);
+        out.drain_effects().filter(|effect| !matches!(effect, Effect::SetTimer(_))).collect()
+    }
+
+    /// A member confirms the current topology, and lists these grains as running.
+    fn confirmed(&mut self, by: u128, running: &[(u64, ActivationId)]) -> Vec<Effect> {
+        let (topology, clock) = (self.activations.topology(), ActivationEpoch::default());
+        self.does(Input::Confirmed(MemberId::new(by), Confirmation { topology, running: running.into(), clock }))
+    }
+
     fn later(&mut self, milliseconds: u64) {
         self.now = self.now + Duration::from_millis(milliseconds);
     }
@@ -408,6 +429,56 @@ fn halt_stops_everything() {
     assert!(!node.events.contains(&Event::Drained(0)));
     node.ended(2, cut_off);
     assert_eq!(node.events.last(), Some(&Event::Drained(0)));
+}
+
+#[test]
+fn discard_drains_activations_in_every_state() {
+    let (mut node, reason) = (busy(), DeactivationReason::Discarded);
+    assert_eq!(node.discard("printer"), (0, vec![]));
+    assert_eq!(node.discard(KIND), (3, vec![drain(1, reason), drain(2, reason), drain(3, reason)]));
+    assert_eq!(node.asked(5, &alice()), [], "it waits for the next activation");
+    assert_eq!(node.ended(1, reason), [announce(1, &alice(), reason), spawn(4, &alice())]);
+    assert_eq!(node.activated(4), [found(5, 4)]);
+    assert_eq!(node.activated(3), [], "too late to serve");
+    assert_eq!(node.ended(3, reason), [spawn(5, &identity("carol"))]);
+    assert_eq!(node.activated(5), [found(3, 5)]);
+}
+
+#[test]
+fn discarded_grain_is_stopped_at_its_first_deadline() {
+    let (mut node, reason) = (DirectoryNode::alone(), DeactivationReason::Discarded);
+    node.runs(1, &alice());
+    let timer = SetTimer { after: Duration::from_millis(500), epoch: TimerEpoch::new(1) };
+    assert_eq!(node.discard(KIND), (1, vec![drain(1, reason), Effect::SetTimer(timer)]));
+    node.later(300);
+    assert_eq!(node.discard(KIND), (1, vec![drain(1, reason)]));
+    node.later(200);
+    assert_eq!(node.all(Input::TimerFired(timer.epoch)), [stop(1)]);
+}
+
+#[test]
+fn restarted_handover_needs_new_confirmations() {
+    let (mut node, grain, other) = (DirectoryNode::new(), owned_by(1, [1, 2]), MemberId::new(2));
+    node.topology(1, [1, 2]);
+    node.confirmed(2, &[]);
+    assert!(node.activations.serves());
+    assert_eq!(node.restart_handover(1), [Effect::AskConfirmation(other)]);
+    assert_eq!(node.asked(1, &grain), []);
+    assert_eq!(node.confirmed(2, &[(grain.stable_hash(), activation(9))]), [], "the other member still runs it");
+    let ended = Input::EndedElsewhere(other, grain.stable_hash(), activation(9), ActivationEpoch::default());
+    assert_eq!(node.does(ended), [spawn(1, &grain)]);
+}
+
+#[test]
+fn restarted_handover_waits_for_its_topology() {
+    let (mut node, grain) = (DirectoryNode::alone(), owned_by(1, [1, 2, 3]));
+    assert_eq!(node.restart_handover(3), []);
+    assert_eq!(node.asked(1, &grain), []);
+    assert_eq!(node.topology(2, [1, 2]), []);
+    assert_eq!(node.confirmed(2, &[]), [], "the topology is too old");
+    assert_eq!(node.topology(3, [1, 2, 3]), []);
+    assert_eq!(node.confirmed(2, &[]), []);
+    assert_eq!(node.confirmed(3, &[]), [spawn(1, &grain)]);
 }
 
 #[test]
