@@ -5,6 +5,10 @@ use std::thread;
 
 use gristmill_testkit::simulation::Bug;
 
+fn planted() -> impl Iterator<Item = (Bug, &'static str, u64)> {
+    Bug::PLANTED.iter().chain(Bug::PLANTED_WITH_STORAGE).copied()
+}
+
 #[test]
 fn every_planted_defect_is_found() {
     // The recorded seed is tried first, but a code change may have altered its history.
@@ -13,16 +17,16 @@ fn every_planted_defect_is_found() {
         println!("{bug:?} violates {rule} with seed {known}, now {found:?}");
         found.is_some()
     };
-    let found = thread::scope(|scope| {
-        let searches = Bug::PLANTED.map(|planted| scope.spawn(move || search(planted)));
-        searches.map(|search| search.join().unwrap())
+    let found: Vec<_> = thread::scope(|scope| {
+        let searches: Vec<_> = planted().map(|planted| scope.spawn(move || search(planted))).collect();
+        searches.into_iter().map(|search| search.join().unwrap()).collect()
     });
     assert!(!found.contains(&false), "a defect is not detected in any history");
 }
 
 #[test]
 fn every_rule_has_a_defect() {
-    let rules: BTreeSet<_> = Bug::PLANTED.map(|(_, rule, _)| rule).into();
+    let rules: BTreeSet<_> = planted().map(|(_, rule, _)| rule).collect();
     assert_eq!(
         rules,
         [

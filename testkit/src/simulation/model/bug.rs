@@ -70,8 +70,9 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// Each defect, the rule that it violates, and a seed that reproduces the violation.
-    pub const PLANTED: [(Self, &'static str, u64); 32] = [
+    /// Each defect of membership, gossip and placement, the rule that it violates, and a seed that reproduces the
+    /// violation.
+    pub const PLANTED: [(Self, &'static str, u64); 26] = [
         (Self::NeverRefutes, "M4", 1),
         (Self::NeverProbes, "M5", 0),
         (Self::NeverCompares, "M5", 333),
@@ -98,6 +99,12 @@ impl Bug {
         (Self::KeepsItsClock, "A4", 8),
         (Self::NeverAsks, "A3", 0),
         (Self::IgnoresHalt, "A1", 185),
+    ];
+
+    /// The same for the defects that need a storage backend. The length of [`PLANTED`](Self::PLANTED) is part of its
+    /// public type, so it cannot grow.
+    #[doc(hidden)]
+    pub const PLANTED_WITH_STORAGE: &[(Self, &'static str, u64)] = &[
         (Self::IgnoresStorageLease, "S1", 34),
         (Self::TrustsUnreadRecord, "S1", 166),
         (Self::IgnoresGeneration, "S3", 87),
