@@ -44,9 +44,15 @@ fn concurrent_joins_are_no_merge() {
 }
 
 #[test]
-fn lasting_partition_causes_no_repeated_discards() {
-    let simulation = run(6, Downing::Off, "@500ms partition n0,n1,n2 for 20000ms", None, 0).unwrap();
-    assert!(simulation.discards() <= 6, "{} discards", simulation.discards());
+fn lasting_partition_discards_only_when_it_ends() {
+    for seed in 0..4 {
+        let mut simulation = run(6, Downing::Off, "@500ms partition n0,n1,n2 for 7500ms", None, seed).unwrap();
+        assert_eq!(simulation.discards(), 0, "seed {seed}");
+        // Each member discards at the merge: once, or up to three times if it hears of the other three separately. It
+        // may discard once more when the conflicts have ceased.
+        simulation.run_until(Timestamp::from_millis(12_000)).unwrap();
+        assert!((6..=24).contains(&simulation.discards()), "seed {seed}: {} discards", simulation.discards());
+    }
 }
 
 #[test]

@@ -46,6 +46,8 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a fault has started that can keep a live member from learning that it is suspected.
     pub(crate) fn may_miss_suspicion(&self) -> bool {
+        // Without downing, no side of a partition fences itself. Its members keep their leases and never hear of the
+        // suspicion, so the other side declares them dead while they can still start turns.
         let sides_survive = self.config.membership.downing == Downing::Off;
         let hides = |fault: &Fault| fault.hides_suspicion() || sides_survive && fault.kind == Kind::Partition;
         self.faults.iter().any(|(at, fault)| *at <= self.now && hides(fault))
