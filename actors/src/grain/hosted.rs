@@ -171,8 +171,8 @@ impl StopState {
         *lock(&self.reason).get_or_insert(reason)
     }
 
-    /// A failure or a discard replaces an earlier reason.
-    fn fail(&self, reason: DeactivationReason) {
+    /// Like [`begin`](Self::begin), but replaces an earlier reason, as a failure or a discard does.
+    fn override_reason(&self, reason: DeactivationReason) {
         let _admission = lock(&self.admission);
         *lock(&self.reason) = Some(reason);
     }
@@ -297,7 +297,7 @@ where
     }
 
     fn discard(&self) {
-        self.mailbox.ending.fail(DeactivationReason::Discarded);
+        self.mailbox.ending.override_reason(DeactivationReason::Discarded);
         self.mailbox.ending.is_discarded.store(true, Ordering::Release);
     }
 
@@ -375,8 +375,10 @@ impl<A: Actor> GuardedActor<A> {
         let done = AssertUnwindSafe(turn).catch_unwind().await;
         match &done {
             Ok(Ok(())) => {}
-            Ok(Err(error)) if error.is::<HandlerTimeout>() => self.ending.fail(DeactivationReason::Unresponsive),
-            Ok(Err(_)) | Err(_) => self.ending.fail(DeactivationReason::Panicked),
+            Ok(Err(error)) if error.is::<HandlerTimeout>() => {
+                self.ending.override_reason(DeactivationReason::Unresponsive)
+            }
+            Ok(Err(_)) | Err(_) => self.ending.override_reason(DeactivationReason::Panicked),
         }
         done.unwrap_or_else(|panic| resume_unwind(panic))
     }
