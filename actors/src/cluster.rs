@@ -228,7 +228,8 @@ pub enum StartError {
     /// The storage backend is owned by live members that this one has not joined, so both would run the same grains.
     /// Correct this member's seeds, or give it a separate backend.
     #[error(
-        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's seeds"
+        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's \
+         seeds or witness()"
     )]
     StorageInUse {
         /// The name of the owning cluster, and some of its addresses.
@@ -272,7 +273,8 @@ pub enum ShutdownError {
     },
     /// Like [`StartError::StorageInUse`], but detected later because the backend was unavailable during startup.
     #[error(
-        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's seeds"
+        "the database is in use by {by}, which this member has not joined: use another one, or that cluster's \
+         seeds or witness()"
     )]
     StorageInUse {
         /// The name of the owning cluster, and some of its addresses.

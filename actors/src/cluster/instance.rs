@@ -30,7 +30,7 @@ use crate::system::placement::{Directory, PidCacheActor, PlacementActor};
 use crate::system::provider::{ProviderActor, ProviderArguments, ProviderError, ProviderMessage};
 use crate::system::remoting::{CLOSING, RemotingActor, RemotingArguments, RemotingMessage, Router};
 use crate::system::storage::{
-    ReminderActor, ReminderMessage, StorageActor, StorageMessage, StorageRefusal, live_owners,
+    ReminderActor, ReminderMessage, StorageActor, StorageMessage, StorageRefusal, check_configuration, live_owners,
 };
 use crate::system::topic::DeliveryActor;
 use crate::telemetry::statistics::Statistics;
@@ -197,6 +197,12 @@ impl Instance {
             None => seeds.extend_from_slice(known),
         }
         let joined = parts.member_list.ask(|joined| MemberListMessage::Start { seeds, cut_off, joined }).await;
+        if let (Some(Err(NotJoined::Member(JoinError::WitnessUnavailable { .. }))), Some(storage)) =
+            (&joined, &node.config.storage)
+        {
+            // Logs the remedy if privileges are missing.
+            drop(check_configuration(&node, storage).await);
+        }
         joined.ok_or_else(|| failed("member list", "it stopped unexpectedly"))?.map_err(|error| match error {
             NotJoined::Member(error) => StartError::Join(error),
             NotJoined::Client(reason) => StartError::NoMember(reason),

@@ -14,6 +14,7 @@ mod reminders;
 mod sweeper;
 
 pub(crate) use self::actor::{StorageActor, StorageMessage};
+pub(crate) use self::configuration::check as check_configuration;
 pub(crate) use self::owners::live_owners;
 pub(crate) use self::ownership::StorageRefusal;
 pub(crate) use self::reminders::{ReminderActor, ReminderMessage};

@@ -5,7 +5,8 @@
 //! to 1.1 times the true rate. `docs/semantics.md` lists the exceptions.
 //!
 //! # How it works
-//! One record, the [`Roster`], lists the members. Every member reads it periodically, and every write is a compare-and-swap.
+//! One record, the [`Roster`], lists the members. Every member reads it periodically, and every write is a
+//! compare-and-swap.
 //!
 //! ```text
 //!   A suspects B    A's motion is stored        B's lease has expired     verdict: B is removed from the roster
@@ -109,10 +110,12 @@ pub(super) struct Witness {
     was_listed: bool,
     /// The operation that the driver has not taken yet.
     next: Option<Operation>,
-    /// When the operation in flight began.
-    in_flight: Option<Timestamp>,
+    /// When the operation in flight began, and whether it is a write.
+    in_flight: Option<(Timestamp, bool)>,
     /// When operations began to fail, and the latest reason.
     outage: Option<(Timestamp, String)>,
+    /// The last write has failed, and is still needed. A read that succeeds then does not end the outage.
+    has_write_failed: bool,
     /// When this node, having left, removes its entry.
     deregister_at: Option<Timestamp>,
     lease: WitnessLease,
@@ -133,6 +136,11 @@ impl Witness {
         self.outage.as_ref().map(|(since, reason)| (*since, reason.as_str()))
     }
 
+    /// The nodes that keep this one from renewing its lease by acks.
+    pub(super) fn silent(&self, cx: &Context) -> impl Iterator<Item = MemberId> {
+        self.lease.silent(cx)
+    }
+
     /// Whether a live member has cleared a challenge of this node.
     pub(super) const fn was_challenge_answered(&self) -> bool {
         self.motions.was_challenge_answered()
@@ -150,7 +158,7 @@ impl Witness {
     /// Reads the roster, unless an operation is in flight.
     pub(super) fn load(&mut self, cx: &Context) {
         if self.in_flight.is_none() {
-            (self.next, self.in_flight) = (Some(Operation::Load), Some(cx.now));
+            (self.next, self.in_flight) = (Some(Operation::Load), Some((cx.now, false)));
         }
     }
 
@@ -172,7 +180,10 @@ impl Witness {
 
     /// Handles the outcome of the operation in flight. Returns `None` unless it shows the roster.
     pub(super) fn completed(&mut self, outcome: Outcome, cx: &mut Context) -> Option<Standing> {
-        let began = self.in_flight.take()?;
+        let (began, is_write) = self.in_flight.take()?;
+        if is_write {
+            self.has_write_failed = matches!(outcome, Outcome::Failed(_));
+        }
         self.lease.operation_ended(began);
         self.is_current = matches!(outcome, Outcome::Stored { .. });
         let (version, roster) = match outcome {
@@ -187,7 +198,7 @@ impl Witness {
                 return None;
             }
         };
-        if self.outage.take().is_some() {
+        if !self.has_write_failed && self.outage.take().is_some() {
             self.motions.restart_wait(cx.now);
         }
         let by_challenge = self.roster.motion.as_ref().is_some_and(Motion::is_challenge);
@@ -202,16 +213,14 @@ impl Witness {
         let by = mover.or(self.roster.members.first().map(|first| first.id)).unwrap_or(cx.me());
         let reason = |member| match self.motions.exit_reason(member) {
             Some(reason) => reason,
-            None if by == cx.me() => QuarantineReason::SuspicionExpired,
+            None if mover == Some(cx.me()) => QuarantineReason::SuspicionExpired,
             None => QuarantineReason::Declared { by },
         };
-        let evicted = self.lease.unlisted(&self.roster, began).map(|member| (member, reason(member))).collect();
+        // A member that leaves at the same time as this one sends it no farewell.
+        let unlisted = self.lease.unlisted(&self.roster, began).filter(|_| self.deregister_at.is_none());
+        let evicted = unlisted.map(|member| (member, reason(member))).collect();
         self.motions.observe(&self.roster, version, began, cx);
-        match self.roster.motion.as_ref().filter(|_| self.roster.accuses(cx.me())) {
-            // A challenger may be unknown so far.
-            Some(motion) => self.lease.require(motion.by, cx),
-            None => self.lease.renew(&self.roster, began, cx),
-        }
+        self.lease.observe(&self.roster, began, cx);
         Some(Standing::Listed { evicted })
     }
 
@@ -234,10 +243,14 @@ impl Witness {
         if self.in_flight.is_some() || !self.is_current {
             return Vec::new();
         }
-        let Some(roster) = self.next_roster(joining, partition, cx) else { return Vec::new() };
+        let Some(roster) = self.next_roster(joining, partition, cx) else {
+            self.has_write_failed = false;
+            return Vec::new();
+        };
         let is_new = |motion: &&Motion| motion.by == cx.me() && !motion.is_challenge();
         let named = roster.motion.as_ref().filter(is_new).map(|motion| motion.against.clone()).unwrap_or_default();
-        (self.next, self.in_flight) = (Some(Operation::Replace { expected: self.version, roster }), Some(cx.now));
+        (self.next, self.in_flight) =
+            (Some(Operation::Replace { expected: self.version, roster }), Some((cx.now, true)));
         named
     }
 

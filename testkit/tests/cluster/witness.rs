@@ -9,9 +9,9 @@ use gristmill::{
     OnEviction, SeedNodes, Shutdown, StartError, Timing, Unhealthy,
 };
 use gristmill_core::membership::witness::{Roster, record};
-use gristmill_testkit::storage::FaultyStorage;
+use gristmill_testkit::storage::{FaultyStorage, StorageOperation};
 use gristmill_testkit::{Probe, Said, Say, TestCluster, TestClusterBuilder, TestNode};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 fn with_witness(builder: ClusterConfigBuilder, storage: &FaultyStorage) -> ClusterConfigBuilder {
     builder.provider(SeedNodes::new([""; 0])).storage(storage.clone()).witness()
@@ -234,6 +234,33 @@ async fn no_node_starts_during_an_outage() {
     let is_right =
         matches!(&error, StartError::Join(JoinError::WitnessUnavailable { reason }) if reason.contains("injected"));
     assert!(is_right, "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_starts_if_it_cannot_write() {
+    let (cluster, _, storage) = start(0).await;
+    storage.before(async |operation| match operation {
+        StorageOperation::Commit(_) => Err(StorageError::Unavailable("denied".into())),
+        _ => Ok(()),
+    });
+    let started = ClusterActor::start_member(outsider(&cluster, "reader", &storage).build().unwrap());
+    let error = timeout(Duration::from_secs(60), started).await.unwrap().unwrap_err();
+    assert!(matches!(error, StartError::Join(JoinError::WitnessUnavailable { .. })), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_node_does_not_make_an_outage_pause_members() {
+    let (cluster, _, storage) = start(2).await;
+    let started = ClusterActor::start_member(outsider(&cluster, "other", &storage).secret("another").build().unwrap());
+    let outage = async {
+        while roster(&storage).await.motion.is_none_or(|motion| motion.is_challenge()) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        fail(&storage);
+        sleep(Duration::from_secs(90)).await;
+    };
+    assert!(tokio::join!(started, outage).0.is_err());
+    assert!(cluster.running().all(|node| node.context().health().is_ok()), "{}", cluster.describe());
 }
 
 #[tokio::test(start_paused = true)]

@@ -340,7 +340,14 @@ impl MemberListState {
                 return;
             }
             Event::Fenced(fence) => return self.fence(FenceReason::Partition(fence)),
-            Event::Evicted { by } => return self.fence(FenceReason::DeclaredDead { by }),
+            Event::Evicted { by } => {
+                if self.membership.is_unlisted() {
+                    tracing::warn!(
+                        "the witness no longer lists this member: it was evicted, or the database was restored"
+                    );
+                }
+                return self.fence(FenceReason::DeclaredDead { by });
+            }
             Event::SenderUnknown { member } => {
                 return tracing::debug!(?member, "ignored a message from a node that is not a member");
             }

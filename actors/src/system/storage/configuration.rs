@@ -19,7 +19,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Returns the reason that the backend cannot work, which is also recorded as a warning.
-pub(super) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
+pub(crate) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
     let (warnings, works) = match timeout(CHECK_TIMEOUT, storage.check_configuration()).await {
         Ok(Ok(warnings)) => (Arc::new(warnings), Ok(())),
         Ok(Err(StorageError::Invalid(problem))) => (Arc::new(vec![problem.clone()]), Err(problem)),

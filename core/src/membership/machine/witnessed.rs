@@ -3,7 +3,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -64,15 +64,26 @@ impl Membership {
         self.witnessed.as_ref()?.witness.outage().map(|(_, reason)| reason)
     }
 
+    /// Whether the last roster that this node has read does not list it.
+    #[must_use]
+    pub fn is_unlisted(&self) -> bool {
+        self.witnessed.as_ref().is_some_and(|witnessed| !witnessed.witness.roster().lists(self.cx.me()))
+    }
+
     /// Why this node cannot renew its lease, if that is the cause of the last [`Event::Isolated`].
     #[must_use]
     pub fn pause_reason(&self) -> Option<String> {
         let witness = &self.witnessed.as_ref().filter(|witnessed| witnessed.is_reported)?.witness;
-        Some(match witness.outage() {
-            _ if witness.roster().accuses(self.cx.me()) => "another member is about to evict this one".into(),
-            Some((_, reason)) => format!("not all members respond, and the witness is unavailable: {reason}"),
-            None => "not all members respond, and the witness is too slow".into(),
-        })
+        let address = |node| witness.roster().members.iter().find(|entry| entry.id == node).map(|it| &it.address);
+        let name =
+            |node: MemberId| address(node).map_or_else(|| format!("the joining node {node}"), ToString::to_string);
+        let silent: Vec<_> = witness.silent(&self.cx).take(3).map(name).collect();
+        let cause = match witness.outage() {
+            Some((_, reason)) => format!("the witness is unavailable ({reason})"),
+            None if witness.roster().accuses(self.cx.me()) => "another node is about to evict this one".into(),
+            None => "the witness does not respond in time".into(),
+        };
+        Some(if silent.is_empty() { cause } else { format!("{cause}, and {} does not respond", silent.join(" or ")) })
     }
 }
 
@@ -184,8 +195,9 @@ impl Membership {
         Some(JoinProgress::Waiting)
     }
 
-    /// Whether a node that is not in the table may belong to this cluster. One that is already up and not listed belongs
-    /// to another, with which this one never merges. Until this node is accepted, its roster may be that of a copy.
+    /// Whether a node that is not in the table may belong to this cluster. One that is already up and not listed
+    /// belongs to another, with which this one never merges. Until this node is accepted, its roster may be that of a
+    /// copy.
     pub(super) fn may_belong(&self, unknown: &Record) -> bool {
         let Some(Witnessed { witness, .. }) = &self.witnessed else { return true };
         let is_accepted = self.cx.phase != Phase::Joining || self.joining.is_accepted();

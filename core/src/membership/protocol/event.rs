@@ -59,8 +59,8 @@ pub enum Event {
         /// The current number of suspects.
         suspects: usize,
     },
-    /// This node hears from no member. It considers itself cut off and declares no member dead. With the witness: it has
-    /// paused, because it cannot renew its lease.
+    /// This node hears from no member. It considers itself cut off and declares no member dead. With the witness: it
+    /// has paused, because it cannot renew its lease.
     Isolated,
     /// This node hears from a member again.
     IsolationEnded,
@@ -225,8 +225,8 @@ pub enum JoinError {
     /// Members that use the same witness are running, but none accepted the node. Either the network between them is
     /// broken, or the node has another cluster name or secret. A retry alone rarely helps.
     #[error(
-        "members are running on this database, but none accepted the join; check the network, the cluster name and \
-         the secret, or use another database: {}",
+        "members are running on this database, but none accepted the join; check the network, their advertised \
+         addresses, the cluster name and the secret, or use another database: {}",
         Failures(.failures)
     )]
     MembersUnreachable {

@@ -164,6 +164,16 @@ fn no_farewell_is_sent_while_a_verdict_is_in_doubt() {
 }
 
 #[test]
+fn member_that_has_left_evicts_nobody() {
+    let mut this = Witnessed::among(&[B]);
+    this.node.input(this.now, Input::Leave);
+    this.node.input(this.now, Input::Drained);
+    this.edit(|roster| _ = roster.members.remove(1));
+    this.time_until(&[], |this| this.roster.members.is_empty());
+    assert_eq!(this.node.membership.status(B), Some(MemberStatus::Up));
+}
+
+#[test]
 fn larger_side_replaces_a_motion_against_it() {
     for (keeps, mover) in [(1, ME), (2, B)] {
         let mut this = Witnessed::among(&[B, C]);

@@ -4,8 +4,8 @@
 //! - Acks from every node that could have moved against it, from the time of the ping. A mover does not answer those
 //!   that it names, so these acks prove the same as the read. They keep the cluster running during an outage.
 //!
-//! A node stops being required only by its own farewell, or by a read that renews the lease and does not list it. Gossip
-//! is not enough: a mover that has since left or died may have evicted this member first.
+//! A node stops being required only by its own farewell, or by a read that renews the lease and does not list it.
+//! Gossip is not enough: a mover that has since left or died may have evicted this member first.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -25,6 +25,8 @@ pub(super) struct WitnessLease {
     read_until: Timestamp,
     /// The nodes whose acks are required, and when this node learned of each.
     required: BTreeMap<MemberId, Timestamp>,
+    /// The mover of a motion against this node. Its acks are required too, although a challenger may be unknown.
+    accuser: Option<MemberId>,
     /// The time of the latest ping that each member has acknowledged.
     acked: BTreeMap<MemberId, Timestamp>,
     /// The recent rounds of pings: the last sequence number before each, and its time.
@@ -50,6 +52,7 @@ impl WitnessLease {
 
     pub(super) fn release(&mut self, member: MemberId) {
         self.required.remove(&member);
+        self.accuser.take_if(|accuser| *accuser == member);
     }
 
     /// The nodes that were removed from the roster: this node knew them before it began to read it.
@@ -57,8 +60,12 @@ impl WitnessLease {
         self.required.iter().filter(move |(node, met)| **met < began && !roster.lists(**node)).map(|(node, _)| *node)
     }
 
-    /// Renews the lease from an operation that showed no motion against this node.
-    pub(super) fn renew(&mut self, roster: &Roster, began: Timestamp, cx: &Context) {
+    /// Renews the lease from a roster that lists this node, unless a motion names it.
+    pub(super) fn observe(&mut self, roster: &Roster, began: Timestamp, cx: &Context) {
+        self.accuser = roster.motion.as_ref().filter(|_| roster.accuses(cx.me())).map(|motion| motion.by);
+        if self.accuser.is_some() {
+            return;
+        }
         self.read_until = began + cx.config.witness_lease();
         self.until = self.until.max(self.read_until);
         for node in self.unlisted(roster, began).collect::<Vec<_>>() {
@@ -106,12 +113,21 @@ impl WitnessLease {
         self.acked.get(&member).is_some_and(|sent_at| *sent_at >= since)
     }
 
+    /// The required nodes without an ack that could still renew the lease.
+    pub(super) fn silent(&self, cx: &Context) -> impl Iterator<Item = MemberId> {
+        let is_recent = |sent_at: &Timestamp| cx.now.since(*sent_at) < cx.config.witness_lease();
+        self.required.keys().copied().filter(move |node| !self.acked.get(node).is_some_and(is_recent))
+    }
+
     fn renew_from_acks(&mut self, cx: &Context) {
         let Some((_, last_round)) = self.rounds.back().filter(|_| self.stalled_until.is_none()) else {
             return;
         };
-        let oldest =
-            self.required.keys().try_fold(*last_round, |oldest, node| Some(oldest.min(*self.acked.get(node)?)));
+        let oldest = self
+            .required
+            .keys()
+            .chain(&self.accuser)
+            .try_fold(*last_round, |oldest, node| Some(oldest.min(*self.acked.get(node)?)));
         if let Some(oldest) = oldest {
             self.until = self.until.max(oldest + cx.config.witness_lease());
         }

@@ -199,8 +199,8 @@ impl Motions {
         roster.members.iter().map(|entry| entry.id).filter(is_accused)
     }
 
-    /// The motion against all who have not answered in the ping round. `None` while some still may, and if this node must not
-    /// move.
+    /// The motion against all who have not answered in the ping round. `None` while some still may, and if this node
+    /// must not move.
     fn motion_against_silent(&self, at: &MotionInputs<'_>, cx: &Context) -> Option<Motion> {
         let started = self.ping_round_since?;
         let window = cx.config.probe_timeout + cx.config.witness_interval();
@@ -271,7 +271,10 @@ impl Motions {
         let for_objections = cx.config.objection_time(keeps_half, have_exited);
         // A quarter more outlasts a lease on a clock that runs at 0.9, measured on one that runs at 1.1.
         let longest_lease = named.map(|entry| entry.lease).max().unwrap_or_default();
-        for_objections.max(longest_lease.saturating_add(longest_lease / 4))
+        let for_leases = longest_lease.saturating_add(longest_lease / 4);
+        // A member with a longer lease also takes longer to answer a challenge, and to regard a delay as a stall.
+        let for_answers = if motion.is_challenge() { longest_lease.saturating_mul(10) / 3 } else { Duration::ZERO };
+        for_objections.max(for_leases).max(for_answers)
     }
 
     /// Whether there is evidence that no member runs under this entry.

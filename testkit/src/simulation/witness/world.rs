@@ -72,8 +72,10 @@ pub(super) struct Process {
     pub(super) machine: Membership,
     /// A challenger has replaced it unnoticed, so rule W1 does not apply.
     pub(super) is_excused: bool,
-    /// When it first learned of each joiner, from a join request or a challenge.
+    /// When it first received a join request from each node.
     heard_of: BTreeMap<MemberId, Timestamp>,
+    /// When it first read each motion, by mover and number.
+    read_of: BTreeMap<(MemberId, u64), Timestamp>,
     /// The number of its storage operation in flight.
     operation: Option<u64>,
     injector: Injector,
@@ -286,6 +288,7 @@ impl World {
             machine: Membership::new(Config::lan(), me, self.rng.random()),
             is_excused: false,
             heard_of: BTreeMap::new(),
+            read_of: BTreeMap::new(),
             operation: None,
             injector: Injector::new(self.defect),
         });

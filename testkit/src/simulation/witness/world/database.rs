@@ -91,7 +91,11 @@ impl World {
         let Some(challenge) = before.motion.as_ref().filter(|motion| motion.is_challenge()) else { return };
         for replaced in challenge.against.iter().filter(|node| !roster.lists(**node)) {
             let replaced = &mut self.processes[replaced.bits() as usize];
-            let had_notice = replaced.heard_of.get(&challenge.by).is_some_and(|at| *at + NOTICE <= self.now);
+            let had_notice =
+                [replaced.heard_of.get(&challenge.by), replaced.read_of.get(&(challenge.by, challenge.number))]
+                    .into_iter()
+                    .flatten()
+                    .any(|at| *at + NOTICE <= self.now);
             replaced.is_excused |= replaced.database == index && !had_notice;
         }
     }
@@ -102,7 +106,7 @@ impl World {
             return;
         }
         if let Outcome::Stored { roster: Roster { motion: Some(motion), .. }, .. } = &outcome {
-            process.heard_of.entry(motion.by).or_insert(self.now);
+            process.read_of.entry((motion.by, motion.number)).or_insert(self.now);
         }
         self.run(number, |process, now, out| process.injector.complete(&mut process.machine, now, outcome, out));
     }
