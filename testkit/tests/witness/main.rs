@@ -11,6 +11,7 @@
 
 mod crashes;
 mod databases;
+mod guide;
 mod harness;
 mod oracle;
 mod partitions;
