@@ -131,11 +131,15 @@ impl Driver {
         self.submit(self.lock(), Input::Wake(due));
     }
 
-    /// Returns the commits that must finish before a new turn sends anything, and whether the pipeline is full, in
-    /// which case the turn must wait until they are [settled](Self::settled).
-    pub(crate) fn earlier(&self) -> Option<(watch::Receiver<EarlierCommits>, bool)> {
+    /// Returns the commits that must finish before a new turn sends anything.
+    pub(crate) fn earlier(&self) -> Option<watch::Receiver<EarlierCommits>> {
+        Some(self.lock().earlier.as_ref()?.subscribe())
+    }
+
+    /// Whether so many commits are pending that the next turn must wait until they are [settled](Self::settled).
+    pub(crate) fn is_full(&self) -> bool {
         let inner = self.lock();
-        Some((inner.earlier.as_ref()?.subscribe(), inner.machine.is_full()))
+        inner.earlier.is_some() && inner.machine.is_full()
     }
 
     /// Waits until all finished turns have committed or failed for good.

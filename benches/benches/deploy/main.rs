@@ -2,9 +2,10 @@
 //!
 //! Members and clients are processes with a cluster secret. 64 callers share 1,000 grains, some of which persist each
 //! change, while the clients publish to a topic and set reminders. Rolling restarts use PostgreSQL where it is
-//! installed, and then also send durable calls; everything else uses redb. Members that restart in place use the witness. The run fails if a grain had two activations
-//! at once, a call failed, an increment, a reminder or a durable call was lost, a durable call or a message was
-//! duplicated, or a message arrived out of order. Latencies depend on the machine and are only printed.
+//! installed, and then also send durable calls; everything else uses redb. Members that restart in place use the
+//! witness. The run fails if a grain had two activations at once, a call failed, an increment, a reminder or a durable
+//! call was lost, a durable call or a message was duplicated, or a message arrived out of order. Latencies depend on
+//! the machine and are only printed.
 //!
 //! `LOOP_MS` (300000) is how long members are replaced in each of two orders. `REPS` (10) is how often the sixth member
 //! joins. `RATE` (4000) limits the total calls per second; 0 means no limit. `DRAIN_MS` (2000) is how long the slowest

@@ -98,10 +98,10 @@ fn for_own_cluster(situation: Situation<'_>) -> Decision {
 
 fn for_other_cluster(situation: Situation<'_>) -> Decision {
     let Situation { now, phase, stored, own, is_displaced, .. } = situation;
-    let take_over = Decision::Claim { starts_generation: true, counts_conflict: false };
     if own.has_witness && stored.has_witness {
-        // The witness admits one cluster at a time, so the stored owners no longer serve.
-        return take_over;
+        // The witness admits one cluster at a time, so the stored owners no longer serve. If the generation has not
+        // changed, they were members of this cluster.
+        return Decision::Claim { starts_generation: is_displaced, counts_conflict: false };
     }
     let [stored_oldest, own_oldest] = [stored, own].map(|owners| owners.members.first().map(|owner| &owner.id));
     let awaited = match phase {
@@ -118,6 +118,6 @@ fn for_other_cluster(situation: Situation<'_>) -> Decision {
         ChallengeStatus::Concurrent => Decision::ShareChallenge,
         ChallengeStatus::Pending => Decision::Wait,
         ChallengeStatus::Answered => Decision::Yield,
-        ChallengeStatus::Expired => take_over,
+        ChallengeStatus::Expired => Decision::Claim { starts_generation: true, counts_conflict: false },
     }
 }

@@ -47,6 +47,7 @@ impl LivenessCheck {
         if owners.members.is_empty() || owners.has_witness {
             return LivenessStep::Done(Vec::new());
         }
+        self.poll_interval = owners.poll_interval(self.poll_interval);
         match ChallengeStatus::of(self.awaited.as_ref(), &owners.challenged_by, now) {
             ChallengeStatus::Absent => LivenessStep::Write(Owners { challenged_by: self.me.to_string(), ..owners }),
             ChallengeStatus::Concurrent => {

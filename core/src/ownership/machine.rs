@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::challenge::{CHALLENGE_POLLS, Challenge};
 use super::decision::{Decision, Phase, Situation, decide};
-use super::record::{MAX_OWNERS, Owners, Process};
+use super::record::{FIRST_GENERATION, MAX_OWNERS, Owners, Process};
 use crate::outbox::Outbox;
 use crate::time::Timestamp;
 use crate::topology::Topology;
@@ -132,7 +132,7 @@ struct Poll {
 
 #[derive(Debug)]
 enum Write {
-    Challenge,
+    Challenge { poll_interval: Duration },
     Own { generation: u64, former_name: Option<String> },
 }
 
@@ -230,7 +230,7 @@ impl Ownership {
         }
         self.idle_ticks += 1;
         if let Some(poll) = &self.poll {
-            if self.service != Service::Serving && now.since(poll.begun_at) >= STORAGE_TIMEOUT {
+            if now.since(poll.begun_at) >= STORAGE_TIMEOUT {
                 self.poll = None;
                 self.failed(out);
             }
@@ -270,13 +270,15 @@ impl Ownership {
         let mut own = Owners { has_witness, ..Owners::of(&self.config.cluster, topology) };
         own.process = self.config.process.clone().filter(|_| own.members.len() == 1);
         let is_split_off = self.is_split_off(environment);
+        // Owners without a storage backend never update the record.
+        let is_neglected = stored.count_in(topology) < own.members.len();
         let situation = Situation {
             now,
             phase: &self.phase,
             stored: &stored,
             own: &own,
             is_joined,
-            is_maintainer: self.is_owner(topology) || self.is_starting() || is_split_off,
+            is_maintainer: self.is_owner(topology) || self.is_starting() || is_split_off || is_neglected,
             is_split_off,
             is_displaced: self.is_displaced,
             is_quiet: now.since(self.conflicts.1) >= self.config.poll_interval * QUIET_POLLS,
@@ -287,10 +289,13 @@ impl Ownership {
             Decision::Wait => {}
             Decision::Accept => self.verified(&poll),
             Decision::Claim { starts_generation, counts_conflict } => {
-                own.generation = stored.generation;
+                own.generation = stored.generation.max(FIRST_GENERATION);
+                let polls =
+                    if is_joined { stored.poll_interval(self.config.poll_interval) } else { self.config.poll_interval };
+                own.poll_milliseconds = u64::try_from(polls.as_millis()).unwrap_or(u64::MAX);
                 own.conflicts = stored.conflicts.saturating_add(u64::from(counts_conflict));
                 if starts_generation {
-                    own.generation = self.rng.random_range(1..=u64::MAX);
+                    own.generation = self.rng.random_range(FIRST_GENERATION + 1..=u64::MAX);
                     // Conflicts are counted per generation, so the stored ones are dropped. One that this write counts
                     // remains: the other cluster still runs, and another generation must start when it is gone.
                     own.conflicts -= stored.conflicts;
@@ -302,7 +307,9 @@ impl Ownership {
                 out.effect(Effect::Write(version, Owners { conflicts: stored.conflicts.saturating_add(1), ..stored }));
             }
             Decision::Challenge => self.challenge(topology, version, stored, poll, out),
-            Decision::ShareChallenge => self.await_answer(now, stored.challenged_by),
+            Decision::ShareChallenge => {
+                self.await_answer(now, stored.challenged_by.clone(), stored.poll_interval(self.config.poll_interval))
+            }
             Decision::Yield => self.refused(topology, stored, out),
         }
     }
@@ -331,7 +338,7 @@ impl Ownership {
         let known = self.generation.replace(generation);
         if is_joined {
             self.is_displaced = false;
-            return generation != 0 && known.is_some_and(|known| known != generation);
+            return generation > FIRST_GENERATION && known.is_some_and(|known| known != generation);
         }
         // Both sides of a partition have the same generation, so it proves nothing about the time of a stall.
         let is_unproven = generation == 0 || self.service == Service::Paused;
@@ -352,13 +359,16 @@ impl Ownership {
         let runs_grains = !self.is_starting() || self.outlives_refusal(topology);
         let conflicts = stored.conflicts.saturating_add(u64::from(runs_grains));
         let challenge = Owners { challenged_by: self.config.me.to_string(), conflicts, ..stored.clone() };
-        self.poll = Some(Poll { write: Some(Write::Challenge), ..poll });
+        self.poll = Some(Poll {
+            write: Some(Write::Challenge { poll_interval: stored.poll_interval(self.config.poll_interval) }),
+            ..poll
+        });
         out.effect(Effect::Write(version, challenge));
         out.event(Event::Challenged(stored));
     }
 
-    fn await_answer(&mut self, now: Timestamp, author: String) {
-        self.phase = Phase::Challenging(Challenge::new(author, now, self.config.poll_interval));
+    fn await_answer(&mut self, now: Timestamp, author: String, poll_interval: Duration) {
+        self.phase = Phase::Challenging(Challenge::new(author, now, poll_interval));
         // This side of a partition may continue, whatever the answer.
         if self.config.allows_split_brain && self.service == Service::Paused {
             self.service = Service::Serving;
@@ -367,9 +377,12 @@ impl Ownership {
 
     fn written(&mut self, now: Timestamp, mut poll: Poll, out: &mut OwnershipOut) {
         match poll.write.take() {
-            Some(Write::Challenge) => self.await_answer(now, self.config.me.to_string()),
+            Some(Write::Challenge { poll_interval }) => {
+                self.await_answer(now, self.config.me.to_string(), poll_interval)
+            }
             Some(Write::Own { generation, former_name }) => {
-                if self.generation.replace(generation).is_some_and(|known| known != generation) {
+                let known = self.generation.replace(generation);
+                if generation > FIRST_GENERATION && known.is_some_and(|known| known != generation) {
                     self.discard(&mut poll, out);
                 }
                 self.is_displaced = false;

@@ -3,6 +3,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use gristmill_messages::{ClusterIdentity, MemberId};
 use prost::Message;
@@ -11,6 +12,10 @@ use crate::topology::Topology;
 
 /// The number of members that the record names, and that answer challenges: those with the lowest ids.
 pub const MAX_OWNERS: usize = 3;
+
+/// The [generation](Owners::generation) that a cluster gives a record without one. All members choose the same, so that
+/// none mistakes it for a takeover.
+pub(super) const FIRST_GENERATION: u64 = 1;
 
 /// The grain under which [`Owners`] is stored.
 #[must_use]
@@ -43,6 +48,9 @@ pub struct Owners {
     /// How often, in this generation, a member that runs grains has found itself outside the cluster of the owners.
     #[prost(uint64, tag = "7")]
     pub conflicts: u64,
+    /// The longest poll interval among the members that have written the record, which a challenger must allow for.
+    #[prost(uint64, tag = "8")]
+    pub poll_milliseconds: u64,
 }
 
 /// A member in [`Owners`].
@@ -79,8 +87,18 @@ impl Owners {
     /// Whether the topology contains one of the owners.
     #[must_use]
     pub fn is_joined(&self, topology: &Topology) -> bool {
+        self.count_in(topology) > 0
+    }
+
+    /// How many of the owners the topology contains.
+    pub(super) fn count_in(&self, topology: &Topology) -> usize {
         let known = |id: MemberId| topology.members().iter().chain(topology.leaving()).any(|member| member.id == id);
-        self.members.iter().any(|owner| owner.id.parse().is_ok_and(known))
+        self.members.iter().filter(|owner| owner.id.parse().is_ok_and(known)).count()
+    }
+
+    /// The poll interval to assume for the owners.
+    pub(super) fn poll_interval(&self, own: Duration) -> Duration {
+        own.max(Duration::from_millis(self.poll_milliseconds))
     }
 }
 

@@ -75,7 +75,9 @@ fn rewrite_by_an_older_version_discards_nothing() {
     let mut member = Fixture::new(Owners::default());
     member.record = Owners { challenged_by: "6".into(), ..Owners::of("shop", &topology(5)) };
     member.tick(1);
-    assert_eq!((member.record, member.discards), (Owners::of("shop", &topology(5)), 0));
+    member.tick(1);
+    let restored = Owners { generation: 1, poll_milliseconds: 1000, ..Owners::of("shop", &topology(5)) };
+    assert_eq!((member.record, member.discards), (restored, 0));
 }
 
 #[test]

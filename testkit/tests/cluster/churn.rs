@@ -209,14 +209,14 @@ async fn members_without_storage_are_replaced_one_by_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stall_of_less_than_a_second_in_an_outage_keeps_grains() {
+async fn short_stall_in_an_outage_keeps_grains() {
     let site = Site::new(false, Timing::lan(), 0);
     let _member = site.start(0).await;
     site.storage.before(async |_| Err(StorageError::Unavailable("injected".into())));
     // Each stall begins at another point of the poll interval.
     for offset in 0..10 {
         sleep(Duration::from_millis(3_000 + 50 * offset)).await;
-        advance(Duration::from_millis(700)).await;
+        advance(Duration::from_millis(450)).await;
     }
     assert_eq!(site.incidents().await, NONE);
 }

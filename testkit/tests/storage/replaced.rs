@@ -117,7 +117,7 @@ fn member_with_slower_timing_starts_no_turn_once_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_save_of_an_evicted_member_is_not_hidden() {
+async fn late_save_of_an_evicted_member_is_not_acknowledged() {
     let database = MemoryStorage::new();
     let of_old = FaultyStorage::new(database.clone());
     let mut cluster = start(of_old.clone(), Timing::lan()).await;
@@ -131,12 +131,13 @@ async fn late_save_of_an_evicted_member_is_not_hidden() {
     of_old.before(move |_| tokio::time::sleep_until(until).map(Ok));
     with_latency(&of_old);
     cluster.stall(0);
-    old.give(1).await.unwrap();
-    cluster.eventually("the younger is alone", |it| it.member(1).context().topology().members().len() == 1).await;
-    assert_eq!(new.balance().await, Ok(1));
-    cluster.eventually("the old member has stopped", is_evicted).await;
-    sleep(Duration::from_secs(30)).await;
-    let answered = new.balance().await;
+    let take_over = async {
+        cluster.eventually("the younger is alone", |it| it.member(1).context().topology().members().len() == 1).await;
+        assert_eq!(new.balance().await, Ok(1));
+    };
+    let old = old.deadline(Duration::from_secs(30));
+    let (saved, ()) = tokio::join!(async { old.deposit(1).await }, take_over);
+    assert!(saved.is_err(), "the new owner answers without it");
     new.grain().deactivate().await.unwrap();
-    assert_eq!(answered, new.balance().await);
+    assert_eq!(new.balance().await, Ok(2), "it was applied");
 }

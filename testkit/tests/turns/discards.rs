@@ -361,13 +361,13 @@ async fn discard_does_not_revive_a_call_that_has_timed_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn running_turn_finishes_however_long_it_takes() {
+async fn running_turn_has_ten_seconds_to_finish() {
     let test = Fixture::start(1).await;
     let list = test.list(0, "a").deadline(Duration::from_secs(60));
     let discard = async {
         test.await_turns(1).await;
         test.discard().await;
-        sleep(Duration::from_secs(20)).await;
+        sleep(Duration::from_secs(9)).await;
         test.observer.gate.send_replace(true);
     };
     assert_eq!(tokio::join!(async { list.push(SLOW).await }, discard).0, Ok(()));

@@ -114,6 +114,13 @@ impl<G: Grain> Cell<G> {
             }
             let Some(grain) = &mut turn.grain else { return TaskExit::Cold };
             let Some(mut message) = turn.message.as_ref() else { return Box::pin(self.deactivate(grain)).await };
+            // Before a reserved message begins its turn, which cannot be put back.
+            if let Some(driver) = self.context.known_driver().filter(|driver| driver.is_full()) {
+                Box::pin(self.await_commits(driver)).await;
+                if !Box::pin(self.may_resume(message)).await {
+                    continue;
+                }
+            }
             let unwrapped;
             let mut is_durable = false;
             if message.is_reserved() {
@@ -127,15 +134,7 @@ impl<G: Grain> Cell<G> {
             }
             budget -= 1;
             let driver = self.context.known_driver();
-            let (earlier, is_full) = driver.and_then(|driver| driver.earlier()).unzip();
-            if let (Some(driver), Some(true)) = (driver, is_full) {
-                Box::pin(self.await_commits(driver)).await;
-                // The turn of a reserved message has already begun.
-                let is_plain = turn.message.as_ref().is_some_and(|message| !message.is_reserved());
-                if is_plain && !Box::pin(self.may_resume(message)).await {
-                    continue;
-                }
-            }
+            let earlier = driver.and_then(|driver| driver.earlier());
             if let Some(running) = &mut running {
                 if let Some(driver) = driver {
                     running.background = is_durable.then(|| Arc::clone(driver.priority()));

@@ -10,7 +10,7 @@ use gristmill_core::transaction::{Appended, CommitError, Due, Load, NewState, Sc
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller as StorageCaller;
 use gristmill_storage::{Commit, Sql, StorageError};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::turns::outcome_of_error;
 use super::{CommitWaiter, Driver, Input, WaiterKind};
@@ -19,6 +19,10 @@ use crate::call::outcome::Outcome;
 use crate::call::storage_error::changed_nothing;
 use crate::persistence::effects::wake;
 use crate::telemetry::warn_throttled;
+
+/// How long the result of a commit waits for the membership lease, and how often it checks.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) enum Io {
     Flush,
@@ -49,7 +53,10 @@ impl Driver {
             Io::Wake(grain, due) => return wake(self.cluster.clone(), grain, &due).map(|()| None).await,
             Io::Flush => Input::Flush,
             Io::Sleep(delay) => sleep(delay).map(|()| Input::Timer).await,
-            Io::Commit(write) => Input::Committed(self.commit(write).await),
+            Io::Commit(write) => Input::Committed(match self.commit(write).await {
+                Ok(appended) => self.confirm_membership().await.map(|()| appended).map_err(CommitError::Unknown),
+                failed => failed,
+            }),
             Io::Scan(purpose, ranges, limit) => {
                 let caller = match purpose {
                     Scan::Commit => self.caller_of_commit(),
@@ -67,7 +74,11 @@ impl Driver {
                 let caller =
                     if matches!(purpose, Load::Resolve) { self.caller_of_commit() } else { StorageCaller::default() };
                 let record = self.storage.on_behalf_of(caller).load(&self.grain).await.map_err(changed_nothing);
-                Input::Loaded(purpose, record.map(|record| record.map(|record| record.version)))
+                let mut version = record.map(|record| record.map(|record| record.version));
+                if matches!(purpose, Load::Resolve) && version.is_ok() {
+                    version = self.confirm_membership().await.and(version);
+                }
+                Input::Loaded(purpose, version)
             }
         })
     }
@@ -111,6 +122,21 @@ impl Driver {
             }
             _ => CommitError::Unknown(error),
         })
+    }
+
+    /// Fails unless this member still holds its lease, or soon regains it. Otherwise the commit may have been applied
+    /// after the grain's next owner loaded the state, which would answer without a write that was acknowledged here.
+    async fn confirm_membership(&self) -> Result<(), StorageError> {
+        let (node, began) = (self.cluster.instance(), Instant::now());
+        let mut now = began;
+        while node.lease.may_be_evicted(now) {
+            if node.fenced().is_some() || now - began >= LEASE_TIMEOUT {
+                return Err(StorageError::Failed("this member may have been evicted during the commit".into()));
+            }
+            sleep(LEASE_POLL_INTERVAL).await;
+            now = Instant::now();
+        }
+        Ok(())
     }
 
     /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.

@@ -1,8 +1,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use gristmill_core::ownership::STORAGE_TIMEOUT;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::comparison::compare_storages;
 use super::configuration;
@@ -15,6 +17,7 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::{TaskPanic, Tasks};
+use crate::telemetry::event::FenceReason;
 
 /// Supervises the tasks that work on the storage backend. It starts once the cluster owns the backend.
 pub(crate) struct StorageActor;
@@ -109,6 +112,13 @@ impl Actor for StorageActor {
     /// The state outlives the actor until the supervisor has received it.
     async fn post_stop(&self, _: ActorRef<StorageMessage>, state: &mut StorageState) -> Result<(), ActorProcessingErr> {
         tokio::join!(state.hosting_tasks.shutdown(), state.tasks.shutdown());
+        // The witness stops a replaced member before its ownership has noticed the other cluster.
+        if state.node.config.witness && matches!(state.node.fenced(), Some(FenceReason::DeclaredDead { .. })) {
+            let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &state.storage)).await;
+            if !matches!(reported, Ok(Ok(()))) {
+                tracing::warn!(?reported, "failed to check whether another cluster has replaced this member's");
+            }
+        }
         Ok(())
     }
 }

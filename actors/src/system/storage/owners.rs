@@ -4,13 +4,14 @@ use std::fs::{read_link, read_to_string};
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gristmill_core::Address;
 use gristmill_core::ownership::{self, CHALLENGE_POLLS, LivenessCheck, LivenessStep, Owners, Process, Reading};
 use gristmill_messages::MemberId;
 use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use prost::Message;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::Node;
 use crate::node::store::Store;
@@ -38,11 +39,18 @@ pub(crate) async fn live_owners(node: &Node, storage: &Store) -> Result<Vec<Addr
 
 async fn challenge_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, StorageError> {
     let interval = poll_interval(node);
+    let wait_until = Instant::now() + node.config.timing.membership.join_timeout * 3 / 4;
     let mut check = LivenessCheck::new(node.me.id, interval);
     loop {
         let Reading { version, owners, .. } = read(storage).await?;
+        let addresses: Vec<_> = owners.members.iter().map(|owner| Address::from(owner.address.as_str())).collect();
         match check.read(node.clock.now(), owners) {
             LivenessStep::Wait => {}
+            // An owner that accepts connections may only be slow to reach the backend.
+            LivenessStep::Write(record)
+                if record.members.is_empty()
+                    && Instant::now() < wait_until
+                    && is_any_listening(node, &addresses).await => {}
             LivenessStep::Write(record) => match write(storage, version, &record).await {
                 Ok(()) => check.written(node.clock.now()),
                 Err(StorageError::StaleWriter) => {}
@@ -52,6 +60,13 @@ async fn challenge_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, 
         }
         sleep(interval / CHALLENGE_POLLS).await;
     }
+}
+
+async fn is_any_listening(node: &Node, addresses: &[Address]) -> bool {
+    let others = addresses.iter().filter(|address| **address != node.me.address);
+    let connections =
+        others.map(|address| timeout(poll_interval(node), node.peers.network().connect(address.as_str())));
+    join_all(connections).await.iter().any(|connection| matches!(connection, Ok(Ok(_))))
 }
 
 /// How often the record is polled for challenges and answers.
@@ -86,6 +101,21 @@ pub(super) async fn release(storage: &Store, member: MemberId) -> Result<(), Sto
         }
         match write(storage, version, &owners).await {
             // Another member is leaving concurrently.
+            Err(StorageError::StaleWriter) => {}
+            written => return written,
+        }
+    }
+}
+
+/// Counts a conflict if another cluster has replaced that of this evicted member, which may have saved state since.
+pub(super) async fn report_replacement(node: &Node, storage: &Store) -> Result<(), StorageError> {
+    loop {
+        let Reading { version, mut owners, .. } = read(storage).await?;
+        if owners.members.is_empty() || owners.is_joined(node.view.load().topology()) {
+            return Ok(());
+        }
+        owners.conflicts = owners.conflicts.saturating_add(1);
+        match write(storage, version, &owners).await {
             Err(StorageError::StaleWriter) => {}
             written => return written,
         }

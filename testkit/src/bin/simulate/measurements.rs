@@ -109,7 +109,7 @@ fn changed(table: &mut Measurements) {
 }
 
 fn planted(table: &mut Measurements) {
-    for (bug, rule, _) in Bug::PLANTED {
+    for (bug, rule, _) in Bug::PLANTED.iter().chain(Bug::PLANTED_WITH_STORAGE).copied() {
         let seed = (0..1000).find(|seed| bug.is_found(rule, *seed));
         let found = seed.map_or("not found".into(), |seed| format!("seed {seed}"));
         table.row(&format!("{bug:?} violates {rule}"), &found, "below 1000", seed.is_some());
