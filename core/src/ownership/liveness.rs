@@ -8,7 +8,7 @@ use gristmill_messages::MemberId;
 
 use super::challenge::{Challenge, ChallengeStatus};
 use super::record::Owners;
-use crate::Address;
+use crate::member::Address;
 use crate::time::Timestamp;
 
 /// Finds the live owners that do not use the witness, so that a starting member with the witness can join them.

@@ -125,8 +125,9 @@ mod tests {
             process: Some(Process { namespace: "boot".into(), pid: 300 }),
             ..Owners::default()
         };
-        let current = Owners { generation: 9, has_witness: true, conflicts: 2, ..released.clone() };
-        let fields: [&[u8]; 8] = [
+        let current =
+            Owners { generation: 9, has_witness: true, conflicts: 2, poll_milliseconds: 500, ..released.clone() };
+        let fields: [&[u8]; 9] = [
             b"\x0a\x04shop",
             b"\x12\x12\x0a\x013\x12\x0d10.0.0.3:7711",
             b"\x12\x12\x0a\x014\x12\x0d10.0.0.4:7711",
@@ -135,6 +136,7 @@ mod tests {
             b"\x29\x09\0\0\0\0\0\0\0",
             b"\x30\x01",
             b"\x38\x02",
+            b"\x40\xf4\x03",
         ];
         for (owners, bytes) in [(released, fields[..5].concat()), (current, fields.concat())] {
             assert_eq!(owners.encode_to_vec(), bytes);

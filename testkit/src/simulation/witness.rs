@@ -92,3 +92,30 @@ impl Plan {
         Ok(world.trace)
     }
 }
+
+impl World {
+    fn run_until(&mut self, until: Timestamp) -> Result<(), Violation> {
+        while self.advance(until) {
+            oracle::check_before_step(self)?;
+            self.take_step();
+            oracle::check_after_step(self)?;
+        }
+        Ok(())
+    }
+
+    /// Runs until the condition holds. Otherwise its last error is a violation of `rule`.
+    fn run_until_true(
+        &mut self,
+        rule: &'static str,
+        limit: Timestamp,
+        condition: impl Fn(&Self) -> Result<(), String>,
+    ) -> Result<(), Violation> {
+        while let Err(what) = condition(self) {
+            if self.now >= limit {
+                return Err(Violation { at: self.now, rule, what });
+            }
+            self.run_until(self.now + Duration::from_millis(20))?;
+        }
+        Ok(())
+    }
+}

@@ -15,9 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use self::database::Database;
 use super::defect::{Defect, Injector};
-use super::oracle;
 use super::plan::{Action, Family, Plan};
-use crate::simulation::check::violation::Violation;
 use crate::simulation::model::fault::{Fault, Kind};
 use crate::simulation::model::host::{Clock, Host};
 use crate::simulation::model::network::Network;
@@ -131,32 +129,18 @@ impl World {
         world
     }
 
-    pub(super) fn run_until(&mut self, until: Timestamp) -> Result<(), Violation> {
-        while let Some(entry) = self.queue.first_entry().filter(|entry| entry.key().0 <= until) {
-            self.now = entry.key().0;
-            let step = entry.remove();
-            oracle::check_before_step(self)?;
-            self.step(step);
-            oracle::check_after_step(self)?;
-        }
-        self.now = until;
-        Ok(())
+    /// Advances the time to the next step, but not beyond `until`. Returns whether a step is due.
+    pub(super) fn advance(&mut self, until: Timestamp) -> bool {
+        let next = self.queue.first_key_value().map(|((at, _), _)| *at).filter(|at| *at <= until);
+        self.now = next.unwrap_or(until);
+        next.is_some()
     }
 
-    /// Runs until the condition holds. Otherwise its last error is a violation of `rule`.
-    pub(super) fn run_until_true(
-        &mut self,
-        rule: &'static str,
-        limit: Timestamp,
-        condition: impl Fn(&Self) -> Result<(), String>,
-    ) -> Result<(), Violation> {
-        while let Err(what) = condition(self) {
-            if self.now >= limit {
-                return Err(Violation { at: self.now, rule, what });
-            }
-            self.run_until(self.now + Duration::from_millis(20))?;
+    /// Takes the step that is due.
+    pub(super) fn take_step(&mut self) {
+        if let Some((_, step)) = self.queue.pop_first() {
+            self.step(step);
         }
-        Ok(())
     }
 
     /// Separates these hosts from the others. Both sides reach the database, or only the others do.
