@@ -1,8 +1,8 @@
 //! The storage backend as witness: it lists the members, and decides which of them continue after a failure.
 //!
 //! # Guarantee
-//! A member is declared dead only after its lease has expired, whoever suspects whom, provided that clocks run at 0.9
-//! to 1.1 times the true rate. `docs/semantics.md` lists the exceptions.
+//! A member is declared dead only after its lease has expired, even if the suspicion is false, provided that clocks run
+//! at 0.9 to 1.1 times the true rate. `docs/semantics.md` lists the exceptions.
 //!
 //! # How it works
 //! One record, the [`Roster`], lists the members. Every member reads it periodically, and every write is a

@@ -72,7 +72,7 @@ pub(super) fn decide(situation: Situation<'_>) -> Decision {
     } else if is_joined {
         for_own_cluster(situation)
     } else if stored.members.is_empty() {
-        // There is nobody to challenge. The generation continues only if no other cluster has left a trace.
+        // There is no owner to challenge. The generation continues only if no other cluster has left a trace.
         Decision::Claim { starts_generation: is_displaced || stored.conflicts > 0, counts_conflict: false }
     } else {
         for_other_cluster(situation)

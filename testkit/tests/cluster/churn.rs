@@ -93,8 +93,7 @@ impl Site {
     async fn start_in_turn(&self, hosts: impl Iterator<Item = usize>) -> Vec<Member> {
         let mut members = Vec::new();
         for host in hosts {
-            // Member ids are ordered by the system clock, in milliseconds.
-            std::thread::sleep(Duration::from_millis(2));
+            await_next_millisecond();
             members.extend(self.start(host).await);
         }
         members
@@ -147,6 +146,15 @@ impl Site {
 
 const NONE: [&str; 0] = [];
 
+/// Makes the next member younger than all earlier ones, because ids are ordered by the system clock, in milliseconds.
+fn await_next_millisecond() {
+    let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let began = now();
+    while now() <= began {
+        std::thread::yield_now();
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn members_start_at_once_on_a_slow_witness() {
     let site = Site::new(true, Timing::lan(), 100);
@@ -198,7 +206,7 @@ async fn members_without_storage_are_replaced_one_by_one() {
     let site = Site::new(false, Timing::lan(), 0);
     let mut gateways = Vec::new();
     for host in 0..6 {
-        std::thread::sleep(Duration::from_millis(2));
+        await_next_millisecond();
         gateways.extend(site.start_with(host, site.config(host)).await);
     }
     let _member = site.start_in_turn(6..7).await;
@@ -355,7 +363,7 @@ async fn witness_member_joins_an_owner_that_answers_late() {
     old.storage.before(move |_| tokio::time::sleep_until(until).map(Ok));
     let site = Site { has_witness: true, storage: FaultyStorage::new(old.backend.clone()), ..old };
     let config = site.config(1).seeds(["host0:7"]).storage(site.storage.clone()).kind(site.probe.kind("test"));
-    std::thread::sleep(Duration::from_millis(2));
+    await_next_millisecond();
     members.extend(site.start_with(1, config).await);
     assert_eq!(members[1].1.topology().members().len(), 2, "{:?}", site.incidents().await);
 }

@@ -54,11 +54,8 @@ async fn only_a_new_generation_discards_activations() {
     assert_eq!(probe.deactivations(("test", "a")), []);
 }
 
-#[tokio::test(start_paused = true)]
-async fn merge_discards_the_activations_of_both_sides() {
-    let cluster = start_with(2, MemoryStorage::new(), Downing::Off).await;
-    let names = [0, 1].map(|owner| cluster.owned_by(owner, "account").next().unwrap().identity);
-    let account = |node: usize, name: usize| AccountClient::new(cluster.member(node).context(), &names[name]);
+/// Partitions two members until each has evicted and forgotten the other.
+async fn split(cluster: &TestCluster) {
     cluster.partition([0], [1]);
     let is_alone = |cluster: &TestCluster| {
         let mut topologies = cluster.running().map(|node| node.context().topology());
@@ -67,6 +64,14 @@ async fn merge_discards_the_activations_of_both_sides() {
     cluster.eventually("each side has evicted the other", is_alone).await;
     // The id of a dead member is remembered for a while after its quarantine.
     tokio::time::sleep(gristmill::Timing::test().membership.quarantine_ttl).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn merge_discards_the_activations_of_both_sides() {
+    let cluster = start_with(2, MemoryStorage::new(), Downing::Off).await;
+    let names = [0, 1].map(|owner| cluster.owned_by(owner, "account").next().unwrap().identity);
+    let account = |node: usize, name: usize| AccountClient::new(cluster.member(node).context(), &names[name]);
+    split(&cluster).await;
     for (owner, other) in [(0, 1), (1, 0)] {
         assert_eq!(account(owner, owner).deposit(1).await, Ok(1));
         assert_eq!(account(other, owner).deposit(1).await, Ok(2));
@@ -86,13 +91,7 @@ async fn merge_waits_for_the_save_of_the_other_side() {
         let cluster = start_with(2, storage.clone(), Downing::Off).await;
         let name = cluster.owned_by(owner, "account").next().unwrap().identity;
         let account = |node: usize| AccountClient::new(cluster.member(node).context(), &name);
-        cluster.partition([0], [1]);
-        let is_alone = |cluster: &TestCluster| {
-            let mut topologies = cluster.running().map(|node| node.context().topology());
-            topologies.all(|topology| topology.members().len() == 1 && topology.blocked().is_empty())
-        };
-        cluster.eventually("each side has evicted the other", is_alone).await;
-        tokio::time::sleep(gristmill::Timing::test().membership.quarantine_ttl).await;
+        split(&cluster).await;
         assert_eq!(account(owner).deposit(1).await, Ok(1));
         storage.before(async |operation| {
             if let StorageOperation::Commit(commit) = operation
