@@ -9,6 +9,8 @@
 //!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
 //! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
 //!   activation that has seen another version makes no further commits.
+//! - A read gets the [`Snapshot`] of the last turn that has succeeded, once that turn is stored. It does not wait for a
+//!   running turn.
 //!
 //! ```text
 //!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob runs the call
@@ -36,6 +38,7 @@ mod machine;
 mod outcome;
 mod retry;
 mod slot;
+mod snapshot;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -51,6 +54,7 @@ pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
 pub use self::retry::MAX_DEATHS;
 pub use self::slot::sweeper::{Request, Response, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
+pub use self::snapshot::Snapshot;
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
 pub use self::stored::commit::{Appended, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
 pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};

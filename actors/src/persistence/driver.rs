@@ -307,6 +307,7 @@ impl CommitWaiter {
                 let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
                 reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
             }
+            (_, Verdict::Read(_)) => {}
             // Sending fails if the save was dropped.
             (WaiterKind::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
             (WaiterKind::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),

@@ -46,6 +46,9 @@ pub enum Input<C, S, E> {
     KeyedCall(IdempotencyKey, C),
     /// A method has finished. A non-transactional turn has no transaction.
     TurnEnded(C, Outcome, Option<Box<Transaction<S>>>),
+    /// A read waits for a stored snapshot. It may arrive at any time, also while a turn runs. After any verdict but
+    /// [`Verdict::Read`] it can be repeated, on this activation if the machine is still open.
+    Read(C),
     /// A non-transactional turn waits until this state and these index entries are stored.
     Save(C, NewData, Vec<(Bytes, RowChange)>),
     /// The answer to [`Effect::Flush`].
@@ -126,7 +129,7 @@ pub enum Effect<C, S, E> {
     /// Notifies a grain of calls in its inbox. The message may be lost.
     WakeGrain(ClusterIdentity, Due),
     /// Before the next turn, waits until the machine is [settled](super::Machine::is_settled) and creates the grain
-    /// again: its memory has changes that were rolled back.
+    /// again: its memory has changes that were rolled back. A grain with a snapshot never needs this.
     Reload,
     /// Deactivates the grain, without calling `on_deactivate`.
     Deactivate,

@@ -1,6 +1,7 @@
 //! The transactions of one activation.
 
 mod committing;
+mod reads;
 mod turns;
 
 use alloc::boxed::Box;
@@ -19,6 +20,7 @@ use super::delivery::inbox::Inbox;
 use super::delivery::schedule::Schedule;
 use super::interface::{Effect, Environment, Event, Input, Load, Scan};
 use super::outcome::Verdict;
+use super::snapshot::Snapshot;
 use super::stored::commit::{RowChange, Rows};
 use super::stored::format::{Due, Sequence};
 use super::stored::version::Version;
@@ -51,6 +53,10 @@ pub struct Machine<C, S, E> {
     has_saved: bool,
     /// The grain's in-memory state differs from the stored state.
     is_void: bool,
+    /// The state after the last successful turn. None for a grain that keeps its own state.
+    snapshot: Option<Snapshot>,
+    /// The snapshot before an exclusive turn, until its commit has ended.
+    undo: Option<Snapshot>,
     /// None until the first lookup.
     lookups: Option<Box<AnswerLookups>>,
     /// The time of the first input.
@@ -105,6 +111,8 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             running: None,
             has_saved: false,
             is_void: false,
+            snapshot: None,
+            undo: None,
             lookups: None,
             activated: None,
             checks: None,
@@ -124,6 +132,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             Input::LookUp(keys) => self.look_up(keys, out),
             Input::KeyedCall(key, caller) => self.begin_keyed(key, caller, out),
             Input::TurnEnded(caller, outcome, transaction) => self.end_turn(caller, outcome, transaction, now, out),
+            Input::Read(caller) => self.read(caller, now, out),
             Input::Save(caller, state, entries) => self.save(caller, state, entries, out),
             Input::Flush => self.prepare(out),
             Input::Committed(result) => self.committed(result, environment, out),
@@ -318,6 +327,14 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             if !checks.next.is_empty() {
                 self.check(checks.next, out);
             }
+        }
+    }
+
+    /// Checks whether a late commit has made the activation stale, if that is due. No caller waits for the result.
+    fn check_if_due(&mut self, now: u64, out: &mut Out<C, S, E>) {
+        if self.is_open() && self.checks.is_none() && self.version.needs_check(|| now) {
+            self.version.checked(now);
+            self.check(Vec::new(), out);
         }
     }
 

@@ -7,6 +7,7 @@ use core::fmt;
 
 use gristmill_messages::{ClusterIdentity, Payload};
 
+use super::snapshot::Snapshot;
 use super::stored::format::{StoredAnswer, StoredCall};
 
 /// The outcome of a method.
@@ -43,6 +44,8 @@ pub struct Rejection {
 pub enum Verdict<E> {
     /// The result of its own turn or save is final.
     Confirmed,
+    /// Its read may run on this state, which is stored.
+    Read(Snapshot),
     /// Its idempotency key has this answer.
     Duplicate(Box<StoredAnswer>),
     /// Its idempotency key was used for another message.

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::pipeline::MAX_BYTES;
+use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::StoredCall;
 
@@ -21,6 +22,7 @@ pub const MAX_CHANGES: usize = 10_000;
 #[derive(Debug)]
 pub struct Transaction<S> {
     pub(crate) state: Option<NewData>,
+    pub(crate) snapshot: Option<Snapshot>,
     /// Rows of collections, and index entries.
     pub(crate) rows: BTreeMap<Bytes, RowChange>,
     pub(crate) statements: Vec<S>,
@@ -59,7 +61,7 @@ pub enum Limit {
 impl<S> Default for Transaction<S> {
     fn default() -> Self {
         let (rows, statements, calls) = (BTreeMap::new(), Vec::new(), Vec::new());
-        Self { state: None, rows, statements, calls, deletes: None, is_dirty: false, changes: 0, bytes: 0 }
+        Self { state: None, snapshot: None, rows, statements, calls, deletes: None, is_dirty: false, changes: 0, bytes: 0 }
     }
 }
 
@@ -74,6 +76,11 @@ impl<S> Transaction<S> {
         self.touch();
         self.state = Some(state);
         self.rows.extend(entries);
+    }
+
+    /// Sets the snapshot that later turns and reads see if this turn succeeds. On its own, it needs no commit.
+    pub fn set_snapshot(&mut self, snapshot: Snapshot) {
+        self.snapshot = Some(snapshot);
     }
 
     /// Changes a row of a collection.
@@ -134,6 +141,12 @@ impl<S> Transaction<S> {
         &self.rows
     }
 
+    /// The calls that the turn has sent, scheduled or cancelled.
+    #[must_use]
+    pub fn calls(&self) -> &[Outgoing] {
+        &self.calls
+    }
+
     /// Whether the turn deletes the grain.
     #[must_use]
     pub const fn is_deletion(&self) -> bool {
@@ -146,7 +159,9 @@ impl<S> Transaction<S> {
         !self.statements.is_empty() || self.is_deletion()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether the turn has nothing to commit.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.state.is_none() && self.rows.is_empty() && self.calls.is_empty() && !self.is_exclusive()
     }
 

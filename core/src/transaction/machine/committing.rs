@@ -79,7 +79,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                 waiters
                     .into_iter()
                     .for_each(|(caller, _)| self.reply_after_turns((caller, Verdict::Failed(error.clone())), out));
-                out.effect(Effect::Reload);
+                self.roll_back(out);
             }
             (Err(CommitError::Conflict(error)), kind) => {
                 self.is_void |= *kind != BatchKind::Release;
@@ -128,6 +128,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.version.confirm();
         let Some(batch) = self.pipeline.finish(true) else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
+        if matches!(batch.kind, BatchKind::Exclusive(_)) {
+            self.undo = None;
+        }
         if batch.deletion.is_some() {
             self.calls = None;
             self.shut(out);

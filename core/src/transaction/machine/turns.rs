@@ -100,14 +100,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let (cause, has_saved) = (self.running.take(), take(&mut self.has_saved));
         let has_succeeded = matches!(outcome, Outcome::Returned { .. });
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
-            out.effect(Effect::Reload);
+            self.roll_back(out);
         }
-        let transaction = transaction.filter(|transaction| has_succeeded && !transaction.is_empty());
+        let mut transaction = transaction.filter(|_| has_succeeded);
+        transaction.iter_mut().for_each(|transaction| self.take_snapshot(transaction));
+        let transaction = transaction.filter(|transaction| !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
-            if self.is_open() && self.checks.is_none() && self.version.needs_check(|| now) {
-                self.version.checked(now);
-                self.check(Vec::new(), out);
-            }
+            self.check_if_due(now, out);
             return match has_saved {
                 true => out.effect(Effect::Reply(caller, Verdict::Confirmed)),
                 false => self.reply_after_turns((caller, Verdict::Confirmed), out),

@@ -267,7 +267,7 @@ impl World {
             (Verdict::Duplicate(answer), _) if answer.error.is_empty() => {
                 self.oracle.confirmed(u64::decode(answer.data.clone()).unwrap_or_default() as usize)
             }
-            (Verdict::Duplicate(_) | Verdict::Failed(true), _) => Ok(()),
+            (Verdict::Duplicate(_) | Verdict::Read(_) | Verdict::Failed(true), _) => Ok(()),
             (Verdict::Failed(false) | Verdict::Aborted, _) => turn.map_or(Ok(()), |turn| self.oracle.denied(turn)),
             (Verdict::KeyReused, _) => Err(("T4", "a duplicate was mistaken for a different call".into())),
         };
