@@ -1,13 +1,17 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: message names, grain identities, and the reasons for which a call was not delivered.
+/// Details of calls: requests, message names, grain identities, and the reasons for which a call was not delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
 pub mod calls {
+    #[cfg(feature = "serde")]
+    pub use crate::call::call_error::Never;
     pub use crate::call::request_error::{NotRunning, Undelivered};
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
+    #[cfg(feature = "serde")]
+    pub use crate::grain::structure::{AsCluster, ReadRequest, Request};
     #[doc(inline)]
     pub use gristmill_core::KindName;
     #[doc(inline)]
@@ -31,7 +35,8 @@ pub mod discovery {
 /// A grain sends them through its [`Turn`](crate::Turn).
 /// [`ClusterContext::durable_calls`](crate::ClusterContext::durable_calls) lists those that are pending.
 pub mod durable {
-    pub use crate::grain::durable::turn::{GrainCall, Later, Sent};
+    pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
+    pub use crate::grain::durable::turn::{Later, Sent};
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;
@@ -39,6 +44,8 @@ pub mod durable {
 
 /// The life cycle of activations, and hosting an existing ractor actor as a grain.
 pub mod hosting {
+    #[cfg(feature = "serde")]
+    pub use crate::grain::structure::{GrainState, ReadContext};
     pub use crate::grain::{Answer, DeactivationReason, HostedCall, OnPanic};
     #[doc(inline)]
     pub use gristmill_messages::{ActivationEpoch, ActivationId};

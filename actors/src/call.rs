@@ -1,7 +1,11 @@
 //! Layer 2: the types of a single call: its message, its reply or error, and the [`ActivationHandle`] that receives it.
 
 mod activation;
+#[cfg(feature = "serde")]
+pub(crate) mod call_error;
 mod error;
+#[cfg(feature = "serde")]
+pub(crate) mod json;
 pub(crate) mod outcome;
 pub(crate) mod request_error;
 pub(crate) mod reserved;
@@ -100,6 +104,11 @@ impl<'a> Call<'a> {
     #[must_use]
     pub fn data(&self) -> Bytes {
         (&self.0.data).into()
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) const fn envelope(&self) -> &'a Envelope {
+        self.0
     }
 
     /// Returns the caller's W3C `traceparent` as it was sent, or `None` if the call starts a trace, as a scheduled call

@@ -108,6 +108,8 @@ pub use {prost, prost_types, ractor};
 pub use self::api::{
     calls, discovery, durable, hosting, membership, monitoring, network, pubsub, query, storage, timing,
 };
+#[cfg(feature = "serde")]
+pub use self::call::call_error::CallError;
 pub use self::call::request_error::RequestError;
 pub use self::call::{Call, ErrorCode, GrainError, Reply};
 pub use self::cluster::config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
@@ -119,6 +121,8 @@ pub use self::grain::durable::state::State;
 pub use self::grain::durable::turn::Turn;
 #[doc(hidden)]
 pub use self::grain::generated;
+#[cfg(feature = "serde")]
+pub use self::grain::structure::{Collection, View};
 pub use self::grain::{Grain, GrainContext, Kind};
 pub use self::node::context::ClusterContext;
 pub use self::node::settings::Timing;

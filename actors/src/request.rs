@@ -31,8 +31,8 @@ use tokio::sync::watch;
 
 use self::attempt::Expect;
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
-pub(crate) use self::message::Typed;
-use self::message::{Encoded, Outgoing};
+use self::message::Encoded;
+pub(crate) use self::message::{Outgoing, Typed};
 pub(crate) use self::redeliver::serve_backlog;
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
@@ -289,6 +289,11 @@ impl GrainRef {
         &self.cluster
     }
 
+    #[cfg(feature = "serde")]
+    pub(crate) const fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
     pub(crate) fn without_key(&self) -> Self {
         Self { key: None, ..self.clone() }
     }
@@ -328,7 +333,8 @@ impl GrainRef {
         let may = || is_next() && self.key.is_none() && Running::earlier().is_none();
         let Some(cached) = cached.filter(|cached| cached.is_known() && may()) else { return false };
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
-        let context = Running::context_for(self.cluster.id(), &self.identity, false, &self.trace).unwrap_or_default();
+        let context =
+            Running::context_for(self.cluster.id(), &self.identity, false, false, &self.trace).unwrap_or_default();
         let is_sent = match &cached.pid {
             Pid::Local { handle, .. } => {
                 let origin = Origin { deadline: None, context };

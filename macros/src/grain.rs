@@ -17,8 +17,8 @@ const RESERVED: [&str; 8] =
     ["on_activate", "on_deactivate", "receive", "kind", "new", "deadline", "idempotent", "grain"];
 
 pub(crate) fn expand(arguments: TokenStream, item: TokenStream) -> Result<TokenStream> {
-    let item: ItemTrait =
-        syn::parse2(item).map_err(|error| Error::new(error.span(), "#[grain] can only be applied to a trait"))?;
+    let item: ItemTrait = syn::parse2(item)
+        .map_err(|error| Error::new(error.span(), "put #[grain] on the `impl` block of the struct, or on a trait"))?;
     let Arguments { kind, client } = syn::parse2(arguments)?;
     let kind = kind.unwrap_or_else(|| item.ident.to_string().to_snake_case());
     if !item.generics.params.is_empty() {

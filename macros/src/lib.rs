@@ -2,6 +2,7 @@
 
 mod arguments;
 mod grain;
+mod structure;
 
 use proc_macro::TokenStream;
 
@@ -39,7 +40,10 @@ use proc_macro::TokenStream;
 /// To test code that calls a grain, start a member in the test that hosts another implementation of the trait.
 #[proc_macro_attribute]
 pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
-    grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+    match syn::parse(item.clone()) {
+        Ok(block) => structure::expand(arguments.into(), block).into(),
+        Err(_) => grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into(),
+    }
 }
 
 /// Returns its item unchanged. `gristmill` uses it where ractor does not export the attribute of this name.

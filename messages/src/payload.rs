@@ -23,6 +23,10 @@ enum Repr {
 }
 
 impl Payload {
+    /// The maximum length that needs no allocation.
+    #[doc(hidden)]
+    pub const MAX_INLINE: usize = INLINE_BYTES;
+
     /// Encodes a message.
     #[must_use]
     #[inline]

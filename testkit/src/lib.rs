@@ -44,6 +44,8 @@ mod processes;
 pub mod provider;
 pub mod simulation;
 pub mod storage;
+#[cfg(feature = "serde")]
+mod turn;
 mod wire;
 
 pub use cluster::{TestCluster, TestClusterBuilder};
@@ -51,3 +53,5 @@ pub use grain::{Probe, TestGrain};
 pub use message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 pub use node::TestNode;
 pub use processes::ProcessCluster;
+#[cfg(feature = "serde")]
+pub use turn::TestTurn;

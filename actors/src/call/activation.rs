@@ -53,6 +53,12 @@ pub(crate) trait ActivationHandle: Debug + Send + Sync {
     /// Returns the status for admin reports.
     fn status(&self) -> ActivationStatus;
 
+    /// Whether the caller of the running turn has stopped waiting.
+    #[cfg(feature = "serde")]
+    fn is_caller_gone(&self) -> bool {
+        false
+    }
+
     /// Whether local callers need their own timer, because this handle never expires calls.
     fn needs_timers(&self) -> bool {
         false

@@ -119,6 +119,16 @@ impl GrainError {
         Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
     }
 
+    /// Like [`unknown_call`](Self::unknown_call), for a method whose arguments cannot be decoded. The code is not
+    /// `InvalidArgument`, which is final, because the next version of the member may understand them.
+    #[cfg(feature = "serde")]
+    pub(crate) fn unknown_arguments(grain: &ClusterIdentity, member: &str, method: &str, problem: &str) -> Self {
+        let kind = &grain.kind;
+        let text =
+            format!("the grains `{kind}` on {member} cannot decode the call `{method}` ({problem}){LACKS_METHOD}");
+        Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())
+    }
+
     /// Prepares the error for the caller of `grain`. An [unknown call](Self::unknown_call) error that `grain` only
     /// propagated loses that meaning, because `grain` did run.
     pub(crate) fn answered_by(mut self, grain: &ClusterIdentity) -> Self {

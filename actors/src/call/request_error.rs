@@ -81,6 +81,10 @@ pub enum RequestError {
     /// This node is not running. Nothing was sent.
     #[error("this node is not running")]
     NotRunning,
+    /// The arguments of a call to a struct grain cannot be represented as JSON, for example a map with tuple keys.
+    /// Nothing was sent.
+    #[error("invalid arguments for {0}")]
+    InvalidArguments(String),
 }
 
 /// The error returned when this node has not started or has shut down.

@@ -55,6 +55,8 @@ pub(crate) struct Running {
     pub(crate) member: MemberId,
     /// Set during activation. If the activation fails, its callers retry.
     pub(crate) activates: bool,
+    /// Set during a read, which does not block its grain.
+    pub(crate) is_read: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
     /// Set during a durable call, for which no caller waits.
@@ -79,7 +81,17 @@ impl Running {
     /// Creates the context of an active grain that is not handling a message yet.
     pub(crate) fn new(grain: Arc<ClusterIdentity>, member: MemberId) -> Self {
         let (origin, panic) = (Origin::default(), String::new());
-        Self { origin, earlier: None, span: None, grain, member, activates: false, panic, background: None }
+        Self {
+            origin,
+            earlier: None,
+            span: None,
+            grain,
+            member,
+            activates: false,
+            is_read: false,
+            panic,
+            background: None,
+        }
     }
 
     pub(crate) fn has_callers(&self) -> bool {
@@ -156,11 +168,12 @@ impl Running {
     ///
     /// # Errors
     /// The call would deadlock, because `grain` is waiting for the caller. The error is the call chain from `grain` to
-    /// the caller.
+    /// the caller. A read cannot deadlock, because it does not wait for the grain's running turn.
     pub(crate) fn context_for(
         member: MemberId,
         grain: &ClusterIdentity,
         waits: bool,
+        is_read: bool,
         trace: &str,
     ) -> Result<Option<Arc<RequestContext>>, Vec<ClusterIdentity>> {
         RUNNING.with_borrow(|running| {
@@ -169,8 +182,10 @@ impl Running {
             // A reference from another node may address another cluster, where the same names are other grains.
             if let (Some(running), true) = (running.as_ref().filter(|running| running.member == member), waits) {
                 callers.extend(inherited.iter().flat_map(|context| &context.callers).cloned());
-                callers.push((*running.grain).clone());
-                if let Some(first) = callers.iter().position(|caller| caller == grain) {
+                if !running.is_read {
+                    callers.push((*running.grain).clone());
+                }
+                if let Some(first) = callers.iter().position(|caller| caller == grain).filter(|_| !is_read) {
                     return Err(callers.split_off(first));
                 }
             }

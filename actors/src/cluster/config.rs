@@ -408,6 +408,11 @@ impl ClusterConfigBuilder {
             check("kind", name, name != DRAINED, "this name is reserved for drained members")?;
             let is_new = config.kinds.iter().take(index).all(|other| other.name() != kind.name());
             check("kind", name, is_new, "a member hosts each kind once")?;
+            let rule = "its grains store their state: call storage(), or use #[grain(memory)]";
+            check("kind", name, !kind.needs_storage || config.settings.storage.is_some(), rule)?;
+            if let Some(index) = kind.declared_indexes.and_then(|declared| kind.indexes.get(declared)) {
+                check("index", &index.id, false, "declare it as a constant in the #[grain] block of its kind")?;
+            }
             for index in &kind.indexes {
                 check("index", &index.id, index.id.kind == name, "add it to the kind that its client type calls")?;
             }

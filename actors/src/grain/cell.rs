@@ -103,6 +103,12 @@ impl<G: Grain> Cell<G> {
         })
     }
 
+    /// Restarts the idle timeout, after work that has bypassed the mailbox.
+    #[cfg(feature = "serde")]
+    pub(super) fn reset_idle_time(&self) {
+        self.lock().idle_sweeps = 0;
+    }
+
     fn lock(&self) -> MutexGuard<'_, CellState<G>> {
         lock(&self.inner)
     }
@@ -284,6 +290,11 @@ impl<G: Grain> ActivationHandle for Cell<G> {
         running.into_iter().for_each(|caller| caller.fail(Failure::DeadlinePassed { sent: true }));
         expired.into_iter().for_each(|caller| caller.fail(failure.clone()));
         next
+    }
+
+    #[cfg(feature = "serde")]
+    fn is_caller_gone(&self) -> bool {
+        lock(&self.work).as_ref().is_none_or(|work| work.caller.is_none() || work.caller.is_cancelled())
     }
 
     fn sweep(&self, every: Duration) -> bool {

@@ -14,7 +14,8 @@ use smol_str::SmolStr;
 use crate::call::request_error::RequestError;
 use crate::call::{Call, GrainError, Reply};
 use crate::grain::GrainContext;
-use crate::grain::durable::turn::{GrainCall, Turn, try_capture};
+use crate::grain::durable::outgoing::{GrainCall, try_capture};
+use crate::grain::durable::turn::Turn;
 use crate::node::context::ClusterContext;
 use crate::request::{GrainRef, Typed};
 
@@ -28,6 +29,8 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
 pub use gristmill_core::transaction::sort_maps;
 
 pub use crate::call::trace::w3c::is_traceparent;
+#[cfg(feature = "serde")]
+pub use crate::grain::structure::support as structure;
 pub use gristmill_storage::internal::jump_clock;
 
 /// The argument or result of a call. This trait exists only to improve the compiler's error message.

@@ -24,7 +24,21 @@ pub struct Kind {
     settings: Arc<KindSettings>,
     open: Arc<HandleFactory>,
     pub(crate) indexes: Vec<AnyIndex>,
+    /// For a struct grain, the number of indexes that its block declares. It can have no others.
+    pub(crate) declared_indexes: Option<usize>,
+    /// Every activation loads a state.
+    pub(crate) needs_storage: bool,
 }
+
+/// The state of an index that [`Kind::index`] adds. This trait exists only to improve the compiler's error message.
+#[diagnostic::on_unimplemented(
+    message = "`Kind::index` is for trait grains, whose state is a prost message, but `{Self}` is not one",
+    note = "a struct grain declares the index as a constant in its `#[grain]` block, and `Kind::of` registers it"
+)]
+pub trait ProstState: prost::Message + Default + 'static {}
+
+#[diagnostic::do_not_recommend]
+impl<S: prost::Message + Default + 'static> ProstState for S {}
 
 type HandleFactory = dyn Fn(Arc<KindSettings>, GrainContext) -> Arc<dyn ActivationHandle> + Send + Sync;
 
@@ -58,7 +72,7 @@ impl Kind {
         })
     }
 
-    fn with_handle_factory<D: ActivationHandle + 'static>(
+    pub(super) fn with_handle_factory<D: ActivationHandle + 'static>(
         name: KindName,
         hosted: bool,
         open: impl Fn(Arc<KindSettings>, GrainContext) -> Arc<D> + Send + Sync + 'static,
@@ -74,6 +88,8 @@ impl Kind {
         Self {
             name,
             indexes: Vec::new(),
+            declared_indexes: None,
+            needs_storage: false,
             settings: Arc::new(settings),
             open: Arc::new(move |settings, context| open(settings, context) as Arc<dyn ActivationHandle>),
         }
@@ -84,13 +100,16 @@ impl Kind {
     /// rejects bursts.
     ///
     /// The grain dequeues all waiting messages as one batch, after which the mailbox can fill again.
+    ///
+    /// The reads of a struct grain bypass the mailbox, and as many of them may be in flight.
     #[must_use]
     pub fn mailbox(mut self, messages: NonZeroUsize) -> Self {
         Arc::make_mut(&mut self.settings).mailbox = messages.get();
         self
     }
 
-    /// Sets the policy for a panic in a turn. The default is [`OnPanic::Deactivate`].
+    /// Sets the policy for a panic in a turn. The default is [`OnPanic::Deactivate`]. For a struct grain it is
+    /// [`OnPanic::Keep`], because the change is undone.
     #[must_use]
     pub fn on_panic(mut self, policy: OnPanic) -> Self {
         Arc::make_mut(&mut self.settings).on_panic = policy;
@@ -134,11 +153,13 @@ impl Kind {
 
     /// Adds an index, by which the grains of this kind can be [queried](crate::ClusterContext::find). A new index is
     /// built from the stored states as soon as all members that host the kind declare it.
+    ///
+    /// This is for trait grains, and `S` is a prost message. A struct grain declares its indexes in its block.
     #[must_use]
     pub fn index<C, S, K>(mut self, index: Index<C, S, K>) -> Self
     where
         C: GrainClient,
-        S: prost::Message + Default + 'static,
+        S: ProstState,
         K: Key + 'static,
     {
         self.indexes.push(AnyIndex::new(C::KIND, index));

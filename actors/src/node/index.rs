@@ -36,8 +36,10 @@ const MAX_SORTED_BYTES: usize = 500;
 
 /// A secondary index, by which [`find`](crate::ClusterContext::find) queries the grains of a kind.
 ///
-/// `C` is the generated client of the kind, `S` is the message type of its [`State`](crate::State), and `K` is the type
-/// of the [indexed value](Key).
+/// `C` is the generated client of the kind, `S` is the type of its state, and `K` is the type of the [indexed
+/// value](Key). A struct grain declares its indexes as constants in its `#[grain]` block, which registers them:
+/// `pub const RUNNING: Index<AuctionClient, Self, u64> = Index::new("running", |auction| auction.ends);`. For a trait
+/// grain, `S` is the message of its [`State`](crate::State):
 ///
 /// ```
 /// # #[gristmill::grain]
@@ -55,8 +57,8 @@ const MAX_SORTED_BYTES: usize = 500;
 ///     gristmill::query::Index::new("running", |lot| lot.is_running.then_some(lot.ends));
 /// ```
 ///
-/// Register the index on each member with [`Kind::index`](crate::Kind::index). The function must depend only on the
-/// state, and not on a clock. **When you change the function or `K`, also change the name.**
+/// Register such an index on each member with [`Kind::index`](crate::Kind::index). The function must depend only on the
+/// stored state, and not on a clock. **When you change the function or `K`, also change the name.**
 pub struct Index<C, S, K> {
     name: &'static str,
     values: IndexFunction<One<S, K>, Many<S, K>>,
@@ -167,13 +169,21 @@ type ValuesOfAny = dyn Fn(&dyn Any) -> Vec<Vec<u8>> + Send + Sync;
 
 impl AnyIndex {
     pub(crate) fn new<C, S: Message + Default + 'static, K: Key + 'static>(kind: &str, index: Index<C, S, K>) -> Self {
+        Self::with_decoder(kind, index, |data| Some(Box::new(S::decode(data).ok()?)))
+    }
+
+    /// `decode` returns the `S` of a stored state.
+    pub(crate) fn with_decoder<C, S: 'static, K: Key + 'static>(
+        kind: &str,
+        index: Index<C, S, K>,
+        decode: fn(Bytes) -> Option<Box<dyn Any>>,
+    ) -> Self {
         let (id, values) = (index.id(kind), index.values);
         let values = move |state: &dyn Any| match (&values, state.downcast_ref()) {
             (IndexFunction::One(value), Some(state)) => value(state).iter().map(value_bytes).collect(),
             (IndexFunction::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),
             (_, None) => Vec::new(),
         };
-        let decode = |data| Some(Box::new(S::decode(data).ok()?) as Box<dyn Any>);
         Self { prefix: id.keys().start, id, state: type_name::<S>(), decode, values: Arc::new(values) }
     }
 
@@ -194,17 +204,31 @@ pub(crate) fn entries<'a>(
     grain: &str,
     record: Option<&Record>,
 ) -> BTreeSet<Bytes> {
-    let (mut entries, mut state) = (BTreeSet::new(), None);
-    let Some(record) = record.filter(|record| has_state(record)) else { return entries };
+    let mut indexes = indexes.into_iter().peekable();
+    let (Some(record), Some(first)) = (record.filter(|record| has_state(record)), indexes.peek()) else {
+        return BTreeSet::new();
+    };
+    let Some(state) = (first.decode)(record.data.clone()) else {
+        tracing::error!(index = %first.id, grain, "grain not indexed: its state cannot be decoded");
+        return BTreeSet::new();
+    };
+    entries_of_state(indexes, grain, &*state)
+}
+
+/// Like [`entries`], for a decoded state.
+pub(crate) fn entries_of_state<'a>(
+    indexes: impl IntoIterator<Item = &'a AnyIndex>,
+    grain: &str,
+    state: &dyn Any,
+) -> BTreeSet<Bytes> {
+    let mut entries = BTreeSet::new();
     for index in indexes {
-        let state = state.get_or_insert_with(|| (index.decode)(record.data.clone()));
-        match state.as_deref().map(|state| catch_unwind(AssertUnwindSafe(|| (index.values)(state)))) {
-            Some(Ok(values)) => {
+        match catch_unwind(AssertUnwindSafe(|| (index.values)(state))) {
+            Ok(values) => {
                 entries.extend(values.iter().map(|value| [&*index.prefix, value, grain.as_bytes()].concat().into()));
             }
             // One bad state must not block its grain or the index build.
-            Some(Err(_)) => tracing::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
-            None => tracing::error!(index = %index.id, grain, "grain not indexed: its state cannot be decoded"),
+            Err(_) => tracing::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
         }
     }
     entries

@@ -2,19 +2,23 @@
 
 mod io;
 mod read;
+#[cfg(feature = "serde")]
+mod snapshots;
 mod turns;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::{self, Due, Environment, Event, Machine, Scan, StoredAnswer, StoredCall, Verdict};
+use gristmill_core::transaction::{
+    self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
+};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{SetOnce, oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
@@ -42,6 +46,8 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
+    /// Converts the message of a call with an idempotency key before it is hashed. `None` if the caller has done so.
+    canonical: Option<fn(&[u8]) -> Vec<u8>>,
 }
 
 struct DriverState {
@@ -50,6 +56,9 @@ struct DriverState {
     earlier: Option<watch::Sender<EarlierCommits>>,
     /// The running transactional turn.
     turn: Option<Box<OpenTurn>>,
+    /// The verdict for the reads that have arrived since the last turn ended. They share one waiter, so that they cannot
+    /// fill the pipeline.
+    read: Weak<ReadVerdict>,
     /// The grain has loaded its [`State`](crate::State).
     has_state: bool,
     /// The grain has opened [`Rows`](crate::Rows).
@@ -68,7 +77,12 @@ enum WaiterKind {
     Call(ReplyTo, Result<Reply, GrainError>),
     /// `State::save`, and whether it was called in `on_activate`.
     Save(oneshot::Sender<Result<(), StorageError>>, bool),
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
+    Read(Arc<ReadVerdict>),
 }
+
+/// The snapshot for a read, or `None` if it has to ask again.
+type ReadVerdict = SetOnce<Option<Snapshot>>;
 
 /// The effects that the task which submitted the input must perform.
 #[derive(Default)]
@@ -93,12 +107,13 @@ impl Driver {
             machine,
             earlier: None,
             turn: None,
+            read: Weak::new(),
             has_state: false,
             has_collections: false,
             must_reload: false,
         };
         let (inner, is_closed, priority) = (Mutex::new(inner), AtomicBool::new(false), OnceLock::new());
-        Self { storage, cluster, grain, activation, inner, is_closed, priority }
+        Self { storage, cluster, grain, activation, inner, is_closed, priority, canonical: None }
     }
 
     pub(crate) fn storage(&self) -> &Store {
@@ -307,7 +322,11 @@ impl CommitWaiter {
                 let problem = "nothing was saved, because this activation is stale or an earlier commit failed";
                 reply.answer(Err(GrainError::new(ErrorCode::Aborted, problem)));
             }
-            (_, Verdict::Read(_)) => {}
+            // Each waiter is answered once, so setting cannot fail.
+            (WaiterKind::Read(verdict), Verdict::Read(snapshot)) => drop(verdict.set(Some(snapshot))),
+            (WaiterKind::Read(verdict), _) => drop(verdict.set(None)),
+            // Only a read gets this verdict.
+            (WaiterKind::Call(..) | WaiterKind::Save(..), Verdict::Read(_)) => {}
             // Sending fails if the save was dropped.
             (WaiterKind::Save(done, _), Verdict::Confirmed) => drop(done.send(Ok(()))),
             (WaiterKind::Save(done, _), Verdict::Failed(error)) => drop(done.send(Err(after_activation(error)))),

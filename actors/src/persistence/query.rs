@@ -231,6 +231,13 @@ impl From<RequestError> for FindError {
     }
 }
 
+#[cfg(feature = "serde")]
+impl<E> From<FindError> for crate::call::call_error::CallError<E> {
+    fn from(error: FindError) -> Self {
+        GrainError::from(error).into()
+    }
+}
+
 impl From<FindError> for GrainError {
     fn from(error: FindError) -> Self {
         let code = match error {

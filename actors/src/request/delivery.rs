@@ -129,7 +129,8 @@ impl Attempts<'_> {
     fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
         if Running::is_grain() || !trace.is_empty() {
             let (grain, waits) = (self.grain, matches!(self.expect, Expect::Reply));
-            let context = Running::context_for(grain.cluster.id(), &grain.identity, waits, trace);
+            let context =
+                Running::context_for(grain.cluster.id(), &grain.identity, waits, self.message.is_read(), trace);
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
         }
         Ok(())

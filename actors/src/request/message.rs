@@ -7,6 +7,11 @@ pub(crate) trait Outgoing: Sync {
     fn name(&self) -> &str;
     fn owned_name(&self) -> SmolStr;
     fn encode(&self) -> Payload;
+
+    /// Whether the grain answers it concurrently with its turns.
+    fn is_read(&self) -> bool {
+        false
+    }
 }
 
 /// A name, and a message that is not encoded yet.

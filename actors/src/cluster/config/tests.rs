@@ -107,7 +107,7 @@ fn documented_limits_match_the_code() {
         ("lookups in flight", &[lookups.max_lookups, lookups.max_waiters]),
         ("the state of a grain", &[config.settings.max_state_size]),
         ("turns of a grain that wait", &[turns, gristmill_core::transaction::MAX_ROWS, bytes]),
-        ("durable calls sent by one turn", &[calls, crate::grain::durable::turn::MAX_CALL_BYTES, key]),
+        ("durable calls sent by one turn", &[calls, crate::grain::durable::outgoing::MAX_CALL_BYTES, key]),
         ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::MAX_ROW_KEY_BYTES]),
         ("grains on a page", &[crate::persistence::query::MAX_PAGE_SIZE]),
         ("durable calls that wait", &[window_size]),

@@ -23,8 +23,8 @@ use crate::call::outcome::Outcome;
 use crate::call::{
     ActivationHandle as _, Call, Deadline, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running,
 };
-use crate::grain::Grain;
 use crate::grain::settings::OnPanic;
+use crate::grain::{Grain, activation_failure, panic_message};
 use crate::persistence::TurnEnd;
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
@@ -279,8 +279,7 @@ impl<G: Grain> Cell<G> {
                 self.context.activated();
                 return Ok(grain);
             }
-            Ok(Err(error)) if error.is_transient() => Unresolved::Unavailable(error.to_string()),
-            Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
+            Ok(Err(error)) => activation_failure(&error),
             Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
         self.fail_queue(&Failure::Unresolved(refusal.clone()));
@@ -363,8 +362,7 @@ impl<G: Grain> Cell<G> {
             }
             if let Poll::Ready(done) = Running::run(running, || code.as_mut().poll(cx)) {
                 if let (Err(panic), Some(running)) = (&done, &mut *running) {
-                    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-                    running.panic = text.unwrap_or("see the log").into();
+                    running.panic = panic_message(&**panic).into();
                 }
                 return Poll::Ready(done.map_err(|_| Interruption::Panicked));
             }

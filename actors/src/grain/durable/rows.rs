@@ -21,7 +21,7 @@ use crate::persistence::Driver;
 /// index entry.
 pub(crate) const MAX_ROW_KEY_BYTES: usize = 1_000;
 
-/// A persistent, ordered collection of a grain, stored alongside its [`State`](crate::State). A change writes one row
+/// A persistent, ordered collection of a trait grain, stored alongside its [`State`](crate::State). A change writes one row
 /// regardless of the collection's size, and rows are loaded on demand.
 ///
 /// ```
@@ -66,7 +66,7 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
     /// # Errors
     /// As for [`State::load`](crate::State::load), or if the name is empty, contains NUL or is longer than 100 bytes.
     pub async fn open(context: &GrainContext, name: &str) -> Result<Self, StorageError> {
-        if !(1..=100).contains(&name.len()) || name.contains('\0') {
+        if !is_collection_name(name) {
             let problem = format!("a collection name must have 1 to 100 bytes and no NUL: {name:?}");
             return Err(StorageError::Invalid(problem));
         }
@@ -119,29 +119,47 @@ impl<K: Key, M: Message + Default> Rows<K, M> {
     }
 
     fn change(&self, turn: &Turn, key: &K, change: RowChange) {
-        let key = bytes_of(key);
-        turn.change(|transaction| {
-            if key.len() > MAX_ROW_KEY_BYTES {
-                let problem = format!("the key of a row has {} bytes; the limit is {MAX_ROW_KEY_BYTES}", key.len());
-                return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
-            }
-            transaction.change_row([&*self.binding()?.1, &key].concat().into(), change).map_err(GrainError::internal)
-        });
+        change_row(turn, self.binding().map(|(_, prefix)| (prefix, change)).map_err(GrainError::from), key);
     }
 
     async fn read(&self, keys: Range<Bytes>, order: Order, limit: usize) -> Result<Vec<(K, M)>, StorageError> {
         let (driver, prefix) = self.binding()?;
         let decode = |(key, message): (Bytes, Bytes)| {
-            let mut rest = key.get(prefix.len()..).unwrap_or_default();
-            let Some(key) = K::read_key(&mut rest).filter(|_| rest.is_empty()) else {
-                let key_type = type_name::<K>();
-                let problem = format!("a stored key is not a {key_type}: use a new collection name for a new key type");
-                return Err(StorageError::Invalid(problem));
-            };
-            Ok((key, M::decode(message).map_err(StorageError::Malformed)?))
+            Ok((decode_key(prefix, &key)?, M::decode(message).map_err(StorageError::Malformed)?))
         };
         driver.read_rows(keys, order, limit).await.map_err(read_error)?.into_iter().map(decode).collect()
     }
+}
+
+/// Returns `true` for a valid name of a collection: 1 to 100 bytes, and no NUL.
+pub(crate) const fn is_collection_name(name: &str) -> bool {
+    let mut rest = name.as_bytes();
+    while let [1..=u8::MAX, others @ ..] = rest {
+        rest = others;
+    }
+    rest.is_empty() && matches!(name.len(), 1..=100)
+}
+
+/// Adds the change of a row in the collection with a key prefix to the turn, or fails the turn.
+pub(crate) fn change_row<G>(turn: &Turn<G>, change: Result<(&Bytes, RowChange), GrainError>, key: &impl Key) {
+    let key = bytes_of(key);
+    turn.change(|transaction| {
+        if key.len() > MAX_ROW_KEY_BYTES {
+            let problem = format!("the key of a row has {} bytes; the limit is {MAX_ROW_KEY_BYTES}", key.len());
+            return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
+        }
+        let (prefix, change) = change?;
+        transaction.change_row([&**prefix, &key].concat().into(), change).map_err(GrainError::internal)
+    });
+}
+
+/// Decodes the key of a stored row.
+pub(crate) fn decode_key<K: Key>(prefix: &[u8], row: &[u8]) -> Result<K, StorageError> {
+    let mut rest = row.get(prefix.len()..).unwrap_or_default();
+    K::read_key(&mut rest).filter(|_| rest.is_empty()).ok_or_else(|| {
+        let key_type = type_name::<K>();
+        StorageError::Invalid(format!("a stored key is not a {key_type}: use a new collection name for a new key type"))
+    })
 }
 
 /// A placeholder that cannot be used: see [`open`](Self::open).

@@ -2,7 +2,7 @@ use std::any::type_name;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use gristmill_core::transaction::NewData;
@@ -19,8 +19,8 @@ use crate::node::index::AnyIndex;
 use crate::persistence::Driver;
 use crate::persistence::index_status::outdate_unknown;
 
-/// The persistent state of a grain: a prost message that is saved on each change, and loaded by the next activation on
-/// any member.
+/// The persistent state of a trait grain: a prost message that is saved on each change, and loaded by the next
+/// activation on any member.
 ///
 /// ```
 /// use gristmill::storage::MemoryStorage;
@@ -235,11 +235,29 @@ impl<T, const SCHEMA: u32, const READS: u32> Deref for State<T, SCHEMA, READS> {
     type Target = T;
 
     fn deref(&self) -> &T {
+        if self.binding.is_none() {
+            report_unloaded(type_name::<T>());
+        }
         &self.value
     }
 }
 
-/// The default value, which cannot be saved: see [`load`](Self::load).
+/// Logs that a state is read without having been loaded, once per type. It does not panic, because released programs
+/// may read the default on purpose.
+#[cold]
+fn report_unloaded(state: &'static str) {
+    static REPORTED: RwLock<BTreeSet<&str>> = RwLock::new(BTreeSet::new());
+    let is_known = REPORTED.read().is_ok_and(|reported| reported.contains(state));
+    if !is_known && REPORTED.write().is_ok_and(|mut reported| reported.insert(state)) {
+        tracing::error!(
+            state,
+            "a State was read before it was loaded, so it has the default value instead of the stored one: \
+             assign `State::load(context).await?` to it in on_activate"
+        );
+    }
+}
+
+/// A placeholder until [`load`](Self::load). Saving it fails, and reading it logs an error.
 impl<T: Default, const SCHEMA: u32, const READS: u32> Default for State<T, SCHEMA, READS> {
     fn default() -> Self {
         Self { value: T::default(), binding: None }

@@ -1,23 +1,19 @@
 //! Transactional turns: [`Turn`].
 
-use std::cell::RefCell;
+use std::any::Any;
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::Deref;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
-use gristmill_core::transaction::{Outgoing, StoredCall, StoredTrace, Transaction, encode_canonical};
-use gristmill_messages::ClusterIdentity;
+use gristmill_core::transaction::{Outgoing, StoredCall, StoredTrace, Transaction};
 use gristmill_storage::internal::check_sql;
 use gristmill_storage::{Sql, StorageError};
-use pin_project_lite::pin_project;
-use prost::Message;
 
+use super::outgoing::{Hash, OutgoingCall};
 use crate::call::trace::{Relation, Side, w3c};
-use crate::call::{ErrorCode, GrainError, Running};
+use crate::call::{GrainError, Running};
 use crate::grain::GrainContext;
 use crate::persistence::{Driver, OpenTurn};
 use crate::runtime::clock::{milliseconds, since_1970, wall_clock};
@@ -29,95 +25,47 @@ const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 /// forever.
 const MAX_TRACE_DEPTH: u32 = 32;
 
-/// The maximum size of the message of a durable call.
-pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
-
-/// A transactional turn. When the method returns, one commit stores its state, its [`Rows`](crate::Rows), the calls
-/// that it sends, and its [statements](Self::execute) on your own tables. A method takes `&Turn` as its last argument.
-/// It dereferences to the [`GrainContext`].
+/// A transactional turn. When the method returns, one commit stores its state, its rows, the calls that it sends, and
+/// its [statements](Self::execute) on your own tables. It dereferences to the [`GrainContext`].
+///
+/// A change of a struct grain takes a `&Turn<Self>`; see [`#[grain]`](macro@crate::grain) for an example. A method of a
+/// trait grain takes a `&Turn`, and becomes transactional by doing so.
 ///
 /// If the method returns an error, or the process crashes before the commit, the turn has no effect. Once it has
-/// committed, each call that it [sent](Self::send) takes effect exactly once, despite any crashes.
-///
-/// ```
-/// use gristmill::storage::MemoryStorage;
-/// use gristmill::{ClusterActor, ClusterConfig, ErrorCode, GrainContext, GrainError, State, Turn};
-///
-/// #[derive(Clone, PartialEq, prost::Message)]
-/// struct Balance {
-///     #[prost(int64, tag = "1")]
-///     cents: i64,
-/// }
-///
-/// #[derive(Clone, PartialEq, prost::Message)]
-/// struct Payment {
-///     #[prost(string, tag = "1")]
-///     to: String,
-///     #[prost(int64, tag = "2")]
-///     cents: i64,
-/// }
-///
-/// #[gristmill::grain]
-/// trait Account {
-///     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-///     async fn pay(&mut self, payment: Payment, turn: &Turn) -> Result<i64, GrainError>;
-/// }
-///
-/// #[derive(Default)]
-/// struct Ledger {
-///     balance: State<Balance>,
-/// }
-///
-/// impl Account for Ledger {
-///     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-///         self.balance = State::load(context).await?;
-///         Ok(())
-///     }
-///
-///     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
-///         self.balance.save(|balance| balance.cents += cents).await?;
-///         Ok(self.balance.cents)
-///     }
-///
-///     async fn pay(&mut self, Payment { to, cents }: Payment, turn: &Turn) -> Result<i64, GrainError> {
-///         if self.balance.cents < cents {
-///             return Err(GrainError::new(ErrorCode::FailedPrecondition, "insufficient funds"));
-///         }
-///         self.balance.save(|balance| balance.cents -= cents).await?;
-///         turn.send(AccountClient::new(turn.cluster(), to).deposit(cents));
-///         Ok(self.balance.cents)
-///     }
-/// }
-///
-/// # #[tokio::main]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let config = ClusterConfig::builder("bank").storage(MemoryStorage::new()).kind(Ledger::kind(Ledger::default));
-/// let (_cluster, context) = ClusterActor::start_member(config.build()?).await?;
-/// let alice = AccountClient::new(&context, "alice");
-/// alice.deposit(100).await?;
-/// let payment = Payment { to: "bob".into(), cents: 30 };
-/// assert_eq!(alice.once("order-17").pay(payment.clone()).await?, 70);
-/// // The same idempotency key: returns the stored reply without paying again.
-/// assert_eq!(alice.once("order-17").pay(payment).await?, 70);
-/// # Ok(())
-/// # }
-/// ```
+/// committed, each call that it [sent](Self::send) takes effect exactly once, despite any crashes. Calls that the
+/// method awaits, and other I/O, are not part of the transaction.
 ///
 /// Turns are pipelined: the grain's next turn starts before this one has committed, but its reply and the calls that it
 /// awaits wait for that commit. A busy grain therefore stores many turns at once (group commit).
 #[doc(alias = "transaction")]
-#[derive(Debug)]
-pub struct Turn {
-    context: GrainContext,
-    driver: Arc<Driver>,
+pub struct Turn<G = ()> {
+    pub(crate) scope: Scope,
+    /// The typed name of a struct grain.
+    name: Box<dyn Any + Send + Sync>,
+    grain: PhantomData<fn() -> G>,
 }
 
-pin_project! {
-    /// A call to a grain. Await it to call directly, or pass it to a [`Turn`] to send it as a durable call.
-    #[must_use = "a call does nothing unless it is awaited or passed to a turn"]
-    pub struct GrainCall<F> {
-        #[pin]
-        call: F,
+/// The part of a [`Turn`] that does not depend on the type of its grain.
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub(crate) context: GrainContext,
+    pub(crate) driver: Arc<Driver>,
+}
+
+/// The parameter of a [`Turn`]: a struct grain, or `()` for a trait grain.
+pub trait Named {
+    /// The type of the grain's name.
+    type Name: ?Sized;
+
+    /// Selects the name as text, or the parsed one.
+    fn select<'a>(text: &'a str, parsed: &'a dyn Any) -> &'a Self::Name;
+}
+
+impl Named for () {
+    type Name = str;
+
+    fn select<'a>(text: &'a str, _: &'a dyn Any) -> &'a str {
+        text
     }
 }
 
@@ -133,42 +81,48 @@ pub struct Sent<'a> {
 #[doc(alias = "scheduled call")]
 #[derive(Debug)]
 pub struct Later<'a> {
-    turn: &'a Turn,
+    turn: &'a Scope,
     due: SystemTime,
     /// The hash of the call's name, if it has one.
     id: Option<[u8; 16]>,
-}
-
-thread_local! {
-    /// `Some` while the next call is to be captured instead of sent. The inner value is the captured call.
-    static CAPTURE: RefCell<Option<Option<StoredCall>>> = const { RefCell::new(None) };
 }
 
 impl Turn {
     pub(crate) fn begin(context: &GrainContext) -> Result<Self, StorageError> {
         let driver = context.driver().ok_or(StorageError::NoStorage)?;
         driver.begin_turn();
-        Ok(Self { context: context.for_turn(), driver: Arc::clone(driver) })
+        Ok(Self::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, ()))
+    }
+}
+
+impl<G> Turn<G> {
+    /// `name` must be what `G` [selects](Named::select).
+    pub(crate) fn new(scope: Scope, name: impl Any + Send + Sync) -> Self {
+        Self { scope, name: Box::new(name), grain: PhantomData }
     }
 
-    /// The name of this grain within its kind.
+    /// The name of this grain within its kind: a `&str` for a trait grain, and otherwise a reference to its
+    /// `name_type`, by default `String`.
     #[must_use]
-    pub fn name(&self) -> &str {
-        &self.context.identity.identity
+    pub fn name(&self) -> &G::Name
+    where
+        G: Named,
+    {
+        G::select(&self.scope.context.identity.identity, &*self.name)
     }
 
     /// Sends a durable call when this turn commits (transactional outbox). The call takes effect exactly once, despite
     /// crashes, because the receiving grain removes it from storage in the same commit that stores its changes.
     ///
-    /// Calls from one grain to another are handled in the order in which they were sent. If the receiver rejects the
-    /// call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom [code](ErrorCode), it becomes a dead
+    /// Calls from one grain to another are handled in the order in which they were sent. If the receiver returns a
+    /// refusal, or rejects the call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom [code](crate::ErrorCode), it becomes a dead
     /// letter: see [`or`](Sent::or) and [`durable_calls`](crate::ClusterContext::durable_calls). After any other error,
     /// it is retried with a backoff of one second to ten minutes, and later calls overtake it.
     ///
     /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
     #[doc(alias("durable call", "outbox"))]
-    pub fn send<F: Future>(&self, call: GrainCall<F>) -> Sent<'_> {
-        self.add(capture(call).map(|call| Outgoing::Send(self.sent(call))))
+    pub fn send<C: OutgoingCall>(&self, call: C) -> Sent<'_> {
+        self.scope.add(call.__capture().checked().map(|(call, _)| Outgoing::Send(self.scope.sent(call))))
     }
 
     /// Schedules a call for the given time. It runs at most about a second late. If an equal call (the same grain,
@@ -176,7 +130,7 @@ impl Turn {
     #[doc(alias = "schedule")]
     #[must_use = "nothing is scheduled until `send` is called"]
     pub const fn at(&self, due: SystemTime) -> Later<'_> {
-        Later { turn: self, due, id: None }
+        Later { turn: &self.scope, due, id: None }
     }
 
     /// Schedules a call to run after a delay. See [`at`](Self::at).
@@ -187,13 +141,13 @@ impl Turn {
 
     /// Cancels an equal call that this grain has [scheduled](Self::at) without a name. If no such call is pending, the
     /// miss is logged and counted in the metric `missed_cancellations`.
-    pub fn cancel<F: Future>(&self, call: GrainCall<F>) {
-        self.add(capture(call).map(|call| Outgoing::Cancel(call.hash(), call.method)));
+    pub fn cancel<C: OutgoingCall>(&self, call: C) {
+        self.scope.add(call.__capture().checked().map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
     }
 
     /// Like [`cancel`](Self::cancel), for the call that this grain has scheduled with this [name](Later::named).
     pub fn cancel_named(&self, name: &str) {
-        self.add(Ok(Outgoing::Cancel(StoredCall::hash_of_name(name), name.into())));
+        self.scope.add(Ok(Outgoing::Cancel(StoredCall::hash_of_name(name), name.into())));
     }
 
     /// Deletes this grain in this turn's commit: its state, rows and index entries, the stored replies for its
@@ -209,17 +163,17 @@ impl Turn {
     /// - A later call activates a new grain that knows none of the old idempotency keys, including the key of this
     ///   call.
     pub fn delete_grain(&self) {
-        self.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
+        self.scope.driver.turn(|turn| turn.transaction.delete_grain(Vec::new()));
     }
 
     /// Executes an SQL statement on your own tables, atomically with this turn's commit. A stale activation writes
     /// nothing. Statements run in order after the method has returned, so they cannot return rows.
     ///
     /// If a statement violates a constraint, the method's reply is replaced by a rejection that names the constraint:
-    /// see [`StorageError::Constraint`]. The grain is then reloaded from storage. The next turn waits for this commit,
+    /// see [`StorageError::Constraint`]. The change is then undone, and a trait grain is reloaded. The next turn waits for this commit,
     /// so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
-        let checked = if self.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
+        let checked = if self.scope.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
         self.change(|transaction| {
             let bytes = checked?;
             transaction.execute(sql, bytes).map_err(GrainError::internal)
@@ -228,7 +182,7 @@ impl Turn {
 
     /// Adds row changes or statements to the transaction. An error fails the turn.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Transaction<Sql>) -> Result<(), GrainError>) {
-        self.driver.turn(|turn| {
+        self.scope.driver.turn(|turn| {
             // The grain's fields may mirror the change, so a rollback must reload the grain.
             turn.transaction.touch();
             change(&mut turn.transaction).unwrap_or_else(|problem| turn.fail(problem));
@@ -239,32 +193,34 @@ impl Turn {
     /// idempotency key for external services, such as a payment provider.
     #[must_use]
     pub fn id(&self) -> String {
-        self.driver.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
+        self.scope.driver.turn(OpenTurn::id).map(|id| format!("{id:032x}")).unwrap_or_default()
     }
 
     /// The time for which this call was scheduled, rounded up to a millisecond. For other calls, the current time.
     #[must_use]
     pub fn due(&self) -> SystemTime {
-        let due = self.driver.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
+        let due = self.scope.driver.turn(|turn| Duration::from_millis(turn.due)).filter(|due| !due.is_zero());
         SystemTime::UNIX_EPOCH + due.unwrap_or_else(since_1970)
     }
+}
 
+impl Scope {
     /// Adds the sender, the send time and the trace context to a call.
     fn sent(&self, call: StoredCall) -> StoredCall {
-        self.traced(StoredCall { sent: wall_clock(), sender: Some(self.identity().clone()), ..call })
+        self.traced(StoredCall { sent: wall_clock(), sender: Some(self.context.identity().clone()), ..call })
     }
 
     /// Adds the trace context, if there is one. A call that may recur forever starts a trace of its own.
     fn traced(&self, call: StoredCall) -> StoredCall {
         let target = call.target();
-        let span = self.cluster().span(Side::Producer, &target, &call.method, Relation::ChildOf(""));
+        let span = self.context.cluster.span(Side::Producer, &target, &call.method, Relation::ChildOf(""));
         let context = span.map_or_else(Running::trace, |span| span.context);
         if context.is_empty() {
             return call;
         }
         let (traceparent, tracestate) = w3c::split(&context);
         let depth = self.driver.turn(|turn| turn.trace_depth).unwrap_or_default();
-        let is_link = call.due != 0 || depth >= MAX_TRACE_DEPTH || Running::loops(self.cluster().id(), &target);
+        let is_link = call.due != 0 || depth >= MAX_TRACE_DEPTH || Running::loops(self.context.cluster.id(), &target);
         let trace = Some(Box::new(StoredTrace { tracestate: tracestate.into(), is_link, depth }));
         StoredCall { traceparent: traceparent.into(), trace, ..call }
     }
@@ -282,8 +238,8 @@ impl Sent<'_> {
     /// Sets a fallback call, which is sent instead if the receiver rejects this call or, for any reason, has not
     /// handled it within a day. Exactly one of the two calls takes effect.
     #[doc(alias("fallback", "compensation"))]
-    pub fn or<F: Future>(self, call: GrainCall<F>) {
-        let call = capture(call);
+    pub fn or<C: OutgoingCall>(self, call: C) {
+        let call = call.__capture().checked().map(|(call, _)| call);
         self.driver.turn(|turn| match (call, self.position) {
             (Ok(call), Some(position)) => turn.transaction.set_fallback(position, call),
             (Err(problem), _) => turn.fail(problem),
@@ -304,67 +260,27 @@ impl<'a> Later<'a> {
     }
 
     /// Sends a durable call at the scheduled time. See [`Turn::send`].
-    pub fn send<F: Future>(self, call: GrainCall<F>) -> Sent<'a> {
+    pub fn send<C: OutgoingCall>(self, call: C) -> Sent<'a> {
         let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // Rounded up so that the call is never early. Zero means that a call is not scheduled.
         let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
-        let schedule = |call: StoredCall| {
-            Outgoing::Schedule(self.id.unwrap_or_else(|| call.hash()), self.turn.sent(StoredCall { due, ..call }))
+        let schedule = |(call, hash): (StoredCall, Hash)| {
+            Outgoing::Schedule(self.id.unwrap_or_else(|| hash(&call)), self.turn.sent(StoredCall { due, ..call }))
         };
-        self.turn.add(capture(call).map(schedule))
+        self.turn.add(call.__capture().checked().map(schedule))
     }
 }
 
-impl Deref for Turn {
+impl<G> Deref for Turn<G> {
     type Target = GrainContext;
 
     fn deref(&self) -> &GrainContext {
-        &self.context
+        &self.scope.context
     }
 }
 
-impl<F> GrainCall<F> {
-    pub(crate) const fn new(call: F) -> Self {
-        Self { call }
-    }
-}
-
-impl<F: Future> Future for GrainCall<F> {
-    type Output = F::Output;
-
-    #[inline]
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        self.project().call.poll(context)
-    }
-}
-
-impl<F> fmt::Debug for GrainCall<F> {
+impl<G> fmt::Debug for Turn<G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GrainCall").finish_non_exhaustive()
+        f.debug_struct("Turn").field("context", &self.scope.context).finish_non_exhaustive()
     }
-}
-
-/// Captures the target and message of a call without sending it.
-fn capture<F: Future>(call: GrainCall<F>) -> Result<StoredCall, GrainError> {
-    let before = CAPTURE.replace(Some(None));
-    // The future stays pending once the call is captured.
-    let _ = pin!(call).poll(&mut Context::from_waker(Waker::noop()));
-    let captured = CAPTURE.replace(before).flatten();
-    let call = captured.ok_or_else(|| GrainError::internal("a turn cannot send a call that was already awaited"))?;
-    call.target().validate().map_err(|error| GrainError::new(ErrorCode::InvalidArgument, error.to_string()))?;
-    if call.message.len() > MAX_CALL_BYTES {
-        let problem = format!("a durable call has {} bytes; the limit is {MAX_CALL_BYTES}", call.message.len());
-        return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
-    }
-    Ok(call)
-}
-
-/// Captures the call if a turn is asking for it. If this returns `true`, the call must not be sent.
-#[inline]
-pub(crate) fn try_capture<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
-    CAPTURE.with_borrow_mut(|capture| {
-        let Some(slot) = capture else { return false };
-        *slot = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
-        true
-    })
 }

@@ -142,7 +142,7 @@ impl Driver {
     /// A commit may take until the latest deadline of its callers. Without callers, it runs at background priority.
     fn caller_of_commit(&self) -> StorageCaller {
         let inner = self.lock();
-        let callers = || inner.machine.committing_for();
+        let callers = || inner.machine.committing_for().filter(|caller| !matches!(caller.kind, WaiterKind::Read(_)));
         let deadlines = callers().map(|caller| caller.deadline);
         let end = deadlines.reduce(|one, other| one.zip(other).map(|(one, other)| one.max(other))).flatten();
         let is_live = |caller: &CommitWaiter| caller.deadline.is_some() || matches!(caller.kind, WaiterKind::Save(..));

@@ -1,7 +1,7 @@
 //! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use gristmill_core::transaction::{
@@ -112,11 +112,13 @@ impl Driver {
 
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        IdempotencyKey::new(&self.grain, &call.method, &call.key, &call.message).ok_or_else(|| {
-            let problem =
-                format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
-            GrainError::new(ErrorCode::InvalidArgument, problem)
-        })
+        let canonical = self.canonical.map(|canonical| canonical(&call.message));
+        IdempotencyKey::new(&self.grain, &call.method, &call.key, canonical.as_deref().unwrap_or(&call.message))
+            .ok_or_else(|| {
+                let problem =
+                    format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());
+                GrainError::new(ErrorCode::InvalidArgument, problem)
+            })
     }
 
     /// Looks up the stored replies for these keys.
@@ -226,8 +228,15 @@ impl Driver {
         answer: Result<Reply, GrainError>,
     ) -> TurnEnd {
         let mut inner = self.lock();
-        let turn = inner.turn.take();
-        if turn.is_none() && inner.machine.end_plain_turn(wall_clock) {
+        let mut turn = inner.turn.take();
+        let is_done = match &mut turn {
+            None => inner.machine.end_plain_turn(wall_clock),
+            Some(turn) if answer.is_ok() && turn.problem.is_none() => {
+                inner.machine.end_turn_in_memory(&mut turn.transaction, wall_clock)
+            }
+            Some(_) => false,
+        };
+        if is_done {
             drop(inner);
             reply.answer(answer);
             return TurnEnd::default();
@@ -243,7 +252,9 @@ impl Driver {
             }
             Err(error) => outcome_of_error(error),
         };
-        let has_failed = answer.is_err();
+        // Holding the previous state keeps its destructor from running under the lock.
+        let (has_failed, _previous) = (answer.is_err(), inner.machine.snapshot().cloned());
+        inner.read = Weak::new();
         self.submit(
             inner,
             Input::TurnEnded(CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) }, outcome, transaction),

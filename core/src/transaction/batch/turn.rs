@@ -61,7 +61,17 @@ pub enum Limit {
 impl<S> Default for Transaction<S> {
     fn default() -> Self {
         let (rows, statements, calls) = (BTreeMap::new(), Vec::new(), Vec::new());
-        Self { state: None, snapshot: None, rows, statements, calls, deletes: None, is_dirty: false, changes: 0, bytes: 0 }
+        Self {
+            state: None,
+            snapshot: None,
+            rows,
+            statements,
+            calls,
+            deletes: None,
+            is_dirty: false,
+            changes: 0,
+            bytes: 0,
+        }
     }
 }
 

@@ -1,0 +1,191 @@
+//! The typed error of a call to a struct grain, and its form on the wire.
+
+use std::error::Error;
+use std::fmt::{self, Display};
+
+use gristmill_storage::StorageError;
+
+use super::error::{ErrorCode, GrainError};
+use super::json::Value;
+use super::request_error::RequestError;
+
+/// The key of the detail that holds the JSON of a refusal. Stored replies contain it, so it must not change.
+const REFUSAL: &str = "gristmill:refusal";
+
+/// The error of a call to a grain whose method returns `Result<T, E>`.
+///
+/// A method that can fail as well as refuse returns `Result<T, CallError<E>>` itself, or `Result<T, CallError>` if it
+/// never refuses. Either error undoes its change.
+///
+/// | | refusal | failure |
+/// | --- | --- | --- |
+/// | with an idempotency key | stored, and returned to duplicates | not stored: a duplicate runs again |
+/// | of a durable call | its fallback is sent, or it becomes a dead letter | the call is retried |
+///
+/// `?` converts an `E` to a refusal. It converts a [`RequestError`], a [`GrainError`], a
+/// [`FindError`](crate::query::FindError) and a `CallError` without a refusal to a failure. It never converts a refusal
+/// of another type: use [`map_refusal`](Self::map_refusal).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallError<E = Never> {
+    /// The method has returned this error, and has changed nothing.
+    Refused(E),
+    /// Any other error: the call was not delivered, its outcome is unknown, or the method or its commit failed. See
+    /// [`RequestError::may_have_run`].
+    Failed(RequestError),
+}
+
+/// The refusal of a method that never refuses. It has no values.
+// Not `Infallible`: the conversions of `CallError` rely on this type never implementing `Serialize`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Never {}
+
+impl CallError {
+    /// Creates a failure with the code [`ErrorCode::Internal`], as in `.map_err(CallError::failed)?`.
+    ///
+    /// To add details that the caller can match, convert a [`GrainError`] instead.
+    #[must_use]
+    pub fn failed(cause: impl Display) -> Self {
+        GrainError::internal(cause).into()
+    }
+}
+
+impl<E> CallError<E> {
+    /// Returns the refusal, if this is one.
+    #[must_use]
+    pub const fn refusal(&self) -> Option<&E> {
+        if let Self::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+
+    /// Converts a refusal to another type. A failure stays a failure.
+    pub fn map_refusal<F>(self, convert: impl FnOnce(E) -> F) -> CallError<F> {
+        match self {
+            Self::Refused(refusal) => CallError::Refused(convert(refusal)),
+            Self::Failed(error) => CallError::Failed(error),
+        }
+    }
+}
+
+impl<E: Refusal> CallError<E> {
+    /// The error that a caller receives. A refusal that this program cannot decode is a failure.
+    pub(crate) fn from_wire(error: RequestError) -> Self {
+        let RequestError::Rejected(rejection) = &error else { return Self::Failed(error) };
+        rejection.details.get(REFUSAL).and_then(|json| E::decode(json)).map_or(Self::Failed(error), Self::Refused)
+    }
+
+    /// The error that a method replies with.
+    pub(crate) fn into_wire(self) -> GrainError {
+        let mut failure = match self {
+            Self::Refused(refusal) => {
+                return match refusal.encode() {
+                    Ok(json) => GrainError::new(ErrorCode::FailedPrecondition, refusal.to_string()).with(REFUSAL, json),
+                    Err(error) => GrainError::internal(format_args!("cannot encode the refusal `{refusal}`: {error}")),
+                };
+            }
+            Self::Failed(error) => GrainError::from(error),
+        };
+        // These codes describe another grain. From this one they would be final, or claim that it has not run.
+        if failure.is_final() || matches!(failure.code, ErrorCode::Panicked | ErrorCode::Unimplemented) {
+            (failure.message, failure.code) = (failure.to_string(), ErrorCode::Internal);
+            failure.details.remove(REFUSAL);
+        }
+        failure
+    }
+}
+
+impl<E: Display> Display for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => refusal.fmt(f),
+            Self::Failed(RequestError::Rejected(error)) => error.fmt(f),
+            Self::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: Error> Error for CallError<E> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Refused(refusal) => refusal.source(),
+            Self::Failed(RequestError::Rejected(_)) => None,
+            Self::Failed(error) => error.source(),
+        }
+    }
+}
+
+impl<E: Error + Value> From<E> for CallError<E> {
+    fn from(refusal: E) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl<E: Error + Value> From<CallError> for CallError<E> {
+    fn from(CallError::Failed(error): CallError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl<E> From<RequestError> for CallError<E> {
+    fn from(error: RequestError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl<E> From<GrainError> for CallError<E> {
+    fn from(error: GrainError) -> Self {
+        Self::Failed(RequestError::Rejected(error))
+    }
+}
+
+// Not for every `E`: it would overlap with `From<E>`, because another crate defines `StorageError`.
+impl From<StorageError> for CallError {
+    fn from(error: StorageError) -> Self {
+        GrainError::from(error).into()
+    }
+}
+
+impl<E: Display> From<CallError<E>> for GrainError {
+    /// Lets a trait grain use `?` on calls to a struct grain. A refusal becomes [`ErrorCode::FailedPrecondition`].
+    fn from(error: CallError<E>) -> Self {
+        match error {
+            CallError::Refused(refusal) => Self::new(ErrorCode::FailedPrecondition, refusal.to_string()),
+            CallError::Failed(error) => error.into(),
+        }
+    }
+}
+
+/// The `E` of a method's `Result<T, E>`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the refusal of a grain",
+    label = "needs `#[derive(Debug, thiserror::Error, Serialize, Deserialize)]`",
+    note = "the error of a method is a refusal: it is final, and is sent to the caller",
+    note = "for a failure that a retry may cure, return `Result<T, CallError>` and write `.map_err(CallError::failed)?`"
+)]
+pub trait Refusal: Display + Sized + 'static {
+    /// Returns its JSON.
+    fn encode(&self) -> serde_json::Result<String>;
+
+    /// Returns `None` for a variant that this program does not know.
+    fn decode(json: &str) -> Option<Self>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<E: Error + Value> Refusal for E {
+    fn encode(&self) -> serde_json::Result<String> {
+        serde_json::to_string(self)
+    }
+
+    fn decode(json: &str) -> Option<Self> {
+        serde_json::from_str(json).ok()
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl Refusal for Never {
+    fn encode(&self) -> serde_json::Result<String> {
+        match *self {}
+    }
+
+    fn decode(_: &str) -> Option<Self> {
+        None
+    }
+}

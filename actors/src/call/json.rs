@@ -1,0 +1,147 @@
+//! The JSON of struct grains: values, names, and the form in which calls are compared.
+//!
+//! Other crates in the program may enable `preserve_order` or `arbitrary_precision` of serde_json, which change its
+//! `Value`. Stored bytes must not depend on them, so this module uses raw JSON instead.
+
+pub(crate) mod arguments;
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use gristmill_messages::Payload;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+/// serde_json's recursion limit, which it does not apply to raw values. Deeper values cannot be decoded anyway.
+const MAX_DEPTH: usize = 128;
+
+/// An argument, a result, a row or a name. This trait exists only to improve the compiler's error message.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent to or from a grain, or stored by one",
+    label = "needs `#[derive(Serialize, Deserialize)]`",
+    note = "for a type of another crate, enable that crate's feature `serde`"
+)]
+pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
+
+/// The members of a JSON object, sorted by key.
+pub(crate) type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Returns `true` for a JSON object. As a protobuf message these bytes would begin a group, which prost never writes.
+pub(crate) fn is_object(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&b'{')
+}
+
+/// Converts encoded bytes without allocating.
+pub(crate) fn payload(json: Vec<u8>) -> Payload {
+    if json.len() <= Payload::MAX_INLINE { Payload::copy_to(&mut BytesMut::new(), &json) } else { json.into() }
+}
+
+/// Returns the form of a message that is hashed: JSON with sorted keys and without null members. The order of a
+/// `HashMap` or a new `Option` therefore does not make a repeated call a different one. Other bytes are unchanged.
+pub(crate) fn canonical(message: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(message.len());
+    let json = str::from_utf8(message).ok().filter(|_| is_object(message));
+    match json.and_then(|json| write_canonical(json, MAX_DEPTH, &mut bytes)) {
+        Some(()) => bytes,
+        None => message.into(),
+    }
+}
+
+fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
+    let close = match json.as_bytes().first()? {
+        b'{' => {
+            to.push(b'{');
+            for (key, value) in serde_json::from_str::<Members<'_>>(json).ok()? {
+                if value.get() != "null" {
+                    serde_json::to_writer(&mut *to, &key).ok()?;
+                    to.push(b':');
+                    write_canonical(value.get(), depth.checked_sub(1)?, to)?;
+                    to.push(b',');
+                }
+            }
+            b'}'
+        }
+        b'[' => {
+            to.push(b'[');
+            for element in serde_json::from_str::<Vec<&RawValue>>(json).ok()? {
+                write_canonical(element.get(), depth.checked_sub(1)?, to)?;
+                to.push(b',');
+            }
+            b']'
+        }
+        _ => {
+            to.extend(json.as_bytes());
+            return Some(());
+        }
+    };
+    to.pop_if(|last| *last == b',');
+    to.push(close);
+    Some(())
+}
+
+/// Returns the text of a typed name: its JSON, without quotes if that is a string. A value without JSON has the empty
+/// name, which every call rejects.
+pub(crate) fn name_to_text(name: &impl Serialize) -> String {
+    let json = serde_json::to_string(name).unwrap_or_default();
+    if is_object(json.as_bytes()) {
+        // Reordering the fields of a struct must not rename its grains.
+        return String::from_utf8(canonical(json.as_bytes())).unwrap_or_default();
+    }
+    serde_json::from_str(&json).unwrap_or(json)
+}
+
+/// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value names one grain.
+pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
+    let parse = |json: &str| serde_json::from_str(json).ok().filter(|name| name_to_text(name) == text);
+    parse(&serde_json::to_string(text).ok()?).or_else(|| parse(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Seat {
+        row: u8,
+        hall: String,
+    }
+
+    #[test]
+    fn canonical_form_never_changes() {
+        let message = r#"{"to":"b\"ö","note":null,"items":[{"z":1.50,"a":[]},null,{"b":null}],"cents":3}"#;
+        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.50},null,{}],"to":"b\"ö"}"#;
+        assert_eq!(str::from_utf8(&canonical(message.as_bytes())), Ok(expected));
+    }
+
+    #[test]
+    fn bytes_that_are_no_json_object_are_compared_as_they_are() {
+        let deep = format!("{{\"a\": {}{}}}", "[".repeat(10_000), "]".repeat(10_000));
+        for message in [&b""[..], b"\x08\x01", b"{\"a\":", b"{\xff}", deep.as_bytes()] {
+            assert_eq!(canonical(message), message);
+        }
+    }
+
+    #[test]
+    fn stored_names_never_change() {
+        fn assert_text<N: Value + PartialEq + std::fmt::Debug>(name: N, text: &str) {
+            assert_eq!(name_to_text(&name), text);
+            assert_eq!(name_from_text(text), Some(name));
+        }
+        assert_text("a \"b\"".to_owned(), "a \"b\"");
+        assert_text("7".to_owned(), "7");
+        assert_text(-7_i64, "-7");
+        assert_text(u128::MAX, "340282366920938463463374607431768211455");
+        assert_text(("acme".to_owned(), 7_u32), r#"["acme",7]"#);
+        assert_text(Seat { row: 3, hall: "a".into() }, r#"{"hall":"a","row":3}"#);
+    }
+
+    #[test]
+    fn a_value_has_only_one_name() {
+        assert_eq!([" 7", "07", "7.0", "\"7\""].map(name_from_text::<u32>), [None; 4]);
+        assert_eq!(name_from_text::<(u8, u8)>("[1, 2]"), None);
+    }
+}

@@ -1,0 +1,172 @@
+//! The arguments of a call: a JSON object keyed by the names of the parameters. A `None` is left out.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, Visitor};
+
+use super::Value;
+
+/// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
+pub(crate) type Names = &'static [&'static str];
+
+/// A list of values, as nested pairs that end with `()`.
+pub trait Arguments: Sized {
+    /// The values that have been decoded so far.
+    type Slots: Default;
+
+    /// Appends each value as an object member with a trailing comma.
+    fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String>;
+
+    /// Decodes the next value of the map into a slot.
+    fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error>;
+
+    /// Decodes each missing value from `null`.
+    fn finish(slots: Self::Slots, names: &[&str]) -> Result<Self, String>;
+}
+
+impl Arguments for () {
+    type Slots = ();
+
+    fn write(&self, _: &[&str], _: &mut Vec<u8>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn fill<'de, M: MapAccess<'de>>((): &mut (), _: usize, _: &mut M) -> Result<(), M::Error> {
+        Err(de::Error::custom("too many arguments"))
+    }
+
+    fn finish((): (), _: &[&str]) -> Result<Self, String> {
+        Ok(())
+    }
+}
+
+impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
+    type Slots = (Option<T>, Rest::Slots);
+
+    fn write(&self, names: &[&str], to: &mut Vec<u8>) -> Result<(), String> {
+        let ((name, rest), member) = (split(names), to.len());
+        to.push(b'"');
+        to.extend_from_slice(name.as_bytes());
+        to.extend_from_slice(b"\":");
+        let value = to.len();
+        serde_json::to_writer(&mut *to, &self.0).map_err(|error| format!("`{name}`: {error}"))?;
+        if to.get(value..) == Some(b"null") {
+            to.truncate(member);
+        } else {
+            to.push(b',');
+        }
+        self.1.write(rest, to)
+    }
+
+    fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error> {
+        match index.checked_sub(1) {
+            Some(index) => Rest::fill(&mut slots.1, index, map),
+            None => map.next_value().map(|value| slots.0 = Some(value)),
+        }
+    }
+
+    fn finish((first, others): Self::Slots, names: &[&str]) -> Result<Self, String> {
+        let (name, rest) = split(names);
+        let first = first.or_else(|| serde_json::from_str("null").ok());
+        Ok((first.ok_or_else(|| format!("`{name}` is missing or not a finite number"))?, Rest::finish(others, rest)?))
+    }
+}
+
+fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
+    names.split_first().map_or(("", &[]), |(name, rest)| (name, rest))
+}
+
+/// Encodes arguments. An error names the argument.
+pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Vec<u8>, String> {
+    let mut json = Vec::with_capacity(64);
+    json.push(b'{');
+    arguments.write(names, &mut json)?;
+    json.pop_if(|last| *last == b',');
+    json.push(b'}');
+    Ok(json)
+}
+
+/// Decodes arguments. An unknown argument is an error, because the method would run without it.
+pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, String> {
+    let (mut deserializer, mut current) = (serde_json::Deserializer::from_slice(json), None);
+    let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
+    match (slots.and_then(|slots| deserializer.end().map(|()| slots)), current) {
+        (Ok(slots), _) => A::finish(slots, names),
+        (Err(error), Some(name)) => Err(format!("`{name}`: {error}")),
+        (Err(error), None) => Err(error.to_string()),
+    }
+}
+
+struct Object<'a, A> {
+    names: Names,
+    /// The argument whose value is being decoded.
+    current: &'a mut Option<&'static str>,
+    arguments: PhantomData<A>,
+}
+
+impl<'de, A: Arguments> Visitor<'de> for Object<'_, A> {
+    type Value = A::Slots;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of arguments")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<A::Slots, M::Error> {
+        let mut slots = A::Slots::default();
+        while let Some(index) = map.next_key_seed(Position(self.names))? {
+            *self.current = self.names.get(index).copied();
+            A::fill(&mut slots, index, &mut map)?;
+            *self.current = None;
+        }
+        Ok(slots)
+    }
+}
+
+/// Decodes a key to the position of its parameter.
+struct Position(Names);
+
+impl<'de> DeserializeSeed<'de> for Position {
+    type Value = usize;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<usize, D::Error> {
+        deserializer.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for Position {
+    type Value = usize;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of an argument")
+    }
+
+    fn visit_str<E: de::Error>(self, key: &str) -> Result<usize, E> {
+        self.0.iter().position(|name| *name == key).ok_or_else(|| E::custom(format_args!("unknown argument `{key}`")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Pay = (String, (Option<u8>, (u64, ())));
+    const NAMES: Names = &["to", "note", "cents"];
+
+    #[test]
+    fn arguments_are_an_object_without_none() {
+        let pay: Pay = ("bob".into(), (None, (30, ())));
+        assert_eq!(encode(NAMES, &pay).unwrap(), br#"{"to":"bob","cents":30}"#);
+        assert_eq!(decode(NAMES, br#"{"cents":30,"to":"bob"}"#), Ok(pay));
+        assert_eq!(encode(&[], &()).unwrap(), b"{}");
+    }
+
+    #[test]
+    fn error_names_the_argument() {
+        let problem = |json: &str| decode::<Pay>(NAMES, json.as_bytes()).unwrap_err();
+        assert!(problem(r#"{"to":"bob"}"#).starts_with("`cents` is missing"));
+        assert!(problem(r#"{"to":"bob","cents":-1}"#).starts_with("`cents`: invalid value"));
+        assert!(problem(r#"{"to":"bob","cents":1,"fee":2}"#).starts_with("unknown argument `fee`"));
+        assert!(problem(r#"{"to":"bob","cents":1}}"#).starts_with("trailing characters"));
+    }
+}

@@ -1,0 +1,112 @@
+//! Calls that a turn can send as durable calls.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use gristmill_core::transaction::{StoredCall, encode_canonical};
+use gristmill_messages::ClusterIdentity;
+use pin_project_lite::pin_project;
+use prost::Message;
+
+use crate::call::{ErrorCode, GrainError};
+
+/// The maximum size of the message of a durable call.
+pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
+
+/// A call that has not been awaited, and that a [`Turn`](crate::Turn) can send: what a method of a generated client
+/// returns, unless it is a read. Other crates cannot implement this trait.
+#[diagnostic::on_unimplemented(
+    message = "a turn cannot send `{Self}`",
+    label = "not a call that changes a grain",
+    note = "pass the call without awaiting it, as in `turn.send(account.deposit(cents))`",
+    note = "a read (`&self`) cannot be a durable call, because nothing would receive its result: await it instead"
+)]
+pub trait OutgoingCall {
+    #[doc(hidden)]
+    fn __capture(self) -> Captured;
+}
+
+/// The target and message of a call that was not sent.
+#[derive(Debug)]
+pub struct Captured {
+    pub(crate) call: Result<StoredCall, GrainError>,
+    pub(crate) hash: Hash,
+}
+
+/// Computes the id of a scheduled call, which equal calls share.
+pub(crate) type Hash = fn(&StoredCall) -> [u8; 16];
+
+pin_project! {
+    /// A call to a trait grain. Await it to call directly, or pass it to a [`Turn`](crate::Turn) to
+    /// send it as a durable call.
+    #[must_use = "a call does nothing unless it is awaited or passed to a turn"]
+    pub struct GrainCall<F> {
+        #[pin]
+        call: F,
+    }
+}
+
+thread_local! {
+    /// `Some` while the next call is to be captured instead of sent. The inner value is the captured call.
+    static CAPTURE: RefCell<Option<Option<StoredCall>>> = const { RefCell::new(None) };
+}
+
+impl<F> GrainCall<F> {
+    pub(crate) const fn new(call: F) -> Self {
+        Self { call }
+    }
+}
+
+impl<F: Future> Future for GrainCall<F> {
+    type Output = F::Output;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        self.project().call.poll(context)
+    }
+}
+
+impl<F> fmt::Debug for GrainCall<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GrainCall").finish_non_exhaustive()
+    }
+}
+
+impl<F: Future> OutgoingCall for GrainCall<F> {
+    fn __capture(self) -> Captured {
+        let before = CAPTURE.replace(Some(None));
+        // The future stays pending once the call is captured.
+        let _ = pin!(self).poll(&mut Context::from_waker(Waker::noop()));
+        let captured = CAPTURE.replace(before).flatten();
+        let call = captured.ok_or_else(|| GrainError::internal("a turn cannot send a call that was already awaited"));
+        Captured { call, hash: StoredCall::hash }
+    }
+}
+
+impl Captured {
+    /// Returns the call if it can be stored.
+    pub(crate) fn checked(self) -> Result<(StoredCall, Hash), GrainError> {
+        let (call, invalid) = (self.call?, |problem| GrainError::new(ErrorCode::InvalidArgument, problem));
+        call.target().validate().map_err(|error| invalid(error.to_string()))?;
+        if call.message.len() > MAX_CALL_BYTES {
+            return Err(invalid(format!(
+                "a durable call has {} bytes; the limit is {MAX_CALL_BYTES}",
+                call.message.len()
+            )));
+        }
+        Ok((call, self.hash))
+    }
+}
+
+/// Captures the call if a turn is asking for it. If this returns `true`, the call must not be sent.
+#[inline]
+pub(crate) fn try_capture<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
+    CAPTURE.with_borrow_mut(|capture| {
+        let Some(slot) = capture else { return false };
+        *slot = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
+        true
+    })
+}

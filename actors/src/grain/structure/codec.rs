@@ -1,0 +1,143 @@
+//! The stored bytes of states and rows: JSON, and prost while a trait grain is being migrated.
+//!
+//! | first byte | without a prost type | with one |
+//! | --- | --- | --- |
+//! | `{` | JSON | JSON |
+//! | 0 | JSON follows | JSON follows |
+//! | other, or none | JSON | prost |
+//!
+//! No message of prost begins with `{` or 0. The 0 is written only while there is a prost type, because other JSON,
+//! such as `80`, can be a valid message.
+
+use std::any::type_name;
+use std::fmt;
+
+use bytes::Bytes;
+use prost::Message;
+use serde::de::{self, Deserializer, Visitor};
+
+use crate::call::json::{Value, is_object};
+
+const JSON_FOLLOWS: u8 = 0;
+
+/// Encodes and decodes a `T`. Its functions capture the bounds, which the state of a memory grain does not meet.
+pub struct Codec<T> {
+    to_json: fn(&T) -> serde_json::Result<Vec<u8>>,
+    from_json: fn(&[u8]) -> serde_json::Result<T>,
+    pub(super) fields: fn() -> Option<&'static [&'static str]>,
+    from_prost: Option<fn(&[u8]) -> Result<T, prost::DecodeError>>,
+    to_prost: Option<fn(&T) -> Vec<u8>>,
+}
+
+impl<T: Value> Codec<T> {
+    pub(super) const JSON: Self = Self {
+        to_json: serde_json::to_vec,
+        from_json: |json| serde_json::from_slice(json),
+        fields: fields::<T>,
+        from_prost: None,
+        to_prost: None,
+    };
+}
+
+impl<T> Codec<T> {
+    /// Also decodes the messages that a trait grain has stored.
+    #[must_use]
+    pub const fn reads_prost<M: Message + Default + Into<T>>(self) -> Self {
+        Self { from_prost: Some(|bytes| M::decode(bytes).map(M::into)), ..self }
+    }
+
+    /// Also encodes as the trait grain does.
+    #[must_use]
+    pub const fn writes_prost<M: Message + Default + Into<T>>(self) -> Self
+    where
+        T: Clone + Into<M>,
+    {
+        Self { to_prost: Some(|value| T::into(value.clone()).encode_to_vec()), ..self.reads_prost::<M>() }
+    }
+
+    pub(super) fn is_prost(&self, stored: &[u8]) -> bool {
+        self.from_prost.is_some() && !is_object(stored) && stored.first() != Some(&JSON_FOLLOWS)
+    }
+
+    pub(super) const fn prefers_prost(&self) -> bool {
+        self.to_prost.is_some()
+    }
+
+    pub(super) fn json(&self, value: &T) -> Result<Bytes, String> {
+        let json = (self.to_json)(value).map_err(|error| format!("a {} has no JSON: {error}", type_name::<T>()))?;
+        Ok(json.into_boxed_slice().into())
+    }
+
+    /// Returns the bytes to store for a value with this JSON, and the value that they decode to.
+    pub(super) fn encode(&self, value: &T, json: Bytes, may_be_prost: bool) -> Result<(Bytes, T), String> {
+        let stored = match self.to_prost.filter(|_| may_be_prost) {
+            Some(to_prost) => to_prost(value).into(),
+            None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
+            None => json,
+        };
+        let hint = |error| format!("it would not load again, for example because a number is not finite: {error}");
+        let decoded = self.decode(&stored).map_err(hint)?;
+        Ok((stored, decoded))
+    }
+
+    pub(super) fn decode(&self, stored: &[u8]) -> Result<T, String> {
+        let decoded = match self.from_prost.filter(|_| self.is_prost(stored)) {
+            Some(from_prost) => from_prost(stored).map_err(|error| error.to_string()),
+            None => (self.from_json)(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
+                let hint = if error.is_data() { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
+                format!("{error}{hint}")
+            }),
+        };
+        decoded.map_err(|error| format!("cannot decode a {}: {error}", type_name::<T>()))
+    }
+}
+
+impl<T> Clone for Codec<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Codec<T> {}
+
+impl<T> fmt::Debug for Codec<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Codec").finish_non_exhaustive()
+    }
+}
+
+/// Returns the keys that a struct declares, including aliases. `None` for other types, and with `serde(flatten)`.
+fn fields<T: Value>() -> Option<&'static [&'static str]> {
+    struct Probe<'a>(&'a mut Option<&'static [&'static str]>);
+
+    impl<'de> Deserializer<'de> for Probe<'_> {
+        type Error = de::value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+            Err(de::Error::custom("the probe has no data"))
+        }
+
+        fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Self::Error> {
+            visitor.visit_newtype_struct(self)
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &str,
+            fields: &'static [&'static str],
+            visitor: V,
+        ) -> Result<V::Value, Self::Error> {
+            *self.0 = Some(fields);
+            self.deserialize_any(visitor)
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+            seq tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    let mut fields = None;
+    drop(T::deserialize(Probe(&mut fields)));
+    fields
+}

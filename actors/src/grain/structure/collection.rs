@@ -1,0 +1,216 @@
+//! The collections of a struct grain.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::RangeBounds;
+
+use bytes::Bytes;
+use gristmill_core::transaction::keys;
+use gristmill_storage::{Order, RowChange};
+use prost::Message;
+
+use super::codec::Codec;
+use super::definition::{GrainState, View};
+use crate::call::GrainError;
+use crate::call::call_error::CallError;
+use crate::call::json::Value;
+use crate::call::storage_error::read_error;
+use crate::grain::durable::rows::{change_row, decode_key, is_collection_name};
+use crate::grain::durable::turn::{Scope, Turn};
+use crate::node::index::key::{Key, bytes_of, span};
+
+/// A persistent, ordered map that each grain of a kind has in addition to its state. A change writes one row regardless
+/// of the collection's size, and rows are loaded on demand. `V` is a serde type, and is stored as JSON.
+///
+/// ```
+/// use gristmill::{CallError, Collection, Turn, View};
+///
+/// #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+/// pub struct Chat {
+///     length: u64,
+/// }
+///
+/// #[gristmill::grain]
+/// impl Chat {
+///     const LINES: Collection<u64, String> = Collection::new("lines");
+///
+///     pub fn say(&mut self, turn: &Turn<Self>, line: String) {
+///         Self::LINES.insert(turn, &self.length, &line);
+///         self.length += 1;
+///     }
+///
+///     pub async fn latest(&self, view: &View<Self>) -> Result<Vec<(u64, String)>, CallError> {
+///         Self::LINES.descending(view, ..self.length, 20).await
+///     }
+/// }
+/// ```
+///
+/// Rows are committed with their [`Turn`], which sees them immediately. A [`View`] sees only committed rows, which may
+/// be newer than its snapshot of the state.
+pub struct Collection<K, V> {
+    name: &'static str,
+    codec: Codec<V>,
+    key: PhantomData<fn(K) -> K>,
+}
+
+/// A context through which a method reads a [`Collection`]: a [`Turn`] or a [`View`]. Other crates cannot implement it.
+#[diagnostic::on_unimplemented(
+    message = "a collection cannot be read through `{Self}`",
+    label = "pass the method's `&Turn<Self>` or `&View<Self>`"
+)]
+pub trait ReadContext: Sync {
+    #[doc(hidden)]
+    fn __source(&self) -> RowSource<'_>;
+}
+
+/// Where the rows of a grain are read.
+#[derive(Debug)]
+pub struct RowSource<'a> {
+    scope: &'a Scope,
+    is_turn: bool,
+    is_persistent: bool,
+}
+
+impl<G: GrainState> ReadContext for Turn<G> {
+    fn __source(&self) -> RowSource<'_> {
+        RowSource { scope: &self.scope, is_turn: true, is_persistent: G::__FORMAT.is_some() }
+    }
+}
+
+impl<G: GrainState> ReadContext for View<G> {
+    fn __source(&self) -> RowSource<'_> {
+        RowSource { is_turn: false, ..self.0.__source() }
+    }
+}
+
+impl<K: Key, V: Value> Collection<K, V> {
+    /// Declares a collection. The name and the key type are part of the stored format, so do not change them.
+    ///
+    /// # Panics
+    /// If the name is empty, contains NUL or is longer than 100 bytes. In a constant, that is a compiler error.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        assert!(is_collection_name(name), "a collection name must have 1 to 100 bytes and no NUL");
+        Self { name, codec: Codec::JSON, key: PhantomData }
+    }
+
+    /// Keeps storing rows as the messages `M` of a trait grain's [`Rows`](crate::Rows), and reads both forms. This is
+    /// the first of the two upgrades that migrate a trait grain.
+    #[must_use]
+    pub const fn writes_prost<M: Message + Default + Into<V>>(self) -> Self
+    where
+        V: Clone + Into<M>,
+    {
+        Self { codec: self.codec.writes_prost::<M>(), ..self }
+    }
+
+    /// Also reads the messages `M` of a trait grain's [`Rows`](crate::Rows). This is the second upgrade. A row is
+    /// converted only when it is inserted again.
+    #[must_use]
+    pub const fn reads_prost<M: Message + Default + Into<V>>(self) -> Self {
+        Self { codec: self.codec.reads_prost::<M>(), ..self }
+    }
+
+    /// Inserts a row, replacing any row with this key. The turn fails if the key is longer than about 1,000 bytes, or
+    /// if the value would not load again.
+    pub fn insert<G: GrainState>(&self, turn: &Turn<G>, key: &K, value: &V) {
+        let encoded = self.codec.json(value).and_then(|json| self.codec.encode(value, json, true));
+        let not_saved = |error| GrainError::internal(format!("a row of `{}` was not saved: {error}", self.name));
+        self.change(turn, key, encoded.map(|(stored, _)| RowChange::Set(stored)).map_err(not_saved));
+    }
+
+    /// Removes the row with this key, if there is one.
+    pub fn remove<G: GrainState>(&self, turn: &Turn<G>, key: &K) {
+        self.change(turn, key, Ok(RowChange::Clear));
+    }
+
+    /// Returns the row with this key.
+    ///
+    /// # Errors
+    /// The storage backend has failed, or the row cannot be decoded.
+    pub async fn get(&self, context: &impl ReadContext, key: &K) -> Result<Option<V>, CallError> {
+        Ok(self.ascending(context, key..=key, 1).await?.pop().map(|(_, value)| value))
+    }
+
+    /// Returns the first `limit` rows of a key range, in ascending order.
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get).
+    pub async fn ascending(
+        &self,
+        context: &impl ReadContext,
+        keys: impl RangeBounds<K>,
+        limit: usize,
+    ) -> Result<Vec<(K, V)>, CallError> {
+        self.read(context.__source(), keys, Order::Ascending, limit).await
+    }
+
+    /// Returns the last `limit` rows of a key range, in descending order.
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get).
+    pub async fn descending(
+        &self,
+        context: &impl ReadContext,
+        keys: impl RangeBounds<K>,
+        limit: usize,
+    ) -> Result<Vec<(K, V)>, CallError> {
+        self.read(context.__source(), keys, Order::Descending, limit).await
+    }
+
+    fn prefix(&self, source: &RowSource<'_>) -> Result<Bytes, GrainError> {
+        // Rows need a record, whose version fences stale activations.
+        if !source.is_persistent {
+            let problem = format!("a grain with #[grain(memory)] cannot use the collection `{}`", self.name);
+            return Err(GrainError::internal(problem));
+        }
+        Ok(keys::collection(source.scope.driver.grain(), self.name))
+    }
+
+    fn change<G: GrainState>(&self, turn: &Turn<G>, key: &K, change: Result<RowChange, GrainError>) {
+        let prefix = self.prefix(&turn.__source());
+        change_row(turn, prefix.as_ref().map_err(Clone::clone).and_then(|prefix| Ok((prefix, change?))), key);
+    }
+
+    async fn read(
+        &self,
+        source: RowSource<'_>,
+        keys: impl RangeBounds<K>,
+        order: Order,
+        limit: usize,
+    ) -> Result<Vec<(K, V)>, CallError> {
+        let (prefix, driver) = (self.prefix(&source)?, &source.scope.driver);
+        let keys = span(&prefix, &keys, bytes_of);
+        let rows = match source.is_turn {
+            true => driver.read_rows(keys, order, limit).await,
+            false => driver.storage().scan(&keys.start..&keys.end, order, limit).await,
+        };
+        let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
+        let decode = |(key, value): (Bytes, Bytes)| {
+            Ok((decode_key(&prefix, &key)?, self.codec.decode(&value).map_err(malformed)?))
+        };
+        rows.map_err(read_error)?.into_iter().map(decode).collect()
+    }
+}
+
+impl<K, V> Collection<K, V> {
+    /// The name under which the rows are stored.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+}
+
+impl<K, V> Clone for Collection<K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, V> Copy for Collection<K, V> {}
+
+impl<K, V> fmt::Debug for Collection<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Collection").field(&self.name).finish()
+    }
+}

@@ -1,0 +1,167 @@
+//! Hosts a struct grain: its kind, and the handle that separates its reads from its changes.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use gristmill_core::placement::DeactivationReason;
+use gristmill_core::request::NotDeliveredReason;
+use gristmill_messages::ClusterIdentity;
+use tokio::time::Instant;
+
+use super::changes::Changes;
+use super::definition::{GrainState, Method};
+use super::reads::Reads;
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
+use crate::grain::GrainContext;
+use crate::grain::cell::Cell;
+use crate::grain::kind::Kind;
+use crate::grain::settings::{KindSettings, OnPanic};
+use crate::persistence::Driver;
+use crate::request::GrainClient;
+use crate::runtime::sync::lock;
+
+impl Kind {
+    /// Creates the kind of a [struct grain](macro@crate::grain), with the indexes that its block declares.
+    #[must_use]
+    pub fn of<G: GrainState<Services: NoServices<G>>>() -> Self {
+        Self::with::<G>(G::Services::NONE)
+    }
+
+    /// Like [`of`](Self::of), for a grain whose methods take a value by reference, such as an HTTP client. All
+    /// activations on this member share it. For a `&dyn Trait`, pass an `Arc<dyn Trait>`.
+    #[must_use]
+    pub fn with<G: GrainState>(services: G::Services) -> Self {
+        let services = Arc::new(services);
+        let open = move |settings, context| StructHandle::<G>::new(settings, context, Arc::clone(&services));
+        let mut kind = Self::with_handle_factory(G::Client::KIND.into(), false, open).on_panic(OnPanic::Keep);
+        kind.indexes = G::__indexes().into_iter().map(|index| index.0).collect();
+        (kind.declared_indexes, kind.needs_storage) = (Some(kind.indexes.len()), G::__FORMAT.is_some());
+        kind
+    }
+}
+
+/// The services of a grain that takes none. This trait exists only to improve the compiler's error message.
+#[diagnostic::on_unimplemented(
+    message = "a method of `{G}` takes a `&{Self}`, which its host has to provide",
+    label = "write `Kind::with::<{G}>(value)`",
+    note = "if callers are meant to send it, take a `{Self}` by value"
+)]
+pub trait NoServices<G> {
+    /// The value.
+    const NONE: Self;
+}
+
+#[diagnostic::do_not_recommend]
+impl<G> NoServices<G> for () {
+    const NONE: Self = ();
+}
+
+struct StructHandle<G: GrainState> {
+    cell: Arc<Cell<Changes<G>>>,
+    reads: Arc<Reads<G>>,
+    max_reads: usize,
+    is_draining: AtomicBool,
+}
+
+/// Creates the driver of a struct grain's activation.
+pub(super) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
+    context.driver.get_or_init(|| {
+        let (storage, cluster) = (Driver::storage_or_none(context.cluster.storage()), context.cluster.clone());
+        let driver = Driver::new(storage, cluster, Arc::clone(&context.identity), (context.activation, context.epoch));
+        Arc::new(driver.comparing_json())
+    })
+}
+
+impl<G: GrainState> StructHandle<G> {
+    fn new(settings: Arc<KindSettings>, context: GrainContext, services: Arc<G::Services>) -> Arc<Self> {
+        let driver = Arc::clone(create_driver(&context));
+        let reads = Arc::new(Reads::new(context.for_turn(), driver, services));
+        let (shared, max_reads) = (Arc::clone(&reads), settings.mailbox);
+        let cell = Cell::new(settings, context, Arc::new(move || Changes(Arc::clone(&shared))));
+        Arc::new(Self { cell, reads, max_reads, is_draining: AtomicBool::new(false) })
+    }
+
+    /// Returns the method of a message, if it is a read whose caller waits.
+    fn read_method(envelope: &Envelope) -> Option<&'static Method> {
+        envelope.origin.deadline.and_then(|_| Method::find::<G>(envelope)).filter(|method| method.is_read)
+    }
+
+    fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
+        // The next activation waits for the running change, which may be slow or may itself wait for this read.
+        if self.is_draining.load(Ordering::Acquire) && self.reads.driver.turn(|_| ()).is_none() {
+            return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
+        }
+        if !self.reads.view.initialized() {
+            self.cell.begin();
+        }
+        self.reads.deliver(envelope, method, limit)
+    }
+}
+
+impl<G: GrainState> ActivationHandle for StructHandle<G> {
+    fn identity(&self) -> &Arc<ClusterIdentity> {
+        self.cell.identity()
+    }
+
+    fn begin(&self) {
+        self.cell.begin();
+    }
+
+    fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
+        match Self::read_method(&envelope) {
+            Some(method) => self.read(envelope, method, self.max_reads),
+            None => self.cell.deliver(envelope),
+        }
+    }
+
+    fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
+        match Self::read_method(&envelope) {
+            Some(method) => self.read(envelope, method, usize::MAX),
+            None => self.cell.deliver_late(envelope),
+        }
+    }
+
+    fn drain(&self, reason: DeactivationReason) {
+        self.is_draining.store(true, Ordering::Release);
+        self.cell.drain(reason);
+    }
+
+    fn stop(&self) {
+        self.reads.close();
+        self.cell.stop();
+        // A cold cell has no task that would cancel the running reads.
+        lock(&self.reads.context.background).tasks.iter_mut().for_each(|tasks| tasks.abort_all());
+    }
+
+    fn discard(&self) {
+        self.reads.close();
+        self.cell.discard();
+    }
+
+    fn sweep(&self, interval: Duration) -> bool {
+        if self.reads.take_was_used() {
+            self.cell.reset_idle_time();
+        }
+        self.cell.sweep(interval)
+    }
+
+    fn expire(&self, now: Instant) -> Option<Instant> {
+        self.cell.expire(now)
+    }
+
+    fn status(&self) -> ActivationStatus {
+        self.cell.status()
+    }
+
+    fn is_caller_gone(&self) -> bool {
+        self.cell.is_caller_gone()
+    }
+}
+
+impl<G: GrainState> fmt::Debug for StructHandle<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.cell.fmt(f)
+    }
+}

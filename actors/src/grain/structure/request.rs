@@ -1,0 +1,261 @@
+//! The caller's side of a struct grain: the requests that its client returns.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use gristmill_core::transaction::StoredCall;
+use gristmill_messages::Payload;
+use smol_str::SmolStr;
+
+use super::definition::View;
+use crate::call::call_error::{CallError, Never, Refusal};
+use crate::call::json::arguments::{self, Arguments, Names};
+use crate::call::json::{self, Value};
+use crate::call::request_error::RequestError;
+use crate::call::{GrainError, Reply};
+use crate::grain::GrainContext;
+use crate::grain::durable::outgoing::{Captured, OutgoingCall};
+use crate::node::context::ClusterContext;
+use crate::request::{GrainRef, Outgoing};
+
+/// A value from which the client of a struct grain can be created: a [`ClusterContext`], the context of a method, or
+/// anything that dereferences to one of them.
+#[diagnostic::on_unimplemented(
+    message = "a client cannot be created from `{Self}`",
+    label = "pass a `&ClusterContext`, or the method's `&Turn<Self>` or `&View<Self>`"
+)]
+pub trait AsCluster {
+    /// Returns the cluster context.
+    fn as_cluster(&self) -> &ClusterContext;
+}
+
+impl AsCluster for ClusterContext {
+    fn as_cluster(&self) -> &ClusterContext {
+        self
+    }
+}
+
+impl AsCluster for GrainContext {
+    fn as_cluster(&self) -> &ClusterContext {
+        self.cluster()
+    }
+}
+
+impl<G> AsCluster for View<G> {
+    fn as_cluster(&self) -> &ClusterContext {
+        self.cluster()
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Deref<Target: AsCluster>> AsCluster for T {
+    fn as_cluster(&self) -> &ClusterContext {
+        (**self).as_cluster()
+    }
+}
+
+/// A call of a change (`&mut self`) that returns a `T` or refuses with an `E`. Await it to call directly, or pass it to
+/// [`Turn::send`](crate::Turn::send) to send it as a durable call.
+///
+/// It borrows nothing, and is sent when it is first polled. Options that are set after that have no effect. Dropping it
+/// cancels the call, unless the change has begun.
+#[must_use = "a request does nothing unless it is awaited or passed to `turn.send`"]
+pub struct Request<T, E = Never> {
+    message: JsonCall,
+    grain: Arc<GrainRef>,
+    progress: Progress,
+    types: PhantomData<fn() -> (T, E)>,
+}
+
+/// A call of a read (`&self`) that returns a `T` or refuses with an `E`. It is retried until its deadline, also after
+/// an unknown outcome.
+///
+/// It borrows nothing, and is sent when it is first polled. Dropping it cancels the read at its next await.
+#[must_use = "a request does nothing unless it is awaited"]
+pub struct ReadRequest<T, E = Never>(Request<T, E>);
+
+#[derive(Clone)]
+struct JsonCall {
+    method: &'static str,
+    arguments: Payload,
+    is_read: bool,
+}
+
+enum Progress {
+    /// The function checks that the grain can decode the arguments.
+    Unsent(Names, fn(Names, &[u8]) -> Result<(), String>),
+    /// The arguments cannot be encoded.
+    Invalid(String),
+    Sent(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync>>),
+}
+
+impl<T, E> Request<T, E> {
+    pub(super) fn new<A: Arguments>(grain: Arc<GrainRef>, method: &'static str, names: Names, values: &A) -> Self {
+        let (arguments, progress) = match arguments::encode(names, values) {
+            Ok(json) => (
+                json::payload(json),
+                Progress::Unsent(names, |names, json| arguments::decode::<A>(names, json).map(drop)),
+            ),
+            Err(problem) => (Payload::default(), Progress::Invalid(problem)),
+        };
+        Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
+    }
+
+    pub(super) fn into_read(mut self) -> ReadRequest<T, E> {
+        self.message.is_read = true;
+        ReadRequest(if self.grain.has_key() { self.with_options(|grain| grain.without_key()) } else { self })
+    }
+
+    /// Sets an idempotency key, so that the change runs only once.
+    ///
+    /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored result or refusal. The call is
+    /// therefore retried until its deadline, and can safely be repeated later, even after a restart. A key belongs to one
+    /// grain and one method, and fails with different arguments.
+    #[doc(alias = "idempotency key")]
+    pub fn once(self, key: impl AsRef<str>) -> Self {
+        self.with_options(|grain| grain.once(key))
+    }
+
+    /// Sets the timeout of the call, including its retries. By default, a call from a grain inherits the deadline of
+    /// the call that it handles, and other calls use the [request timeout](crate::ClusterConfigBuilder::request_timeout).
+    /// A durable call has no deadline.
+    #[doc(alias = "timeout")]
+    pub fn deadline(self, timeout: Duration) -> Self {
+        self.with_options(|grain| grain.deadline(timeout))
+    }
+
+    /// Declares that the change is safe to run twice. After an unknown outcome, it is then retried until its deadline.
+    pub fn idempotent(self) -> Self {
+        self.with_options(GrainRef::idempotent)
+    }
+
+    /// Sends the call as a one-way message, which may be lost. See [`ClusterContext::notify`].
+    ///
+    /// # Errors
+    /// The message was not sent.
+    pub async fn one_way(self) -> Result<(), CallError> {
+        self.check_arguments().map_err(RequestError::InvalidArguments)?;
+        Ok(self.grain.tell(self.message).await?)
+    }
+
+    fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
+        self.grain = Arc::new(set(Arc::unwrap_or_clone(self.grain)));
+        self
+    }
+
+    /// Checks a call for which no caller would receive the grain's error.
+    fn check_arguments(&self) -> Result<(), String> {
+        let checked = match &self.progress {
+            Progress::Unsent(names, check) => check(names, &self.message.arguments),
+            Progress::Invalid(problem) => Err(problem.clone()),
+            Progress::Sent(_) => Err("the call was already awaited".into()),
+        };
+        checked.map_err(|problem| format!("`{}`: {problem}", self.message.method))
+    }
+}
+
+impl<T: Value, E: Refusal> Future for Request<T, E> {
+    type Output = Result<T, CallError<E>>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Self { message, grain, progress, .. } = self.get_mut();
+        let reply = ready!(progress.poll(grain, message, context)).map_err(CallError::from_wire)?;
+        Poll::Ready(serde_json::from_slice(&reply.data).map_err(|error| {
+            let (expected, problem) = (format!("the result of {}", message.method), error.to_string());
+            CallError::Failed(RequestError::UnexpectedReply { expected, problem })
+        }))
+    }
+}
+
+impl Progress {
+    fn poll(
+        &mut self,
+        grain: &Arc<GrainRef>,
+        message: &JsonCall,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Reply, RequestError>> {
+        loop {
+            match self {
+                Self::Sent(reply) => return reply.as_mut().poll(context),
+                Self::Invalid(problem) => {
+                    return Poll::Ready(Err(RequestError::InvalidArguments(format!(
+                        "`{}`: {problem}",
+                        message.method
+                    ))));
+                }
+                Self::Unsent(..) => {
+                    let (grain, message) = (Arc::clone(grain), message.clone());
+                    *self = Self::Sent(Box::pin(async move { grain.call(&message, message.is_read).await }));
+                }
+            }
+        }
+    }
+}
+
+impl<T, E> OutgoingCall for Request<T, E> {
+    fn __capture(self) -> Captured {
+        let JsonCall { method, arguments, .. } = &self.message;
+        let call = match self.check_arguments() {
+            Err(problem) => Err(GrainError::internal(RequestError::InvalidArguments(problem))),
+            Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
+                "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
+            ))),
+            Ok(()) => Ok(StoredCall::new(self.grain.identity(), method, arguments.into(), rand::random())),
+        };
+        let hash =
+            |call: &StoredCall| StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash();
+        Captured { call, hash }
+    }
+}
+
+impl<T, E> ReadRequest<T, E> {
+    /// Sets the timeout of the read, including its retries. See [`Request::deadline`].
+    #[doc(alias = "timeout")]
+    pub fn deadline(self, timeout: Duration) -> Self {
+        Self(self.0.deadline(timeout))
+    }
+}
+
+impl<T: Value, E: Refusal> Future for ReadRequest<T, E> {
+    type Output = Result<T, CallError<E>>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.get_mut().0).poll(context)
+    }
+}
+
+impl Outgoing for JsonCall {
+    fn name(&self) -> &str {
+        self.method
+    }
+
+    fn owned_name(&self) -> SmolStr {
+        SmolStr::new_static(self.method)
+    }
+
+    fn encode(&self) -> Payload {
+        self.arguments.clone()
+    }
+
+    fn is_read(&self) -> bool {
+        self.is_read
+    }
+}
+
+impl<T, E> fmt::Debug for Request<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (grain, method) = (self.grain.identity(), &self.message.method);
+        f.debug_struct("Request").field("grain", grain).field("method", method).finish_non_exhaustive()
+    }
+}
+
+impl<T, E> fmt::Debug for ReadRequest<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ReadRequest").field(&self.0).finish()
+    }
+}

@@ -1,0 +1,138 @@
+//! Loads the state of a struct grain, and decides what a change has to store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_core::transaction::{NewData, Snapshot};
+use gristmill_storage::internal::{has_state, state_too_large};
+use gristmill_storage::{RowChange, StorageError};
+
+use super::codec::Codec;
+use super::definition::{Format, GrainState};
+use crate::call::GrainError;
+use crate::call::json::Members;
+use crate::call::storage_error::changed_nothing;
+use crate::grain::durable::turn::Scope;
+use crate::node::index::{self, AnyIndex};
+use crate::persistence::index_status::outdate_unknown;
+
+/// The contents of a [`Snapshot`].
+pub(super) struct Current<G> {
+    pub(super) state: G,
+    /// `None` for a memory grain.
+    stored: Option<Arc<Stored>>,
+}
+
+/// What is known about the record of a state.
+struct Stored {
+    /// The JSON of the state, without unknown fields. Empty if the next change has to convert the record.
+    json: Bytes,
+    /// The top-level fields that a newer version has written, by key and with their JSON.
+    unknown: Arc<[(String, String)]>,
+    /// The record is not JSON yet. Once it is, it may have fields that the prost message lacks.
+    may_be_prost: bool,
+    entries: BTreeSet<Bytes>,
+    schema: u32,
+    /// The maximum size to save. If the stored state is larger than the configured limit, its size is the limit.
+    limit: usize,
+}
+
+/// A new record, and the changes of its index entries.
+pub(super) type Save = (NewData, Vec<(Bytes, RowChange)>);
+
+impl<G: GrainState> Current<G> {
+    /// Returns the state of a snapshot that the machine has provided.
+    pub(super) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
+        snapshot.and_then(Snapshot::get).ok_or_else(|| StorageError::StaleWriter.into())
+    }
+
+    pub(super) async fn load(scope: &Scope) -> Result<Self, GrainError> {
+        let Some(Format { codec, schema, reads_schema }) = G::__FORMAT else {
+            return Ok(Self { state: G::default(), stored: None });
+        };
+        let (node, driver) = (scope.context.cluster.instance(), &scope.driver);
+        outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
+        let record = driver.load().await.map_err(changed_nothing)?.filter(has_state);
+        let (limit, entries) = (node.config.max_state_size, BTreeSet::new());
+        let mut stored = Stored { json: Bytes::new(), unknown: [].into(), may_be_prost: true, entries, schema, limit };
+        let Some(record) = record else {
+            let state = G::default();
+            stored.json = codec.json(&state).unwrap_or_default();
+            return Ok(Self { state, stored: Some(Arc::new(stored)) });
+        };
+        if record.schema > reads_schema {
+            let (stored, kind) = (record.schema, &driver.grain().kind);
+            return Err(GrainError::internal(format_args!(
+                "the state has schema {stored}, but this program reads `{kind}` only up to {reads_schema}: \
+                 deploy a version with `#[grain(reads_schema = {stored})]`"
+            )));
+        }
+        let state =
+            codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
+        stored.may_be_prost = codec.is_prost(&record.data);
+        if !stored.may_be_prost || codec.prefers_prost() {
+            stored.json = codec.json(&state).unwrap_or_default();
+        }
+        if !stored.may_be_prost && stored.json != record.data {
+            stored.unknown = unknown_fields(codec, &record.data).into();
+        }
+        stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
+        (stored.schema, stored.limit) = (schema.max(record.schema), limit.max(record.data.len()));
+        Ok(Self { state, stored: Some(Arc::new(stored)) })
+    }
+
+    /// Returns the successor with a changed state, and what to save for it, if anything.
+    pub(super) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
+        let (Some(Format { codec, .. }), Some(old)) = (G::__FORMAT, &self.stored) else {
+            return Ok((Self { state, stored: None }, None));
+        };
+        let not_saved = |error| GrainError::internal(format!("the state was not saved: {error}"));
+        let json = codec.json(&state).map_err(not_saved)?;
+        if json == old.json {
+            return Ok((Self { state, stored: Some(Arc::clone(old)) }, None));
+        }
+        let complete = with_unknown_fields(&json, &old.unknown);
+        let (data, decoded) = codec.encode(&state, complete, old.may_be_prost).map_err(not_saved)?;
+        if data.len() > old.limit {
+            return Err(state_too_large(data.len(), old.limit).into());
+        }
+        // The index builder sees only what is stored, so skipped fields must not count here either.
+        let grain = &scope.driver.grain().identity;
+        let entries = index::entries_of_state(indexes(scope), grain, &decoded);
+        let rows = index::changes(grain, &old.entries, &entries);
+        let (unknown, may_be_prost) = (Arc::clone(&old.unknown), codec.is_prost(&data));
+        let stored = Some(Arc::new(Stored { json, unknown, may_be_prost, entries, ..**old }));
+        Ok((Self { state, stored }, Some((NewData::Saved { schema: old.schema, data }, rows))))
+    }
+}
+
+fn indexes(scope: &Scope) -> impl Iterator<Item = &AnyIndex> {
+    let all = &scope.context.cluster.instance().config.indexes;
+    all.iter().filter(|index| index.id.kind == scope.driver.grain().kind)
+}
+
+/// Returns the members of a stored object that the struct does not declare.
+fn unknown_fields<G>(codec: Codec<G>, stored: &[u8]) -> Vec<(String, String)> {
+    let (Some(known), Ok(members)) = ((codec.fields)(), serde_json::from_slice::<Members<'_>>(stored)) else {
+        return Vec::new();
+    };
+    members
+        .into_iter()
+        .filter(|(key, _)| !known.contains(&&**key))
+        .map(|(key, json)| (key, json.get().into()))
+        .collect()
+}
+
+/// Adds unknown fields to the JSON of a state. A struct can write a key that it does not read, which then wins.
+fn with_unknown_fields(json: &Bytes, unknown: &[(String, String)]) -> Bytes {
+    let members = (!unknown.is_empty()).then(|| serde_json::from_slice::<Members<'_>>(json).ok()).flatten();
+    let (Some(members), Some(open)) = (members, json.strip_suffix(b"}")) else { return json.clone() };
+    let mut complete = open.to_vec();
+    for (key, value) in unknown.iter().filter(|(key, _)| !members.contains_key(key)) {
+        let separator = if complete.len() > 1 { "," } else { "" };
+        complete.extend(format!("{separator}{}:{value}", serde_json::Value::from(&**key)).as_bytes());
+    }
+    complete.push(b'}');
+    complete.into()
+}

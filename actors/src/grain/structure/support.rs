@@ -1,0 +1,168 @@
+//! Support for the code that `#[grain]` generates for an `impl` block, and for the test kit. Not for direct use.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use gristmill_core::transaction::{Outgoing, Snapshot};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use smol_str::SmolStr;
+
+pub use super::codec::Codec;
+pub use super::definition::{DeclaredIndex, Format, Method};
+use super::definition::{GrainState, View};
+use super::handle::create_driver;
+use super::request::{AsCluster, ReadRequest, Request};
+use super::state::Current;
+use crate::call::call_error::CallError;
+pub use crate::call::call_error::Refusal;
+pub use crate::call::json::Value;
+pub use crate::call::json::arguments::Arguments;
+use crate::call::json::arguments::{self, Names};
+use crate::call::{Call, GrainError, Reply, json};
+use crate::grain::GrainContext;
+use crate::grain::durable::outgoing::OutgoingCall;
+use crate::grain::durable::turn::Turn;
+use crate::request::GrainRef;
+
+/// The contents of a generated client. Its requests share it, and with it the cached location of the grain.
+#[derive(Debug, Clone)]
+pub struct Address(Arc<GrainRef>);
+
+impl Address {
+    /// Wraps a reference.
+    #[must_use]
+    pub fn new(grain: GrainRef) -> Self {
+        Self(Arc::new(grain))
+    }
+
+    /// Addresses the grain with a name as text.
+    pub fn with_text(cluster: &(impl AsCluster + ?Sized), kind: &str, name: String) -> Self {
+        Self::new(cluster.as_cluster().grain((kind, name)))
+    }
+
+    /// Addresses the grain with a typed name.
+    pub fn with_name<N: Value>(cluster: &(impl AsCluster + ?Sized), kind: &str, name: &N) -> Self {
+        Self::with_text(cluster, kind, json::name_to_text(name))
+    }
+
+    /// The reference.
+    #[must_use]
+    pub fn grain(&self) -> &GrainRef {
+        &self.0
+    }
+
+    /// Creates the request for a change.
+    pub fn change<T, E>(&self, method: &'static str, names: Names, values: &impl Arguments) -> Request<T, E> {
+        Request::new(Arc::clone(&self.0), method, names, values)
+    }
+
+    /// Creates the request for a read.
+    pub fn read<T, E>(&self, method: &'static str, names: Names, values: &impl Arguments) -> ReadRequest<T, E> {
+        self.change(method, names, values).into_read()
+    }
+}
+
+/// The bounds of a stored state. This trait exists only to improve the compiler's error message.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be stored as the state of a grain",
+    label = "needs `#[derive(Serialize, Deserialize)]`",
+    note = "for a grain that stores nothing, write `#[gristmill::grain(memory)]`"
+)]
+pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned + Send + 'static> Persistent for T {}
+
+/// The encoding of a state.
+#[must_use]
+pub const fn codec<G: Persistent>() -> Codec<G> {
+    Codec::JSON
+}
+
+/// Decodes the arguments of a call to `grain`.
+///
+/// # Errors
+/// An argument is unknown, missing, or has another type.
+pub fn arguments<A: Arguments, G>(call: &Call<'_>, names: Names, grain: &Turn<G>) -> Result<A, GrainError> {
+    let data = &call.envelope().data;
+    // A method without parameters also takes the message of a timer.
+    arguments::decode(names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
+        GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
+    })
+}
+
+/// The turn inside a view, for [`arguments`].
+#[must_use]
+pub const fn turn_of<G>(view: &View<G>) -> &Turn<G> {
+    &view.0
+}
+
+/// Encodes the result of a method.
+///
+/// # Errors
+/// The method has refused or failed, or its result has no JSON.
+pub fn reply<T: Value, E: Refusal>(result: Result<T, CallError<E>>) -> Result<Reply, GrainError> {
+    let json = serde_json::to_vec(&result.map_err(CallError::into_wire)?);
+    let json = json.map_err(|error| GrainError::internal(format_args!("the result has no JSON: {error}")))?;
+    Ok(Reply { message: SmolStr::default(), data: json::payload(json) })
+}
+
+/// Returns the result of a method that serves the calls of a trait grain.
+///
+/// # Errors
+/// The method has refused or failed.
+pub fn prost_result<T, E: Refusal>(result: Result<T, CallError<E>>) -> Result<T, GrainError> {
+    result.map_err(CallError::into_wire)
+}
+
+/// The error for a method id that the generated table does not have.
+#[must_use]
+pub fn no_method(id: usize) -> GrainError {
+    GrainError::internal(format_args!("the grain has no method number {id}"))
+}
+
+/// Detects an alias of `Result`, whose `Err` would otherwise be committed as a value. `Returns::<T>::RESULT` resolves
+/// to the inherent constant if `T` is a `Result`, and otherwise to that of [`NoResult`].
+#[derive(Debug)]
+pub struct Returns<T>(PhantomData<T>);
+
+impl<T, E> Returns<Result<T, E>> {
+    /// The type is a `Result`.
+    pub const RESULT: bool = true;
+}
+
+/// See [`Returns`].
+pub trait NoResult {
+    /// The type is not a `Result`.
+    const RESULT: bool = false;
+}
+
+impl<T> NoResult for Returns<T> {}
+
+/// Creates the view of a grain that a test calls directly. Its [turn](turn_of) is open, and is never committed.
+///
+/// # Errors
+/// The name of the context is not valid for the grain, or its stored state cannot be loaded.
+pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>, GrainError> {
+    let driver = create_driver(context);
+    let view = View::new(context, driver)?;
+    driver.set_snapshot(Snapshot::new(Current::<G>::load(&view.0.scope).await?));
+    driver.begin_change();
+    Ok(view)
+}
+
+/// Returns the text of a typed name.
+pub fn name_text<N: Value>(name: &N) -> String {
+    json::name_to_text(name)
+}
+
+/// Returns `true` if the turn has sent or scheduled an equal call, not counting fallbacks.
+pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
+    let Ok((call, hash)) = call.__capture().checked() else { return false };
+    let is_equal = |outgoing: &Outgoing| match outgoing {
+        Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
+        Outgoing::Cancel(..) => false,
+    };
+    turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
+}

@@ -1,0 +1,99 @@
+//! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
+
+use std::sync::Arc;
+
+use gristmill_core::transaction::Snapshot;
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::{Commit, GrainStorage, Order, Record, Sql, SqlRow, StorageError, StorageFuture};
+use tokio::sync::SetOnce;
+
+use super::{CommitWaiter, Driver, Input, WaiterKind};
+use crate::call::json;
+use crate::node::store::Store;
+use crate::runtime::clock::wall_clock;
+
+/// The backend of a memory grain on a member that has none. Every operation fails.
+#[derive(Debug)]
+struct NoBackend;
+
+impl Driver {
+    /// The backend for a struct grain, which needs a driver even if the member has no storage.
+    pub(crate) fn storage_or_none(configured: Option<Store>) -> Store {
+        configured.unwrap_or_else(|| Store::new(NoBackend))
+    }
+
+    /// Compares the messages of calls with an idempotency key as JSON.
+    pub(crate) fn comparing_json(self) -> Self {
+        Self { canonical: Some(json::canonical), ..self }
+    }
+
+    /// Sets the state that the grain has loaded.
+    pub(crate) fn set_snapshot(&self, loaded: Snapshot) {
+        let mut inner = self.lock();
+        inner.machine.set_snapshot(loaded);
+        inner.has_state = true;
+    }
+
+    /// Begins a transactional turn, unless one is running, and returns the state from which it starts.
+    pub(crate) fn begin_change(&self) -> Option<Snapshot> {
+        let mut inner = self.lock();
+        inner.turn.get_or_insert_default();
+        inner.machine.snapshot().cloned()
+    }
+
+    /// Returns the state for a read, if it does not have to wait.
+    pub(crate) fn stored_snapshot(&self) -> Option<Snapshot> {
+        self.lock().machine.stored_snapshot(wall_clock).cloned()
+    }
+
+    /// Returns the state that the last finished turn has left, once it is stored. `None` if the activation is ending.
+    pub(crate) async fn await_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
+        loop {
+            let verdict = {
+                let mut inner = self.lock();
+                if let Some(snapshot) = inner.machine.stored_snapshot(wall_clock) {
+                    return Some(snapshot.clone());
+                }
+                inner.machine.snapshot().filter(|_| inner.machine.is_open())?;
+                self.raise_priority();
+                inner.read.upgrade().filter(|verdict| !verdict.initialized()).unwrap_or_else(|| {
+                    let verdict = Arc::new(SetOnce::new());
+                    inner.read = Arc::downgrade(&verdict);
+                    let waiter = CommitWaiter { deadline: None, kind: WaiterKind::Read(Arc::clone(&verdict)) };
+                    self.submit(inner, Input::Read(waiter));
+                    verdict
+                })
+            };
+            if let Some(snapshot) = verdict.wait().await {
+                return Some(snapshot.clone());
+            }
+        }
+    }
+}
+
+fn no_storage<'a, T: Send + 'a>() -> StorageFuture<'a, T> {
+    Box::pin(std::future::ready(Err(StorageError::NoStorage)))
+}
+
+impl GrainStorage for NoBackend {
+    fn load<'a>(&'a self, _: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        no_storage()
+    }
+
+    fn commit<'a>(&'a self, _: &'a Commit) -> StorageFuture<'a, ()> {
+        no_storage()
+    }
+
+    fn scan<'a>(
+        &'a self,
+        _: std::ops::Range<&'a [u8]>,
+        _: Order,
+        _: usize,
+    ) -> StorageFuture<'a, gristmill_core::transaction::Rows> {
+        no_storage()
+    }
+
+    fn select<'a>(&'a self, _: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
+        no_storage()
+    }
+}

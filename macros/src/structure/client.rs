@@ -1,0 +1,81 @@
+//! Generates the client.
+//!
+//! Its inherent methods are `new` and the user's, for good: any other could collide with a method of a later program.
+//! Options belong to the request.
+
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::spanned::Spanned as _;
+
+use super::block::Block;
+use super::method::{Argument, Method};
+use super::types::text;
+
+pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block) -> TokenStream {
+    let support = quote!(::gristmill::generated::structure);
+    let (name, address) = match &options.name_type {
+        None => (
+            quote!(::core::convert::Into<::std::string::String>),
+            quote!(#support::Address::with_text(cluster, #kind, ::core::convert::Into::into(name))),
+        ),
+        Some(of) => (
+            quote!(::core::borrow::Borrow<#of>),
+            quote!(#support::Address::with_name::<#of>(cluster, #kind, ::core::borrow::Borrow::borrow(&name))),
+        ),
+    };
+    let docs = format!("A client for a grain of the kind `{kind}`, whose state is `{}`. Cloning is cheap.", text(this));
+    let requests = methods.iter().filter(|method| !method.is_prost).map(request);
+    // An `impl` block has no visibility, and the client must be at least as visible as the state.
+    quote! {
+        #[doc = #docs]
+        #[derive(::core::fmt::Debug, ::core::clone::Clone)]
+        #[allow(unreachable_pub)]
+        pub struct #client(#support::Address);
+
+        #[allow(dead_code, missing_docs, private_bounds, private_interfaces, unreachable_pub)]
+        #[allow(clippy::too_many_arguments, clippy::used_underscore_binding, clippy::wrong_self_convention)]
+        impl #client {
+            /// Creates a client for the grain with this name, whether or not it is active.
+            pub fn new(cluster: &impl ::gristmill::calls::AsCluster, name: impl #name) -> Self {
+                Self(#address)
+            }
+
+            #(#requests)*
+        }
+
+        impl ::gristmill::GrainClient for #client {
+            const KIND: &'static str = #kind;
+
+            fn from_grain(grain: ::gristmill::GrainRef) -> Self {
+                Self(#support::Address::new(grain))
+            }
+
+            fn grain_name(&self) -> &str {
+                &self.0.grain().identity().identity
+            }
+        }
+
+        impl ::core::convert::AsRef<::gristmill::GrainRef> for #client {
+            fn as_ref(&self) -> &::gristmill::GrainRef {
+                self.0.grain()
+            }
+        }
+    }
+}
+
+fn request(method: &Method) -> TokenStream {
+    let Method { ident, name, visibility, conditions, docs, value, refusal, .. } = method;
+    let parameters = method.arguments().map(|Argument { ident, of, .. }| quote!(#ident: #of));
+    let keys = method.arguments().map(|argument| &argument.key);
+    let values = method.arguments().rfold(quote!(()), |rest, Argument { ident, .. }| quote!((#ident, #rest)));
+    let (request, build) =
+        if method.is_read { (quote!(ReadRequest), quote!(read)) } else { (quote!(Request), quote!(change)) };
+    let values = quote_spanned!(method.arguments().next().map_or(ident.span(), |first| first.of.span())=> &#values);
+    quote! {
+        #(#conditions)*
+        #(#docs)*
+        #visibility fn #ident(&self #(, #parameters)*) -> ::gristmill::calls::#request<#value, #refusal> {
+            self.0.#build(#name, &[#(#keys),*], #values)
+        }
+    }
+}

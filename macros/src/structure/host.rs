@@ -1,0 +1,156 @@
+//! Generates the implementation of `GrainState`, through which a member runs the methods.
+
+use proc_macro2::TokenStream;
+use quote::{ToTokens, format_ident, quote, quote_spanned};
+use syn::Type;
+use syn::spanned::Spanned as _;
+
+use super::block::{Block, Constant};
+use super::method::{Method, Parameter, Returns, alias_problem};
+use super::options::Options;
+use super::types::bare;
+
+pub(super) fn expand(block: &Block) -> TokenStream {
+    let Block { this, client, options, methods, indexes, .. } = block;
+    let (support, error) = (quote!(::gristmill::generated::structure), quote!(::gristmill::GrainError));
+    let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
+    let services = match &block.services {
+        Some(of) if is_trait_object(of) => quote!(::std::sync::Arc<#of>),
+        Some(of) => quote!(#of),
+        None => quote!(()),
+    };
+    let format = format(this, options);
+    let table = methods.iter().enumerate().map(|(id, method)| {
+        let Method { name, conditions, is_read, is_async, is_prost, .. } = method;
+        let has_arguments = method.arguments().next().is_some();
+        quote! {
+            #(#conditions)*
+            #support::Method {
+                id: #id, name: #name, is_read: #is_read, is_async: #is_async, is_prost: #is_prost,
+                has_arguments: #has_arguments,
+            }
+        }
+    });
+    let indexes = indexes.iter().map(|Constant { ident, conditions }| {
+        quote_spanned!(ident.span()=> #(#conditions)* ::gristmill::generated::structure::DeclaredIndex::new::<Self, _>(Self::#ident))
+    });
+    let [changes, reads] =
+        [false, true].map(|is_read| methods.iter().enumerate().filter(move |(_, it)| it.is_read == is_read).map(arm));
+    let aliases = methods.iter().filter(|method| method.returns == Returns::Value).map(reject_alias);
+    quote! {
+        #(#aliases)*
+
+        #[automatically_derived]
+        #[allow(deprecated, unreachable_code, clippy::all, clippy::pedantic)]
+        impl ::gristmill::hosting::GrainState for #this {
+            type Client = #client;
+            type Name = #name;
+            type Services = #services;
+
+            const __FORMAT: ::core::option::Option<#support::Format<Self>> = #format;
+            const __METHODS: &'static [#support::Method] = &[#(#table),*];
+
+            fn __indexes() -> ::std::vec::Vec<#support::DeclaredIndex> {
+                ::std::vec![#(#indexes),*]
+            }
+
+            async fn __change(
+                &mut self,
+                __method: usize,
+                __call: ::gristmill::Call<'_>,
+                __context: &::gristmill::Turn<Self>,
+                __services: &Self::Services,
+            ) -> ::core::result::Result<::gristmill::Reply, #error> {
+                let __turn = __context;
+                match __method {
+                    #(#changes)*
+                    _ => ::core::result::Result::Err(#support::no_method(__method)),
+                }
+            }
+
+            async fn __read(
+                &self,
+                __method: usize,
+                __call: ::gristmill::Call<'_>,
+                __context: &::gristmill::View<Self>,
+                __services: &Self::Services,
+            ) -> ::core::result::Result<::gristmill::Reply, #error> {
+                let __turn = #support::turn_of(__context);
+                match __method {
+                    #(#reads)*
+                    _ => ::core::result::Result::Err(#support::no_method(__method)),
+                }
+            }
+        }
+    }
+}
+
+fn is_trait_object(of: &Type) -> bool {
+    matches!(bare(of), Type::TraitObject(_))
+}
+
+fn format(this: &Type, Options { memory, schema, reads_schema, prost, .. }: &Options) -> TokenStream {
+    if *memory {
+        return quote!(::core::option::Option::None);
+    }
+    let prost = prost.as_ref().map(|(option, message)| quote!(.#option::<#message>()));
+    quote! {
+        ::core::option::Option::Some(::gristmill::generated::structure::Format {
+            codec: ::gristmill::generated::structure::codec::<#this>() #prost,
+            schema: #schema,
+            reads_schema: #reads_schema,
+        })
+    }
+}
+
+/// Generates the match arm that decodes the arguments, calls the method, and encodes its result.
+fn arm((id, method): (usize, &Method)) -> TokenStream {
+    let Method { ident, conditions, value, refusal, .. } = method;
+    let support = quote!(::gristmill::generated::structure);
+    // The user's names could be those of constants, which a pattern would match instead of binding.
+    let variables: Vec<_> =
+        method.arguments().enumerate().map(|(index, _)| format_ident!("__argument{index}")).collect();
+    let mut next = variables.iter();
+    let passed = method.parameters.iter().map(|parameter| match parameter {
+        Parameter::Context => quote!(__context),
+        Parameter::Services(of) if is_trait_object(of) => quote!(&**__services),
+        Parameter::Services(_) => quote!(__services),
+        Parameter::Argument(_) => next.next().into_token_stream(),
+    });
+    let wait = method.is_async.then(|| quote!(.await));
+    let called = quote!(Self::#ident(self #(, #passed)*) #wait);
+    let result = match method.returns {
+        Returns::Value => quote!(::core::result::Result::Ok(#called)),
+        Returns::Refusal => quote!(#called.map_err(::gristmill::CallError::Refused)),
+        Returns::CallError => called,
+    };
+    let body = if method.is_prost {
+        let message = method.arguments().map(|argument| &argument.of);
+        quote! {
+            #(let #variables = ::gristmill::generated::message::<#message>(&__call)?;)*
+            ::gristmill::generated::reply::<#value>(&#support::prost_result::<#value, #refusal>(#result)?)
+        }
+    } else {
+        let keys = method.arguments().map(|argument| &argument.key);
+        let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
+        let types = method.arguments().map(|argument| &argument.of).rfold(quote!(()), |rest, of| quote!((#of, #rest)));
+        quote! {
+            let #pattern = #support::arguments::<#types, Self>(&__call, &[#(#keys),*], __turn)?;
+            #support::reply::<#value, #refusal>(#result)
+        }
+    };
+    quote!(#(#conditions)* #id => { #body })
+}
+
+/// The `Err` of an alias of `Result` would be a value, and its change would be committed.
+fn reject_alias(Method { value, conditions, .. }: &Method) -> TokenStream {
+    let problem = alias_problem(value);
+    quote_spanned! {value.span()=>
+        #(#conditions)*
+        const _: () = {
+            #[allow(unused_imports)]
+            use ::gristmill::generated::structure::NoResult as _;
+            ::core::assert!(!<::gristmill::generated::structure::Returns<#value>>::RESULT, "{}", #problem);
+        };
+    }
+}

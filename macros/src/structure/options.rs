@@ -1,0 +1,81 @@
+//! Parses the arguments of `#[grain(…)]` on an `impl` block.
+
+use proc_macro2::Span;
+use syn::parse::{Parse, ParseStream};
+use syn::{Error, Ident, LitInt, LitStr, Result, Token, Type};
+
+const KNOWN: &str = "#[grain] takes `kind = \"name\"`, `client = Name`, `name_type = Type`, `memory`, `schema = 1`, \
+                     `reads_schema = 2`, `contract`, `writes_prost = Message` and `reads_prost = Message`";
+
+/// The options that concern the stored state.
+const OF_STORAGE: [&str; 4] = ["schema", "reads_schema", "writes_prost", "reads_prost"];
+
+pub(super) struct Options {
+    pub(super) kind: Option<String>,
+    pub(super) client: Option<Ident>,
+    /// `None` for `String`.
+    pub(super) name_type: Option<Type>,
+    pub(super) memory: bool,
+    pub(super) schema: u32,
+    pub(super) reads_schema: u32,
+    /// The span of the option, if it is set.
+    pub(super) contract: Option<Span>,
+    /// `reads_prost` or `writes_prost`, and the message of the trait grain's state.
+    pub(super) prost: Option<(Ident, Type)>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let (kind, client, name_type, contract, prost) = Default::default();
+        Self { kind, client, name_type, memory: false, schema: 1, reads_schema: 1, contract, prost }
+    }
+}
+
+impl Parse for Options {
+    fn parse(input: ParseStream<'_>) -> Result<Self> {
+        let (mut options, mut seen, mut reads_schema) = (Self::default(), Vec::<Ident>::new(), None);
+        while !input.is_empty() {
+            let is_bare_kind = input.peek(LitStr);
+            let key = if is_bare_kind { Ident::new("kind", input.span()) } else { input.parse()? };
+            let value = || if is_bare_kind { Ok(input) } else { input.parse::<Token![=]>().map(|_| input) };
+            match &*key.to_string() {
+                _ if seen.contains(&key) => return Err(Error::new(key.span(), format!("`{key}` is set twice"))),
+                "kind" => options.kind = Some(value()?.parse::<LitStr>()?.value()),
+                "client" => options.client = Some(value()?.parse()?),
+                "name_type" => options.name_type = Some(value()?.parse()?),
+                "memory" => options.memory = true,
+                "schema" => options.schema = schema(value()?)?,
+                "reads_schema" => reads_schema = Some((schema(value()?)?, key.span())),
+                "contract" => options.contract = Some(key.span()),
+                "reads_prost" | "writes_prost" if options.prost.is_some() => {
+                    return Err(Error::new(key.span(), "`writes_prost` also reads prost: set only one of the two"));
+                }
+                "reads_prost" | "writes_prost" => options.prost = Some((key.clone(), value()?.parse()?)),
+                _ => return Err(Error::new(key.span(), KNOWN)),
+            }
+            seen.push(key);
+            if !input.is_empty() {
+                input.parse::<Token![,]>()?;
+            }
+        }
+        if let Some(key) = seen.iter().find(|key| options.memory && OF_STORAGE.iter().any(|name| *key == name)) {
+            return Err(Error::new(key.span(), format!("a `memory` grain stores no state: remove `{key}`")));
+        }
+        options.reads_schema = match reads_schema {
+            Some((reads, span)) if reads < options.schema => {
+                return Err(Error::new(span, "`reads_schema` must be at least `schema`"));
+            }
+            reads => reads.map_or(options.schema, |(reads, _)| reads),
+        };
+        Ok(options)
+    }
+}
+
+fn schema(input: ParseStream<'_>) -> Result<u32> {
+    let literal: LitInt = input.parse()?;
+    literal
+        .base10_parse()
+        .ok()
+        .filter(|schema| *schema > 0)
+        .ok_or_else(|| Error::new(literal.span(), "a schema is 1 or more"))
+}
