@@ -26,6 +26,7 @@ mod delete;
 mod find;
 #[path = "../storage/folder.rs"]
 mod folder;
+mod key_types;
 mod killed;
 #[path = "../storage/postgres.rs"]
 #[allow(dead_code)] // the storage tests use more of this module

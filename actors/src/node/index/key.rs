@@ -5,8 +5,12 @@
 //! | an integer | big-endian, with the sign bit inverted |
 //! | `bool` | 0 or 1 |
 //! | text, bytes | each 0 escaped as 0 255, then the terminator 0 0 |
-//! | `SystemTime` | nanoseconds since the Unix epoch, as an `i128` |
+//! | `SystemTime`, and any other instant | nanoseconds since the Unix epoch, as an `i128` |
+//! | a date | days since 1970-01-01, as an `i32` |
+//! | `Uuid` | its 16 bytes |
 //! | a tuple | its elements, concatenated |
+
+mod foreign;
 
 use std::ops::{Bound, Range, RangeBounds};
 use std::time::{Duration, SystemTime};
@@ -17,8 +21,24 @@ use gristmill_core::transaction::keys::behind;
 /// A key of [`Rows`](crate::Rows), or a value of an [`Index`](crate::Index): an integer, `bool`, `String`, `Vec<u8>`,
 /// `SystemTime`, or a tuple of up to four of these. Keys sort as they do in Rust, so strings sort by their bytes.
 ///
+/// Cargo features add the types of other crates:
+///
+/// | feature | identifier | instants | date |
+/// | --- | --- | --- | --- |
+/// | `uuid` | `Uuid` | | |
+/// | `chrono` | | `DateTime<Utc>` | `NaiveDate` |
+/// | `jiff` | | `Timestamp` | `civil::Date` |
+/// | `time` | | `OffsetDateTime`, `UtcDateTime` | `Date` |
+///
+/// All instants are stored like `SystemTime`, without an offset or leap seconds, and all dates are stored alike. So
+/// stored keys remain valid if a program changes its time crate, as long as they are in the range of the new type.
+///
 /// To implement this trait for your own type, delegate both methods to one of these types.
-#[diagnostic::on_unimplemented(note = "a key is an integer, bool, String, Vec<u8>, SystemTime, or a tuple of these")]
+#[diagnostic::on_unimplemented(
+    note = "a key is an integer, bool, String, Vec<u8>, SystemTime, or a tuple of these",
+    note = "the features `uuid`, `chrono`, `jiff` and `time` of gristmill add Uuid, DateTime<Utc>, NaiveDate, \
+            Timestamp, OffsetDateTime, UtcDateTime and Date"
+)]
 pub trait Key: Sized {
     /// Appends the encoded key. The bytes must sort in key order, and no encoded key may be a prefix of another.
     fn write_key(&self, to: &mut Vec<u8>);
