@@ -1,5 +1,7 @@
 //! SQL statements for the application's own tables, with their values and result rows.
 
+#[cfg(any(feature = "chrono", feature = "jiff", feature = "time", feature = "uuid"))]
+mod foreign;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) mod time;
 
@@ -28,6 +30,19 @@ pub struct Sql {
 }
 
 /// A parameter value or a column value. A database may return any value except `NULL` as text.
+///
+/// Cargo features add the types of other crates. They are bound by value, by reference or in an `Option`, and read with
+/// [`SqlRow::get`].
+///
+/// | feature | type | variant | PostgreSQL type |
+/// | --- | --- | --- | --- |
+/// | `uuid` | `Uuid` | `Text` | `uuid` |
+/// | `chrono` | `DateTime<Utc>` | `Time` | `timestamptz` |
+/// | `jiff` | `Timestamp` | `Time` | `timestamptz` |
+/// | `time` | `OffsetDateTime`, `UtcDateTime` | `Time` | `timestamptz` |
+/// | `chrono`, `jiff`, `time` | `NaiveDate`, `civil::Date`, `Date` | `Text` | `date` |
+///
+/// Like a time, a date outside the years 1 to 9999 can make the statement fail.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum SqlValue {
@@ -56,6 +71,11 @@ pub struct SqlRow {
 }
 
 /// A type that can be read from a column with [`SqlRow::get`].
+#[diagnostic::on_unimplemented(
+    note = "a column is read as bool, i32, u32, i64, u64, f64, String, Vec<u8>, SystemTime, or an Option of these",
+    note = "the features `uuid`, `chrono`, `jiff` and `time` of gristmill add Uuid, DateTime<Utc>, NaiveDate, \
+            Timestamp, OffsetDateTime, UtcDateTime and Date"
+)]
 pub trait FromSqlValue: Sized {
     /// Converts a value. Returns `None` if it has an incompatible type or is out of range.
     fn from_sql_value(value: &SqlValue) -> Option<Self>;

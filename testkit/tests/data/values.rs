@@ -1,5 +1,7 @@
 //! SQL parameters are bound to the right values, and values round-trip exactly or fail.
 
+mod foreign;
+
 use std::fmt::Debug;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,6 +16,7 @@ async fn values_are_exact_or_refused(database: &Database) {
     numbers(database).await;
     text_and_booleans(database).await;
     times(database).await;
+    foreign::types(database).await;
 }
 
 on_each_database!(values_are_exact_or_refused);
