@@ -7,9 +7,12 @@ use gristmill::{
     ClusterConfig, ClusterConfigBuilder, ClusterIdentity, Kind, MemoryNetwork, MemoryProvider, MemoryStorage, Shutdown,
     ShutdownError, Timing, Topology,
 };
+#[cfg(feature = "sqlite")]
+use gristmill::{GrainStorage as _, Sql, SqlRow, SqliteStorage};
 use tokio::time::Instant;
 
 use crate::node::TestNode;
+use crate::storage::FaultyStorage;
 use crate::wire::Wire;
 
 /// Only a failing test waits this long.
@@ -21,7 +24,10 @@ type Configure = dyn Fn(ClusterConfigBuilder) -> ClusterConfigBuilder + Send + S
 #[derive(Debug)]
 pub struct TestCluster {
     settings: TestClusterBuilder,
-    storage: MemoryStorage,
+    storage: FaultyStorage,
+    /// The backend inside `storage`, if there are tables.
+    #[cfg(feature = "sqlite")]
+    database: Option<SqliteStorage>,
     network: MemoryNetwork,
     registry: MemoryProvider,
     nodes: Vec<TestNode>,
@@ -35,6 +41,8 @@ pub struct TestClusterBuilder {
     kinds: Vec<Kind>,
     timing: Timing,
     configure: Arc<Configure>,
+    #[cfg(feature = "sqlite")]
+    scripts: Vec<String>,
 }
 
 impl TestClusterBuilder {
@@ -56,6 +64,29 @@ impl TestClusterBuilder {
         self
     }
 
+    /// Gives the members one in-memory SQLite database, so that grains can run their own SQL. The script creates the
+    /// tables, as in [`SqliteStorage::execute_batch`]. Several scripts run in the order of the calls.
+    ///
+    /// Unlike a file, this database works with paused time: no time passes during its operations. SQL functions such
+    /// as `CURRENT_TIMESTAMP` still return the real time. Requires the feature `sqlite`.
+    ///
+    /// ```
+    /// use gristmill::Sql;
+    /// use gristmill_testkit::TestCluster;
+    ///
+    /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
+    /// let script = "CREATE TABLE seats (seat INT UNIQUE); INSERT INTO seats VALUES (7)";
+    /// let cluster = TestCluster::builder().tables(script).start().await;
+    /// let rows = cluster.query(Sql::new("SELECT seat FROM seats")).await;
+    /// assert_eq!(rows[0].get("seat"), Ok(7));
+    /// # });
+    /// ```
+    #[cfg(feature = "sqlite")]
+    pub fn tables(mut self, script: impl Into<String>) -> Self {
+        self.scripts.push(script.into());
+        self
+    }
+
     /// Changes the configuration of every node.
     pub fn configure(
         mut self,
@@ -68,12 +99,25 @@ impl TestClusterBuilder {
     /// Starts the members one by one, and waits until they agree on the topology.
     ///
     /// # Panics
-    /// If a member fails to start, or the members do not agree in time.
+    /// If a script for the tables fails, a member fails to start, or the members do not agree in time.
     pub async fn start(self) -> TestCluster {
         let members = self.members;
         let (network, registry) = (MemoryNetwork::new(), MemoryProvider::new());
-        let mut cluster =
-            TestCluster { settings: self, storage: MemoryStorage::new(), network, registry, nodes: Vec::new() };
+        let mut cluster = TestCluster {
+            settings: self,
+            storage: FaultyStorage::new(MemoryStorage::new()),
+            #[cfg(feature = "sqlite")]
+            database: None,
+            network,
+            registry,
+            nodes: Vec::new(),
+        };
+        #[cfg(feature = "sqlite")]
+        if !cluster.settings.scripts.is_empty() {
+            let database = SqliteStorage::in_memory(&cluster.settings.scripts);
+            let database = database.unwrap_or_else(|error| panic!("cannot create the tables: {error}"));
+            (cluster.storage, cluster.database) = (FaultyStorage::new(database.clone()), Some(database));
+        }
         for _ in 0..members {
             cluster.add_member().await;
         }
@@ -91,14 +135,40 @@ impl fmt::Debug for TestClusterBuilder {
 impl TestCluster {
     /// Creates a builder for a cluster of one member, with [`Timing::test`].
     pub fn builder() -> TestClusterBuilder {
-        let configure = Arc::new(|builder| builder);
-        TestClusterBuilder { members: 1, kinds: Vec::new(), timing: Timing::test(), configure }
+        TestClusterBuilder {
+            members: 1,
+            kinds: Vec::new(),
+            timing: Timing::test(),
+            configure: Arc::new(|builder| builder),
+            #[cfg(feature = "sqlite")]
+            scripts: Vec::new(),
+        }
     }
 
     /// The network of all nodes.
     #[must_use]
     pub const fn network(&self) -> &MemoryNetwork {
         &self.network
+    }
+
+    /// The storage backend of the members, whose hooks inject faults. A member that is
+    /// [configured](TestClusterBuilder::configure) with another backend does not use it.
+    #[must_use]
+    pub const fn storage(&self) -> &FaultyStorage {
+        &self.storage
+    }
+
+    /// Runs a read-only query on the [tables](TestClusterBuilder::tables). It bypasses the hooks of
+    /// [`storage`](Self::storage), so it also works during an injected outage. Requires the feature `sqlite`.
+    ///
+    /// # Panics
+    /// If the cluster has no tables, or the query fails.
+    #[cfg(feature = "sqlite")]
+    pub async fn query(&self, sql: Sql) -> Vec<SqlRow> {
+        let Some(database) = &self.database else {
+            panic!("the cluster has no tables: call TestClusterBuilder::tables")
+        };
+        database.select(&sql).await.unwrap_or_else(|error| panic!("cannot run `{}`: {error}", sql.text()))
     }
 
     /// The node with this number, running or stopped.

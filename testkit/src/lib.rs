@@ -2,7 +2,8 @@
 //!
 //! A [`TestCluster`] runs nodes on an in-memory network, records their events and waits for conditions. A [`Probe`]
 //! creates kinds of [`TestGrain`]s, whose behaviour is controlled by messages, and counts their activity on all nodes.
-//! Helpers panic when they fail, which fails the test.
+//! Helpers panic when they fail, which fails the test. With the feature `sqlite`, `TestClusterBuilder::tables` lets
+//! grains run their own SQL.
 //!
 //! ```
 //! use gristmill::GrainError;

@@ -3,6 +3,7 @@
 mod answers;
 mod change;
 mod file;
+mod memory;
 mod parameters;
 mod pragma;
 mod script;
@@ -13,8 +14,7 @@ mod writer;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -38,6 +38,7 @@ use crate::error::StorageError;
 use crate::grain_storage::{GrainStorage, StorageFuture};
 use crate::reminder::Reminder;
 use crate::sql::{Sql, SqlRow};
+use crate::sync::lock;
 
 /// A storage backend that keeps all data in a local [SQLite](https://sqlite.org) file.
 ///
@@ -49,12 +50,28 @@ use crate::sql::{Sql, SqlRow};
 #[derive(Debug, Clone)]
 pub struct SqliteStorage {
     path: Arc<Path>,
-    reads: mpsc::Sender<ReadJob>,
+    executor: Executor,
+}
+
+/// Where the operations run.
+#[derive(Debug, Clone)]
+enum Executor {
+    Threads {
+        reads: mpsc::Sender<ReadJob>,
+        queries: mpsc::Sender<ReadJob>,
+        changes: mpsc::Sender<PendingWrite>,
+        /// This field must be last, so that the channels above are closed before the threads are joined.
+        _threads: Arc<Threads>,
+    },
+    /// On the calling task.
+    Inline(Arc<Mutex<Connection>>),
+}
+
+#[derive(Clone, Copy)]
+enum Reader {
+    Loads,
     /// Application queries run on their own thread, so that a slow query does not delay activations.
-    queries: mpsc::Sender<ReadJob>,
-    changes: mpsc::Sender<PendingWrite>,
-    /// This field must be last, so that the channels above are closed before the threads are joined.
-    _threads: Arc<Threads>,
+    Queries,
 }
 
 /// The reader and writer threads. Dropping this waits until they have closed the database, so that after a graceful
@@ -95,7 +112,7 @@ impl SqliteStorage {
             |pause| WalLimiter::open(&path, pause).map_err(|error| failed(file::describe_error(&path, &error)));
         let mut wal = limiter(wal::QUERY_PAUSE)?;
         let (queries, query_thread) = start_reader(connect_reader(&path)?, move || wal.enforce())?;
-        let wal = limiter(wal::COMMIT_PAUSE)?;
+        let wal = Some(limiter(wal::COMMIT_PAUSE)?);
         let ((changes, write_queue), written) = (mpsc::channel(), Arc::clone(&path));
         let write_thread = start(move || {
             Writer { path: &written, connection: &writer, wal }.serve(&write_queue);
@@ -103,7 +120,7 @@ impl SqliteStorage {
             drop((read_thread.join(), query_thread.join()));
         })?;
         let threads = Threads(Some(write_thread));
-        Ok(Self { path, reads, queries, changes, _threads: Arc::new(threads) })
+        Ok(Self { path, executor: Executor::Threads { reads, queries, changes, _threads: Arc::new(threads) } })
     }
 
     /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
@@ -136,7 +153,19 @@ impl SqliteStorage {
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StorageError> {
-        run_on_reader(&self.reads, read).await?.map_err(|error| self.unavailable(&error))
+        self.run_on(Reader::Loads, read).await?.map_err(|error| self.unavailable(&error))
+    }
+
+    async fn run_on<T: Send + 'static>(
+        &self,
+        reader: Reader,
+        read: impl FnOnce(&Connection) -> T + Send + 'static,
+    ) -> Result<T, StorageError> {
+        match (&self.executor, reader) {
+            (Executor::Threads { reads, .. }, Reader::Loads) => run_on_reader(reads, read).await,
+            (Executor::Threads { queries, .. }, Reader::Queries) => run_on_reader(queries, read).await,
+            (Executor::Inline(connection), _) => Ok(read(&lock(connection))),
+        }
     }
 
     fn unavailable(&self, error: &rusqlite::Error) -> StorageError {
@@ -171,7 +200,12 @@ impl SqliteStorage {
             deadline: Budget::current().outage_deadline,
             caller,
         };
-        self.changes.send(waiting).map_err(failed)?;
+        match &self.executor {
+            Executor::Threads { changes, .. } => changes.send(waiting).map_err(failed)?,
+            Executor::Inline(connection) => {
+                Writer { path: &self.path, connection: &lock(connection), wal: None }.write(vec![waiting], None);
+            }
+        }
         outcome.await.map_err(failed)?
     }
 }
@@ -329,7 +363,7 @@ impl GrainStorage for SqliteStorage {
         Box::pin(async move {
             let IndexScan::Answers { slot, times, limit } = scan.clone() else { return Ok(None) };
             // It may skip many answers of other slots, which must not delay activations.
-            let rows = run_on_reader(&self.queries, move |connection| answers::scan(connection, slot, times, limit));
+            let rows = self.run_on(Reader::Queries, move |connection| answers::scan(connection, slot, times, limit));
             rows.await?.map_err(|error| self.unavailable(&error))
         })
     }
@@ -369,7 +403,7 @@ impl GrainStorage for SqliteStorage {
             let limit =
                 Budget::current().deadline.saturating_duration_since(Instant::now()).min(Duration::from_secs(30));
             let rows =
-                run_on_reader(&self.queries, move |connection| user_sql::select(connection, &sql, limit)).await?;
+                self.run_on(Reader::Queries, move |connection| user_sql::select(connection, &sql, limit)).await?;
             rows.map_err(|error| user_sql::statement_error(&error).unwrap_or_else(|| self.unavailable(&error)))
         })
     }

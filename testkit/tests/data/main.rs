@@ -26,6 +26,8 @@ mod delete;
 mod find;
 #[path = "../storage/folder.rs"]
 mod folder;
+#[cfg(feature = "sqlite")]
+mod in_memory;
 mod key_types;
 mod killed;
 #[path = "../storage/postgres.rs"]

@@ -27,6 +27,11 @@ async fn sqlite() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sqlite_in_memory() {
+    suite(Arc::new(SqliteStorage::in_memory(&[]).unwrap())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sqlite_recovers_from_a_full_disk() {
     let Some(folder) = small_disk("full-sqlite") else { return };
     let error = recovers_from_a_full_disk(&folder, || open(&folder.0.join("state"))).await.to_string();

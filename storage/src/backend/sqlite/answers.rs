@@ -53,7 +53,7 @@ fn try_create_index(connection: &Connection) -> Result<()> {
     connection.execute_batch(&index_definition())
 }
 
-fn index_definition() -> String {
+pub(super) fn index_definition() -> String {
     format!("CREATE INDEX IF NOT EXISTS gristmill_answered ON gristmill_rows ({TIME}) WHERE {IS_ANSWER}")
 }
 

@@ -126,6 +126,8 @@ impl<'a> Pragma<'a> {
             ("auto_vacuum", "full") => "1",
             ("auto_vacuum", "incremental") | ("synchronous", "full") => "2",
             ("encoding", "utf8") => "utf-8",
+            // The in-memory database of the test kit accepts the scripts of a file.
+            ("journal_mode", "wal") if *schema == "main" && current == "memory" => "memory",
             _ => value,
         };
         if value == current {

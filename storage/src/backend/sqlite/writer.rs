@@ -62,7 +62,8 @@ pub(super) struct PendingWrite {
 pub(super) struct Writer<'a> {
     pub(super) path: &'a Path,
     pub(super) connection: &'a Connection,
-    pub(super) wal: WalLimiter,
+    /// `None` for an in-memory database.
+    pub(super) wal: Option<WalLimiter>,
 }
 
 /// How a transaction has ended without an error.
@@ -85,7 +86,7 @@ impl Writer<'_> {
             let first = match waiting.recv_timeout(CHECKPOINT_DELAY) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => {
-                    if !self.wal.truncate() {
+                    if self.wal.as_ref().is_some_and(|wal| !wal.truncate()) {
                         continue;
                     }
                     let Ok(first) = waiting.recv() else { return };
@@ -98,9 +99,11 @@ impl Writer<'_> {
     }
 
     /// Applies these writes, together with those that arrive while it waits for the write lock.
-    fn write(&mut self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
+    pub(super) fn write(&mut self, mut changes: Vec<PendingWrite>, more: Option<&Receiver<PendingWrite>>) {
         while !changes.is_empty() {
-            self.wal.enforce();
+            if let Some(wal) = &mut self.wal {
+                wal.enforce();
+            }
             let begun = self.run("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
