@@ -9,8 +9,8 @@
 //!   the row, and fails if the row is gone. So the call takes effect once, however often it is attempted.
 //! - Each commit is conditional on the version of the grain's record that it replaces (optimistic concurrency). An
 //!   activation that has seen another version makes no further commits.
-//! - A read gets the [`Snapshot`] of the last turn that has succeeded, once that turn is stored. It does not wait for a
-//!   running turn.
+//! - A read gets the [`Snapshot`] of the last turn that has succeeded, once that turn is stored. It waits for two
+//!   commits at most, and passes turns that need more, or that are still running.
 //!
 //! ```text
 //!  turn of alice ──commit──► alice's state, a row in bob's inbox ──wake──► bob runs the call

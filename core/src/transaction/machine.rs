@@ -55,8 +55,6 @@ pub struct Machine<C, S, E> {
     is_void: bool,
     /// The state after the last successful turn. None for a grain that keeps its own state.
     snapshot: Option<Snapshot>,
-    /// The snapshot before an exclusive turn, until its commit has ended.
-    undo: Option<Snapshot>,
     /// None until the first lookup.
     lookups: Option<Box<AnswerLookups>>,
     /// The time of the first input.
@@ -112,7 +110,6 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             has_saved: false,
             is_void: false,
             snapshot: None,
-            undo: None,
             lookups: None,
             activated: None,
             checks: None,

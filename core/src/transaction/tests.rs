@@ -1,3 +1,4 @@
+mod reads;
 mod shortcuts;
 
 use alloc::boxed::Box;

@@ -13,6 +13,7 @@ use super::deletion::Deletion;
 use super::idempotency::IdempotencyKey;
 use crate::transaction::changes::{Changes, Entry};
 use crate::transaction::outcome::CallEvent;
+use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
 
 /// The number of turns that may wait for a commit.
@@ -59,6 +60,8 @@ pub(crate) struct Batch<W, S> {
     pub(crate) deletion: Option<Box<Deletion>>,
     /// The batch has changes on which the replies of later turns depend.
     pub(crate) has_turn: bool,
+    /// The snapshot from which its first turn started.
+    pub(crate) base: Option<Snapshot>,
     pub(crate) waiters: Vec<W>,
     /// Emitted once the batch is stored.
     pub(crate) events: Vec<CallEvent>,
@@ -145,6 +148,11 @@ impl<W, S> Pipeline<W, S> {
         self.batches.iter_mut().rfind(|batch| batch.has_turn)
     }
 
+    /// Like [`last_turn`](Self::last_turn), among the first `count` batches.
+    pub(crate) fn last_turn_within(&mut self, count: usize) -> Option<&mut Batch<W, S>> {
+        self.batches.iter_mut().take(count).rfind(|batch| batch.has_turn)
+    }
+
     /// The latest change of a row.
     pub(crate) fn row(&self, key: &Bytes) -> Option<&RowChange> {
         self.batches.iter().rev().find_map(|batch| batch.changes.rows.get(key))
@@ -171,6 +179,7 @@ impl<W, S> Batch<W, S> {
             needs_record: false,
             deletion: None,
             has_turn: false,
+            base: None,
             waiters: Vec::new(),
             events: Vec::new(),
         }

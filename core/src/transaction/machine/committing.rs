@@ -68,6 +68,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             (Err(CommitError::NotStored(error)), BatchKind::Save) => self.reject_batch(error, out),
             (Err(CommitError::Statement(error, outcome)), BatchKind::Exclusive(cause)) => {
                 let (cause, waiters) = (cause.take(), take(&mut batch.waiters));
+                self.snapshot = batch.base.take();
                 self.version.revert();
                 self.pipeline.finish(false);
                 // No turn has run on top of this one. Treat it as if its method had returned this error.
@@ -76,10 +77,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                     // Calls that it has cancelled are still due.
                     calls.schedule.abandon(&mut self.pipeline);
                 }
-                waiters
-                    .into_iter()
-                    .for_each(|(caller, _)| self.reply_after_turns((caller, Verdict::Failed(error.clone())), out));
-                self.roll_back(out);
+                for (caller, verdict) in waiters {
+                    match verdict {
+                        Verdict::Read(_) => self.read_restored(caller, out),
+                        _ => self.reply_after_turns((caller, Verdict::Failed(error.clone())), out),
+                    }
+                }
+                self.reload(out);
             }
             (Err(CommitError::Conflict(error)), kind) => {
                 self.is_void |= *kind != BatchKind::Release;
@@ -128,9 +132,6 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.version.confirm();
         let Some(batch) = self.pipeline.finish(true) else { return };
         self.has_saved |= batch.kind == BatchKind::Save;
-        if matches!(batch.kind, BatchKind::Exclusive(_)) {
-            self.undo = None;
-        }
         if batch.deletion.is_some() {
             self.calls = None;
             self.shut(out);
@@ -145,7 +146,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             out.effect(Effect::SetTimer(delay));
         }
         batch.events.into_iter().for_each(|event| out.event(Event::Call(event)));
-        batch.waiters.into_iter().for_each(|(caller, verdict)| out.effect(Effect::Reply(caller, verdict)));
+        for (caller, verdict) in batch.waiters {
+            // The state of a deleted grain is that of its next activation.
+            let is_gone = batch.deletion.is_some() && matches!(verdict, Verdict::Read(_));
+            out.effect(Effect::Reply(caller, if is_gone { Verdict::Aborted } else { verdict }));
+        }
         for (target, due) in batch.changes.wakes(appended) {
             if target == *self.grain && self.is_open() {
                 self.wake(due, environment);

@@ -3,12 +3,18 @@
 //! A read waits for the commit of the last finished turn, instead of taking the last state that is known to be stored.
 //! That commit may already be visible elsewhere, through its rows or its durable calls, and a read must not contradict
 //! them.
+//!
+//! A turn with SQL or a deletion, and the removal of an attempt marker, share no commit, so more than two batches can
+//! be pending. A read passes the turns of the later ones: it is answered before their commits are sent.
 
 use super::{Machine, Out};
 use crate::transaction::batch::turn::Transaction;
 use crate::transaction::interface::Effect;
 use crate::transaction::outcome::Verdict;
 use crate::transaction::snapshot::Snapshot;
+
+/// The number of commits that a read may wait for.
+const MAX_COMMITS: usize = 2;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
     /// Sets the first snapshot, after the grain has loaded its state and before its first turn.
@@ -39,28 +45,35 @@ impl<C, S, E: Clone> Machine<C, S, E> {
     }
 
     pub(super) fn read(&mut self, caller: C, now: u64, out: &mut Out<C, S, E>) {
-        let Some(snapshot) = self.snapshot.clone().filter(|_| self.is_open()) else {
+        let Some(latest) = self.snapshot.as_ref().filter(|_| self.is_open()) else {
             return out.effect(Effect::Reply(caller, Verdict::Aborted));
         };
+        let earlier = self.pipeline.batches().skip(MAX_COMMITS).find_map(|batch| batch.base.as_ref());
+        let verdict = Verdict::Read(earlier.unwrap_or(latest).clone());
         self.check_if_due(now, out);
-        // The state of a deleted grain is that of its next activation.
-        let is_deleted = self.pipeline.last_turn().is_some_and(|batch| batch.deletion.is_some());
-        self.reply_after_turns((caller, if is_deleted { Verdict::Aborted } else { Verdict::Read(snapshot) }), out);
-    }
-
-    /// Takes the snapshot of a turn that has succeeded.
-    pub(super) fn take_snapshot(&mut self, transaction: &mut Transaction<S>) {
-        if let Some(snapshot) = transaction.snapshot.take() {
-            self.undo = self.snapshot.replace(snapshot).filter(|_| transaction.is_exclusive());
+        match self.pipeline.last_turn_within(MAX_COMMITS) {
+            Some(batch) => batch.waiters.push((caller, verdict)),
+            None => out.effect(Effect::Reply(caller, verdict)),
         }
     }
 
-    /// Undoes the last turn in the memory of the grain.
-    pub(super) fn roll_back(&mut self, out: &mut Out<C, S, E>) {
-        match self.undo.take() {
-            Some(previous) => self.snapshot = Some(previous),
-            None if self.snapshot.is_none() => out.effect(Effect::Reload),
-            None => {}
+    /// Answers a read that has waited for a rejected statement. All turns before that one are stored.
+    pub(super) fn read_restored(&self, caller: C, out: &mut Out<C, S, E>) {
+        let snapshot = self.snapshot.clone().filter(|_| !self.is_void);
+        out.effect(Effect::Reply(caller, snapshot.map_or(Verdict::Aborted, Verdict::Read)));
+    }
+
+    /// Takes the snapshot of a turn that has succeeded, if it has set one.
+    pub(super) fn update_snapshot(&mut self, snapshot: Option<Snapshot>) {
+        if snapshot.is_some() {
+            self.snapshot = snapshot;
+        }
+    }
+
+    /// Undoes the last turn in the memory of a grain that keeps its own state.
+    pub(super) fn reload(&self, out: &mut Out<C, S, E>) {
+        if self.snapshot.is_none() {
+            out.effect(Effect::Reload);
         }
     }
 }

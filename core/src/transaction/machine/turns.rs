@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::mem::take;
+use core::mem::{replace, take};
 
 use bytes::Bytes;
 
@@ -100,12 +100,13 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         let (cause, has_saved) = (self.running.take(), take(&mut self.has_saved));
         let has_succeeded = matches!(outcome, Outcome::Returned { .. });
         if self.is_open() && !has_succeeded && transaction.as_ref().is_some_and(|transaction| transaction.is_dirty) {
-            self.roll_back(out);
+            self.reload(out);
         }
         let mut transaction = transaction.filter(|_| has_succeeded);
-        transaction.iter_mut().for_each(|transaction| self.take_snapshot(transaction));
+        let snapshot = transaction.as_mut().and_then(|transaction| transaction.snapshot.take());
         let transaction = transaction.filter(|transaction| !transaction.is_empty());
         if cause.is_none() && transaction.is_none() {
+            self.update_snapshot(snapshot);
             self.check_if_due(now, out);
             return match has_saved {
                 true => out.effect(Effect::Reply(caller, Verdict::Confirmed)),
@@ -117,6 +118,7 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             return out.effect(Effect::Reply(caller, Verdict::Aborted));
         }
         self.record(cause, outcome, transaction, now);
+        self.update_snapshot(snapshot);
         self.reply_after_turns((caller, Verdict::Confirmed), out);
     }
 
@@ -146,7 +148,9 @@ impl<C, S, E: Clone> Machine<C, S, E> {
             None => _ = self.pipeline.open(kind),
         }
         let Some(batch) = self.pipeline.last() else { return };
-        batch.has_turn = true;
+        if !replace(&mut batch.has_turn, true) {
+            batch.base.clone_from(&self.snapshot);
+        }
         if is_exclusive {
             batch.kind = BatchKind::Exclusive(cause);
         }
