@@ -7,6 +7,9 @@
 //! skew, poison messages, retries by an operator, old snapshots, and rows left by version 0.1.1. Appended rows become
 //! visible out of order. Then the faults stop, and all pending work must drain.
 //!
+//! One or two of the grains are struct grains: the machine keeps their state as a snapshot, their reads bypass the
+//! mailbox, and some of their turns change only memory. The rules R1 to R7 apply only to them.
+//!
 //! | rule | invariant |
 //! | --- | --- |
 //! | T1 | a durable call takes effect once: it is applied, or its fallback is sent, or it becomes a dead letter |
@@ -24,10 +27,18 @@
 //! | D2 | a poison message kills a bounded number of processes |
 //! | F1 | a fallback is sent only after a rejection, a deletion or a day |
 //! | E1 | the commit that deletes a grain leaves none of its rows |
+//! | R1 | a read sees only a state that is stored, and none that was rolled back or deleted |
+//! | R2 | a read sees every change that its activation had answered, even one that is only in memory |
+//! | R3 | a read sees every commit of its activation that the backend had applied when the read arrived |
+//! | R4 | a read waits for at most two commits |
+//! | R5 | a read waits only while a commit is pending, so never for a running turn |
+//! | R6 | a turn starts from the state of the last turn that has succeeded and whose SQL was not rejected |
+//! | R7 | a struct grain is never reloaded |
 
 mod cell;
 mod defect;
 mod oracle;
+mod reads;
 mod storage;
 mod world;
 

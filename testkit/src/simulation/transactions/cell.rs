@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use gristmill_core::transaction::{self, Due, Machine};
 
+use super::reads::{Arrival, History, State};
 use super::storage::Statement;
 
 /// The storage error: whether the commit may have been stored.
@@ -23,10 +24,10 @@ pub(super) struct Cell {
     pub(super) is_draining: bool,
     /// Another activation of the grain has overlapped with this one.
     pub(super) has_overlapped: bool,
-    /// The state in memory.
-    pub(super) count: u64,
-    /// The last turn that changed the state.
-    pub(super) last_turn: Option<usize>,
+    /// The state in memory. For a struct grain, the clone of the latest turn.
+    pub(super) state: State,
+    /// `Some` once a struct grain has loaded its state.
+    pub(super) history: Option<History>,
     /// The version that the activation loaded.
     pub(super) version: Option<u64>,
     pub(super) must_reload: bool,
@@ -56,6 +57,8 @@ pub(super) enum Request {
     /// Carries the latest state that had been acknowledged when it was sent.
     Read(u64),
     Save,
+    /// A turn of a struct grain that changes nothing that is stored.
+    ChangeInMemory,
     Turn,
     Keyed(usize),
 }
@@ -65,7 +68,15 @@ pub(super) struct Caller {
     pub(super) request: Option<Request>,
     /// The caller's turn, if it succeeded.
     pub(super) turn: Option<usize>,
-    /// The state that the caller read, and the last turn of the activation that this state includes.
-    pub(super) read: (u64, Option<usize>),
+    /// The state that the caller read. For the turn of a struct grain, the state after it.
+    pub(super) state: State,
+    /// `Some` for the read of a struct grain.
+    pub(super) arrival: Option<Arrival>,
     pub(super) is_final: bool,
+}
+
+impl Mail {
+    pub(super) const fn is_read(&self) -> bool {
+        matches!(self, Self::Request(Request::Read(_)))
+    }
 }

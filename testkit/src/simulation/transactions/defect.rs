@@ -42,6 +42,26 @@ pub enum Defect {
     EmptyIndex,
     /// The pages that fill the filter of idempotency keys are empty.
     EmptyKeyFilter,
+    /// A read takes the latest snapshot without waiting for its commit.
+    EarlyRead,
+    /// A read runs although the commit that it has waited for has failed.
+    ReadAfterFailedCommit,
+    /// A read runs on the snapshot of the turn that has deleted the grain.
+    ReadOfDeletedGrain,
+    /// The clone of a failed turn becomes the snapshot.
+    KeptFailure,
+    /// A turn that changes only memory is answered, and its snapshot is dropped.
+    LostChangeInMemory,
+    /// A read takes the snapshot of the last answered turn, instead of waiting for the commit in flight.
+    LaggingRead,
+    /// A read is repeated until no commit is pending.
+    SettledRead,
+    /// The reads of a struct grain wait in its mailbox.
+    QueuedRead,
+    /// The snapshot of a turn stays after its statement was rejected.
+    NoRestore,
+    /// The machine gets the loaded snapshot only when a read needs it.
+    LateSnapshot,
 }
 
 impl Defect {
@@ -67,5 +87,16 @@ impl Defect {
         (Self::EarlyHorizon, "T2"),
         (Self::EmptyIndex, "T7"),
         (Self::EmptyKeyFilter, "T8"),
+        (Self::EarlyRead, "R1"),
+        (Self::ReadAfterFailedCommit, "R1"),
+        (Self::ReadOfDeletedGrain, "R1"),
+        (Self::KeptFailure, "R1"),
+        (Self::NoRestore, "R1"),
+        (Self::LostChangeInMemory, "R2"),
+        (Self::LaggingRead, "R3"),
+        (Self::SettledRead, "R4"),
+        (Self::QueuedRead, "R5"),
+        (Self::NoRestore, "R6"),
+        (Self::LateSnapshot, "R7"),
     ];
 }

@@ -97,7 +97,7 @@ pub(super) struct Oracle {
     writes: [Vec<(u64, Option<usize>)>; 4],
 }
 
-fn rule(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Checked {
+pub(super) fn rule(holds: bool, rule: &'static str, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err((rule, what())) }
 }
 

@@ -3,6 +3,7 @@
 mod activation;
 mod io;
 mod legacy;
+mod struct_grain;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,8 @@ pub(super) struct World {
     names: u64,
     /// The probability that clients send requests. Under low load, no later commit hides the effect of a late one.
     load: f64,
+    /// Which grains are struct grains.
+    is_struct: [bool; 4],
     processes: [ProcessSlot; 3],
     cells: Vec<Cell>,
     /// The activation of each grain that messages reach.
@@ -125,6 +128,7 @@ enum Event {
     Input(usize, Input),
     EndTurn(usize, Caller, Option<usize>),
     EndSave(usize),
+    RepeatRead(usize, Caller),
     Drain(usize),
     /// An operation reaches the storage backend.
     Query(Owner, Query),
@@ -168,6 +172,7 @@ impl World {
             load: [0.1, 0.4][random.random_range(0..2)],
             has_shortcuts: random.random_bool(0.8),
             has_snapshot: random.random_bool(0.4),
+            is_struct: [false, true, random.random_bool(0.5), false],
             random,
             now: START,
             faults,
@@ -281,6 +286,10 @@ impl World {
         }
     }
 
+    fn send_read(&mut self, latency: u64, grain: usize) {
+        self.schedule(latency, Event::Deliver(grain, Mail::Request(Request::Read(self.oracle.answered[grain]))));
+    }
+
     /// Kills a process, and starts another one in its place.
     fn crash(&mut self, process: usize) {
         self.log(|| format!("process {process} is killed"));
@@ -338,8 +347,7 @@ impl World {
                 // Some nodes still call an activation that others consider stopped.
                 let former = self.cells.iter().position(|cell| cell.grain == grain && cell.machine.is_some());
                 let cell = former.filter(|_| self.random.random_bool(0.5)).or_else(|| self.activate(grain))?;
-                let (cell, is_draining) = (cell, self.cells[cell].is_draining);
-                self.cells[cell].mailbox.extend((!is_draining).then_some(mail));
+                self.deliver(cell, mail);
                 return Some(cell);
             }
             Event::Input(cell, input) => {
@@ -353,6 +361,10 @@ impl World {
             }
             Event::EndSave(cell) => {
                 self.end_save(cell);
+                return Some(cell);
+            }
+            Event::RepeatRead(cell, caller) => {
+                self.read(cell, caller);
                 return Some(cell);
             }
             Event::Drain(cell) => {
@@ -374,6 +386,7 @@ impl World {
         for _ in 0..usize::from(self.random.random_bool(self.load)) * [1, 1, 4][self.random.random_range(0..3)] {
             let request = match self.random.random_range(0..10) {
                 0..2 => Request::Read(self.oracle.answered[grain]),
+                2 if self.is_struct[grain] => Request::ChangeInMemory,
                 2 if grain != RELAY => Request::Save,
                 2..6 => Request::Turn,
                 _ => Request::Keyed(self.scheduled as usize),
@@ -442,7 +455,7 @@ impl World {
             self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Keyed(key))));
         }
         for grain in (0..RELAY).filter(|_| pause % 4 == 0) {
-            self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Read(self.oracle.answered[grain]))));
+            self.send_read(0, grain);
         }
         for number in 0..self.sweeps.len() {
             let Sweep { slot, job, is_waiting, .. } = self.sweeps[number];

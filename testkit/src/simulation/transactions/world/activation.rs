@@ -17,6 +17,7 @@ use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Phase, Request};
 use crate::simulation::transactions::oracle::{BROKEN, RELAY, Turn, number_of};
+use crate::simulation::transactions::reads::State;
 use crate::simulation::transactions::storage::Statement;
 
 type Effect = transaction::Effect<Caller, Statement, IsUnknown>;
@@ -47,19 +48,23 @@ impl World {
             phase: Phase::Idle,
             is_draining: false,
             has_overlapped,
-            count: 0,
-            last_turn: None,
+            state: State::default(),
+            history: None,
             version: None,
             must_reload: false,
             marked: Vec::new(),
         });
         self.current[grain] = Some(number);
         self.load_state(number);
+        if grain == RELAY {
+            self.start_struct(number);
+        }
         Some(number)
     }
 
     /// Runs the cell until it has to wait.
     pub(super) fn step(&mut self, number: usize) {
+        self.check_waiting_reads(number);
         while let cell = &mut self.cells[number]
             && let Some(machine) = &cell.machine
             && cell.phase != Phase::Busy
@@ -112,8 +117,9 @@ impl World {
         let cell = &mut self.cells[number];
         match (load, record) {
             (Load::Grain(_), Ok(record)) => {
-                (cell.version, cell.count) = record.map_or((None, 0), |(version, count)| (Some(version), count));
-                (cell.phase, cell.last_turn) = (Phase::Idle, None);
+                let (found, count) = record.unzip();
+                (cell.version, cell.phase) = (found, Phase::Idle);
+                cell.state = State { count: count.unwrap_or_default(), ..State::default() };
             }
             (Load::Grain(_), Err(_)) => {
                 cell.phase = Phase::Idle;
@@ -123,23 +129,35 @@ impl World {
             (Load::Check(_) | Load::Resolve, _) => {}
         }
         self.handle(number, Input::Loaded(load, version));
+        if matches!(load, Load::Grain(_)) {
+            self.start_struct(number);
+        }
     }
 
     /// Handles the completion of a turn's method.
     pub(super) fn end_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
-        let (Cell { grain, count, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
+        let (Cell { grain, state, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
+        if caller.request == Some(Request::ChangeInMemory) {
+            let outcome = self.draw_outcome(0);
+            self.cells[number].phase = Phase::Idle;
+            return self.end_change(number, caller, outcome, Box::default());
+        }
         let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
-        let turn = Turn { grain: *grain, count: *count, call, key, ..Turn::default() };
+        let turn = Turn { grain: *grain, count: state.count, call, key, ..Turn::default() };
         let known = self.oracle.calls.len();
         let MethodResult { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
         self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
         let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
         (caller.turn, caller.is_final) =
             (has_succeeded.then_some(turn), !matches!(outcome, Outcome::Failed(_) | Outcome::Interrupted));
-        (cell.count, cell.last_turn) = (cell.count + 1, caller.turn.or(cell.last_turn));
+        cell.state =
+            State { count: cell.state.count + 1, last_turn: caller.turn.or(cell.state.last_turn), ..cell.state };
         cell.phase = if transaction.is_exclusive() { Phase::Paused } else { Phase::Idle };
         if self.has(Defect::EarlyReply) {
             self.reply(number, caller, Verdict::Confirmed);
+        }
+        if self.cells[number].history.is_some() {
+            return self.end_change(number, caller, outcome, transaction);
         }
         self.handle(number, Input::TurnEnded(caller, outcome, Some(transaction)));
     }
@@ -154,13 +172,13 @@ impl World {
     }
 
     fn receive(&mut self, number: usize, mail: Mail) {
-        let Cell { grain, count, last_turn, .. } = self.cells[number];
+        let Cell { grain, state: State { count, .. }, .. } = self.cells[number];
         let request = match mail {
             Mail::Wake(due) => return self.handle(number, Input::Wake(due)),
             Mail::Ticket => return self.handle(number, Input::Ticket),
             Mail::Request(request) => request,
         };
-        let caller = Caller { request: Some(request), read: (count, last_turn), ..Caller::default() };
+        let caller = Caller { request: Some(request), state: self.cells[number].state, ..Caller::default() };
         let key = |key: usize| IdempotencyKey::new(&self.oracle.grains[grain], "run", &key.to_string(), b"");
         match request {
             Request::Read(_) => self.end_plain_turn(number, caller),
@@ -173,7 +191,7 @@ impl World {
                     Input::Save(Caller { turn: Some(turn), ..caller }, state(count + 1), vec![journal(turn)]),
                 );
             }
-            Request::Turn => self.begin_turn(number, caller, None),
+            Request::Turn | Request::ChangeInMemory => self.begin_turn(number, caller, None),
             Request::Keyed(first) => {
                 let (cell, Some(first)) = (&self.cells[number], key(first)) else { return };
                 if !cell.machine.as_ref().is_some_and(|machine| machine.needs_lookup(&first)) {
@@ -204,6 +222,7 @@ impl World {
 
     fn begin_turn(&mut self, cell: usize, caller: Caller, call: Option<usize>) {
         self.cells[cell].phase = Phase::Busy;
+        self.begin_change(cell);
         let takes = if self.random.random_bool(0.2) { self.random.random_range(0..60) } else { 0 };
         self.schedule(takes, Event::EndTurn(cell, caller, call));
     }
@@ -244,24 +263,33 @@ impl World {
                 self.begin_turn(number, Caller::default(), Some(call));
             }
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
+            Effect::Reply(caller, verdict) if caller.arrival.is_some() => self.answer_read(number, caller, verdict),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
             Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
             Effect::WakeGrain(grain, due) => self.wake(&grain, due),
+            Effect::Reload if cell.history.is_some() => self.check(Err(("R7", format!("cell {number} is reloaded")))),
             Effect::Reload if self.defect == Some(Defect::NoReload) => {}
             Effect::Reload => (cell.must_reload, cell.phase) = (true, Phase::Paused),
             Effect::Deactivate => cell.is_draining = true,
         }
     }
 
-    fn reply(&mut self, number: usize, caller: Caller, verdict: Verdict<IsUnknown>) {
+    pub(super) fn reply(&mut self, number: usize, caller: Caller, verdict: Verdict<IsUnknown>) {
         let Cell { grain, has_overlapped, .. } = self.cells[number];
-        let Caller { request: Some(request), turn, read: (count, last_turn), is_final } = caller else { return };
+        if let (Some(history), Verdict::Confirmed) = (&mut self.cells[number].history, &verdict) {
+            history.confirmed(caller.state);
+        }
+        let Caller { request: Some(request), turn, state, is_final, .. } = caller else { return };
+        let State { count, last_turn, .. } = state;
         let is_answered = matches!(verdict, Verdict::Duplicate(_)) || verdict == Verdict::Confirmed && is_final;
         let checked = match (&verdict, request) {
             (Verdict::Confirmed, Request::Read(answered)) => {
                 self.last_read[grain] = Some(count);
                 let is_stored = last_turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn));
                 is_stored.and(self.oracle.read(grain, count, if has_overlapped { 0 } else { answered }))
+            }
+            (Verdict::Confirmed, Request::ChangeInMemory) => {
+                last_turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn))
             }
             (Verdict::Confirmed, _) => turn.map_or(Ok(()), |turn| self.oracle.confirmed(turn)),
             (Verdict::Duplicate(answer), _) if answer.error.is_empty() => {
@@ -275,17 +303,16 @@ impl World {
         match request {
             Request::Keyed(key) if is_answered => {
                 self.unanswered.remove(&key);
-                let read = Request::Read(self.oracle.answered[grain]);
-                self.schedule(1, Event::Deliver(grain, Mail::Request(read)));
+                self.send_read(1, grain);
             }
             Request::Save => {
                 let cell = &mut self.cells[number];
                 if verdict == Verdict::Confirmed {
-                    (cell.count, cell.last_turn) = (count + 1, turn);
+                    cell.state = State { count: count + 1, last_turn: turn, ..state };
                 }
                 self.schedule(0, Event::EndSave(number));
             }
-            Request::Keyed(_) | Request::Read(_) | Request::Turn => {}
+            Request::Keyed(_) | Request::Read(_) | Request::Turn | Request::ChangeInMemory => {}
         }
     }
 
@@ -307,6 +334,13 @@ impl World {
             // The marker remains, and counts as a crash if the process stops before the next attempt.
             cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
         }
+        let rejected = self.cells[number].history.as_mut().and_then(|history| {
+            history.commits += 1;
+            matches!(result, Err(CommitError::Statement(..))).then(|| history.rejected())
+        });
         self.handle(number, Input::Committed(result));
+        if let Some(state) = rejected.filter(|_| self.has(Defect::NoRestore)) {
+            self.set_snapshot(number, state);
+        }
     }
 }

@@ -64,18 +64,23 @@ impl World {
             let is_kept = matches!(action, Action::Send(call) if self.oracle.calls[call].target != grain);
             turn.actions.extend((!turn.deletes || is_kept).then_some(action));
         }
-        let outcome = match self.happens(self.faults.method).then(|| self.random.random_range(0..3)) {
-            None => Outcome::Returned { name: String::new(), data: Payload::encode(&(number as u64)) },
-            Some(0) => rejection(),
-            Some(1) => Outcome::Failed("on purpose".into()),
-            Some(_) => Outcome::Interrupted,
-        };
+        let outcome = self.draw_outcome(number);
         if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
             call.has_failed |= matches!(outcome, Outcome::Failed(_));
             call.was_rejected |= violates || matches!(outcome, Outcome::Rejected(_));
         }
         self.oracle.turns.push(turn);
         MethodResult { outcome, transaction, turn: number }
+    }
+
+    /// Draws how a method ends. If it succeeds, it returns `reply`.
+    pub(super) fn draw_outcome(&mut self, reply: usize) -> Outcome {
+        match self.happens(self.faults.method).then(|| self.random.random_range(0..3)) {
+            None => Outcome::Returned { name: String::new(), data: Payload::encode(&(reply as u64)) },
+            Some(0) => rejection(),
+            Some(1) => Outcome::Failed("on purpose".into()),
+            Some(_) => Outcome::Interrupted,
+        }
     }
 
     /// Creates an unsent call and returns it with its number.
