@@ -1,0 +1,56 @@
+//! Struct grains: `#[grain]` on an `impl` block.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
+
+mod account;
+mod calls;
+mod changes;
+#[path = "../cluster/log.rs"]
+#[allow(dead_code)] // other tests use more of it
+mod log;
+mod migration;
+mod reads;
+mod tables;
+mod versions;
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use gristmill::storage::GrainStorage as _;
+use gristmill::{CallError, ErrorCode, GrainError, RequestError, Timing};
+use gristmill_testkit::{TestCluster, TestClusterBuilder};
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Its members have timers that tick rarely, so that paused time passes quickly.
+fn builder() -> TestClusterBuilder {
+    TestCluster::builder().timing(Timing::lan())
+}
+
+/// Waits until `read` returns this value.
+async fn becomes<T: PartialEq + Debug, F: Future<Output = T>>(read: impl Fn() -> F, expected: T) {
+    let begin = Instant::now();
+    loop {
+        let found = read().await;
+        if found == expected {
+            return;
+        }
+        assert!(begin.elapsed() < 120 * SECOND, "{found:?} instead of {expected:?}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Returns the error with which the grain has answered.
+#[track_caller]
+fn failure<T: Debug, E: Debug>(result: Result<T, CallError<E>>, code: ErrorCode) -> GrainError {
+    match result {
+        Err(CallError::Failed(RequestError::Rejected(error))) if error.code == code => error,
+        other => panic!("{other:?} instead of {code}"),
+    }
+}
+
+/// Returns the stored bytes of a state, as text.
+async fn stored(cluster: &TestCluster, kind: &str, name: &str) -> Option<String> {
+    let record = cluster.storage().load(&(kind, name).into()).await.unwrap()?;
+    Some(String::from_utf8_lossy(&record.data).into())
+}
