@@ -22,6 +22,8 @@ const REFUSAL: &str = "gristmill:refusal";
 /// | with an idempotency key | stored, and returned to duplicates | not stored: a duplicate runs again |
 /// | of a durable call | its fallback is sent, or it becomes a dead letter | the call is retried |
 ///
+/// A commit that violates an SQL constraint is the exception: it has no `E`, but is as final as a refusal.
+///
 /// `?` converts an `E` to a refusal. It converts a [`RequestError`], a [`GrainError`], a
 /// [`FindError`](crate::query::FindError) and a `CallError` without a refusal to a failure. It never converts a refusal
 /// of another type: use [`map_refusal`](Self::map_refusal).
@@ -30,7 +32,7 @@ pub enum CallError<E = Never> {
     /// The method has returned this error, and has changed nothing.
     Refused(E),
     /// Any other error: the call was not delivered, its outcome is unknown, or the method or its commit failed. See
-    /// [`RequestError::may_have_run`].
+    /// [`may_have_committed`](Self::may_have_committed) and [`is_final`](Self::is_final).
     Failed(RequestError),
 }
 
@@ -42,7 +44,8 @@ pub enum Never {}
 impl CallError {
     /// Creates a failure with the code [`ErrorCode::Internal`], as in `.map_err(CallError::failed)?`.
     ///
-    /// To add details that the caller can match, convert a [`GrainError`] instead.
+    /// To add details that the caller can match, convert a [`GrainError`] instead. A final code such as `NotFound`
+    /// becomes `Internal`, because only a refusal is final.
     #[must_use]
     pub fn failed(cause: impl Display) -> Self {
         GrainError::internal(cause).into()
@@ -54,6 +57,34 @@ impl<E> CallError<E> {
     #[must_use]
     pub const fn refusal(&self) -> Option<&E> {
         if let Self::Refused(refusal) = self { Some(refusal) } else { None }
+    }
+
+    /// Returns `true` if the change may have been committed although the call has failed, for example after a timeout.
+    /// Repeating it is then safe only with an [idempotency key](crate::calls::Request::once).
+    ///
+    /// Unlike [`RequestError::may_have_run`], this is `false` if the method has run and was undone. After
+    /// [`idempotent`](crate::calls::Request::idempotent) retries, that describes only the last attempt.
+    #[must_use]
+    pub const fn may_have_committed(&self) -> bool {
+        match self {
+            Self::Refused(_) => false,
+            Self::Failed(RequestError::Rejected(error)) => {
+                matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge)
+            }
+            Self::Failed(error) => error.may_have_run(),
+        }
+    }
+
+    /// Returns `true` if the call itself is at fault, so that retrying does not help: a refusal, a violated SQL
+    /// constraint, a reused idempotency key, or an invalid name, argument or cursor. An HTTP server would answer 4xx.
+    #[must_use]
+    pub const fn is_final(&self) -> bool {
+        use RequestError::{InvalidArguments, InvalidIdentity, Rejected, TooLarge};
+        match self {
+            Self::Refused(_) | Self::Failed(InvalidIdentity(_) | InvalidArguments(_) | TooLarge { .. }) => true,
+            Self::Failed(Rejected(error)) => error.is_final(),
+            Self::Failed(_) => false,
+        }
     }
 
     /// Converts a refusal to another type. A failure stays a failure.

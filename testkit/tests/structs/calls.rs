@@ -12,7 +12,7 @@ use gristmill::{CallError, Collection, ErrorCode, GrainClient as _, GrainError, 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::account::{Account, AccountClient, Declined, Gate, account};
+use crate::account::{Account, AccountClient, Declined, Ending, Gate, account};
 use crate::{SECOND, becomes, builder, failure, stored};
 
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
@@ -172,4 +172,24 @@ async fn refusal_of_another_grain_is_not_passed_on_by_accident() {
     account(&cluster, "alice").deposit(5).await.unwrap();
     assert_eq!(order.charge_untyped().once("a").await, Ok(()));
     assert_eq!(failure(order.fail().await, ErrorCode::Internal).details["cause"], "model");
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_says_whether_it_is_final_or_may_have_committed() {
+    fn flags<T: std::fmt::Debug, E>(result: Result<T, CallError<E>>) -> (bool, bool) {
+        result.map_err(|error| (error.is_final(), error.may_have_committed())).unwrap_err()
+    }
+    let (cluster, alice, gate) = crate::account::start().await;
+    alice.book(1).await.unwrap();
+    assert_eq!(flags(alice.pay("bob".into(), 9).await), (true, false));
+    assert_eq!(flags(alice.book(1).await), (true, false));
+    assert_eq!(flags(account(&cluster, "").close().await), (true, false));
+    for ending in [Ending::Fail, Ending::Panic] {
+        assert_eq!(flags(alice.change_everything(ending).await), (false, false));
+    }
+    assert_eq!(flags(alice.slow_deposit(1).deadline(SECOND).await), (false, true));
+    gate.open_for(1);
+    becomes(|| alice.balance(), Ok(2)).await;
+    Gate::after_commits(&cluster, Err(gristmill::storage::StorageError::Failed("injected".into()))).open_for(1);
+    assert_eq!(flags(alice.deposit(1).await), (false, true));
 }

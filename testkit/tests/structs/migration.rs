@@ -44,6 +44,10 @@ trait Old {
     async fn balance(&self) -> Result<u64, GrainError>;
 }
 
+fn too_little() -> GrainError {
+    GrainError::new(ErrorCode::Other("TOO_LITTLE".into()), "too little money")
+}
+
 #[derive(Default)]
 struct Ledger {
     balance: State<Balance>,
@@ -61,7 +65,7 @@ impl Old for Ledger {
     }
 
     async fn pay(&mut self, Payment { to, cents }: Payment, turn: &Turn) -> Result<u64, GrainError> {
-        let left = self.balance.cents.checked_sub(cents).ok_or(GrainError::new(ErrorCode::FailedPrecondition, "no"))?;
+        let left = self.balance.cents.checked_sub(cents).ok_or(too_little())?;
         self.log.insert(turn, &self.balance.payments, &cents);
         self.balance.save(|balance| (balance.cents, balance.payments) = (left, balance.payments + 1)).await?;
         turn.send(OldClient::new(turn.cluster(), to).deposit(cents));
@@ -133,8 +137,8 @@ macro_rules! upgrade {
                 }
 
                 #[call(prost = "pay")]
-                fn pay_prost(&mut self, turn: &Turn<Self>, payment: Payment) -> Result<u64, Declined> {
-                    self.pay(turn, payment.to, payment.cents)
+                fn pay_prost(&mut self, turn: &Turn<Self>, payment: Payment) -> Result<u64, GrainError> {
+                    self.pay(turn, payment.to, payment.cents).map_err(|_| too_little())
                 }
 
                 #[call(prost = "balance")]
@@ -223,6 +227,8 @@ async fn trait_grain_migrates_and_each_upgrade_can_be_undone() {
     for (step, (kind, uses_json)) in steps.into_iter().enumerate() {
         roll(&mut cluster, [2 * step + 1, 2 * step + 2], kind.clone(), uses_json, &mut paid).await;
         assert_eq!(stored(&cluster, "account", "0").await.unwrap().starts_with('{'), uses_json);
+        let refused = OldClient::new(&context, "idle").pay(Payment { to: "0".into(), cents: u64::MAX }).await;
+        assert_eq!(refused, Err(gristmill::RequestError::Rejected(too_little())));
     }
 
     // The calls that the trait grain has scheduled are still prost messages.

@@ -112,8 +112,31 @@ pub fn reply<T: Value, E: Refusal>(result: Result<T, CallError<E>>) -> Result<Re
 ///
 /// # Errors
 /// The method has refused or failed.
-pub fn prost_result<T, E: Refusal>(result: Result<T, CallError<E>>) -> Result<T, GrainError> {
-    result.map_err(CallError::into_wire)
+pub fn prost_result<T, E: ProstRefusal>(result: Result<T, CallError<E>>) -> Result<T, GrainError> {
+    result.map_err(E::into_wire)
+}
+
+/// The error of a method that serves the calls of a trait grain: a refusal, or the `GrainError` that they expect.
+#[diagnostic::on_unimplemented(message = "a `#[call(prost)]` method returns a `GrainError` or a refusal, not `{Self}`")]
+pub trait ProstRefusal: Sized {
+    /// The error that the method replies with.
+    fn into_wire(error: CallError<Self>) -> GrainError;
+}
+
+#[diagnostic::do_not_recommend]
+impl<E: Refusal> ProstRefusal for E {
+    fn into_wire(error: CallError<Self>) -> GrainError {
+        error.into_wire()
+    }
+}
+
+impl ProstRefusal for GrainError {
+    fn into_wire(error: CallError<Self>) -> Self {
+        match error {
+            CallError::Refused(error) => error,
+            CallError::Failed(error) => error.into(),
+        }
+    }
 }
 
 /// The error for a method id that the generated table does not have.
