@@ -9,6 +9,7 @@ mod changes;
 mod log;
 mod migration;
 mod reads;
+mod review;
 mod tables;
 mod versions;
 
