@@ -63,7 +63,7 @@ async fn moving_change_reads_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_grains_answer_reads_while_a_moving_change_runs() {
+async fn moving_grain_answers_the_reads_of_known_callers() {
     let gate = Gate::new();
     let mut cluster = TestCluster::builder().kind(Kind::with::<Account>(gate.clone())).start().await;
     let accounts: Vec<_> = (0..16).map(|name| account(&cluster, &name.to_string())).collect();
@@ -636,6 +636,12 @@ impl Busy {
         is_released.load(SeqCst)
     }
 
+    fn activate(&mut self) {}
+
+    fn release_as_change(&mut self, is_released: &AtomicBool) {
+        self.release(is_released);
+    }
+
     fn release(&self, is_released: &AtomicBool) {
         is_released.store(true, SeqCst);
     }
@@ -645,6 +651,7 @@ impl Busy {
 async fn synchronous_reads_run_concurrently() {
     let cluster = builder().kind(Kind::with::<Busy>(AtomicBool::new(false))).start().await;
     let busy = BusyClient::new(cluster.member(0).context(), "a");
+    busy.activate().await.unwrap();
     let slow = spawn(busy.compute());
     std::thread::sleep(SECOND / 5);
     busy.release().await.unwrap();
@@ -652,7 +659,52 @@ async fn synchronous_reads_run_concurrently() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn reads_are_never_stale_while_commits_fail_and_grains_move() {
+async fn read_behind_a_synchronous_read_keeps_its_deadline() {
+    let cluster = builder().kind(Kind::with::<Busy>(AtomicBool::new(false))).start().await;
+    let busy = BusyClient::new(cluster.member(0).context(), "a");
+    busy.activate().await.unwrap();
+    let slow = spawn(busy.compute());
+    std::thread::sleep(SECOND / 5);
+    drop(busy.release().deadline(SECOND / 10).await);
+    busy.release_as_change().await.unwrap();
+    assert_eq!(slow.await.unwrap(), Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_is_retried_if_reading_its_rows_fails() {
+    let (cluster, alice, _) = start().await;
+    alice.deposit(1).await.unwrap();
+    let has_failed = AtomicBool::new(false);
+    cluster.storage().before(move |operation| {
+        let is_log = matches!(operation, StorageOperation::Scan { limit: 100, .. });
+        let fails = is_log && !has_failed.swap(true, SeqCst);
+        async move { if fails { Err(StorageError::Failed("injected".into())) } else { Ok(()) } }
+    });
+    assert_eq!(alice.log().await, Ok(vec![]));
+}
+
+/// The methods that only the turn of a struct grain has do not hide those of an existing program.
+#[test]
+fn turn_of_a_trait_grain_keeps_its_signatures() {
+    trait Extension {
+        fn now(&self) -> u8 {
+            0
+        }
+    }
+    impl Extension for Turn {}
+    async fn existing<F: Future>(turn: &Turn, call: gristmill::durable::GrainCall<F>) -> Result<u8, StorageError> {
+        let name: fn(&Turn) -> &str = Turn::name;
+        let rows: Result<_, StorageError> = turn.query(gristmill::Sql::new(name(turn).to_owned())).await;
+        turn.send(call);
+        rows.map(|_| turn.now())
+    }
+    fn assert_auto_traits<T: Send + Sync + Unpin>() {}
+    assert_auto_traits::<(Turn, gristmill::durable::Later<'_>, gristmill::durable::Sent<'_>)>();
+    let _ = existing::<std::future::Ready<()>>;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
     let gate = Gate::new();
     let kind = Kind::with::<Account>(gate.clone());
     let mut cluster = TestCluster::builder().timing(Timing::lan()).members(2).tables(SEATS).kind(kind).start().await;
@@ -716,7 +768,6 @@ async fn reads_are_never_stale_while_commits_fail_and_grains_move() {
     is_done.store(true, SeqCst);
     let deposits: u64 = join_all(tasks).await.into_iter().map(Result::unwrap).sum();
     cluster.storage().heal();
-    eprintln!("DEPOSITS {deposits}");
     assert!(deposits > 0 && known.load(SeqCst) == deposits);
     becomes(|| account(&cluster, "alice").balance(), Ok(deposits)).await;
 }
