@@ -29,6 +29,8 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
 pub use gristmill_core::transaction::sort_maps;
 
 pub use crate::call::trace::w3c::is_traceparent;
+#[cfg(feature = "contract")]
+pub use crate::grain::structure::contract;
 #[cfg(feature = "serde")]
 pub use crate::grain::structure::support as structure;
 pub use gristmill_storage::internal::jump_clock;

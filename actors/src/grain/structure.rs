@@ -12,6 +12,8 @@
 mod changes;
 mod codec;
 mod collection;
+#[cfg(feature = "contract")]
+pub mod contract;
 mod definition;
 mod handle;
 mod reads;

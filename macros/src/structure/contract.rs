@@ -1,10 +1,60 @@
-//! Describes a grain for the contract check.
+//! Generates the implementation of `Contract`, which lists the types of a grain for the contract check.
 
 use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::Error;
 
-use super::block::Block;
+use super::block::{Block, Constant};
+use super::method::{Argument, Method};
+use super::options::Options;
+use super::types::arguments_of;
 
-pub(super) fn expand(block: &Block) -> TokenStream {
-    let _ = (block.options.contract, &block.collections);
-    TokenStream::new()
+pub(super) fn expand(Block { this, kind, options, methods, collections, indexes, .. }: &Block) -> TokenStream {
+    let Options { contract: Some(span), name_type, memory, schema, reads_schema, .. } = options else {
+        return TokenStream::new();
+    };
+    if !cfg!(feature = "contract") {
+        let problem = "`contract` needs the feature `contract`: cargo add gristmill --features contract";
+        return Error::new(*span, problem).into_compile_error();
+    }
+    let name = name_type.as_ref().map(|of| quote!(__visitor.name::<#of>();));
+    let state = (!memory).then(|| quote!(__visitor.state::<#this>(#schema, #reads_schema);));
+    let collections = collections.iter().map(|it| constant(it, &quote!(collection)));
+    let indexes = indexes.iter().map(|it| constant(it, &quote!(index)));
+    let methods = methods.iter().filter(|method| !method.is_prost).map(method);
+    quote! {
+        #[automatically_derived]
+        #[allow(deprecated, clippy::all, clippy::pedantic)]
+        impl ::gristmill::generated::contract::Contract for #this {
+            const KIND: &'static str = #kind;
+
+            fn describe(__visitor: &mut impl ::gristmill::generated::contract::Visitor) {
+                #name
+                #state
+                #(#collections)*
+                #(#indexes)*
+                #(#methods)*
+            }
+        }
+    }
+}
+
+fn constant(Constant { ident, conditions }: &Constant, function: &TokenStream) -> TokenStream {
+    let constant = quote_spanned!(ident.span()=> Self::#ident);
+    quote!(#(#conditions)* ::gristmill::generated::contract::#function(__visitor, #constant);)
+}
+
+fn method(method: &Method) -> TokenStream {
+    let Method { name, conditions, is_read, value, refusal, .. } = method;
+    let arguments = method.arguments().map(|Argument { key, of, .. }| quote!(__visitor.argument::<#of>(#name, #key);));
+    // `Never` is not a serde type.
+    let refusal = arguments_of(refusal, "Never").is_none().then(|| quote!(__visitor.refusal::<#refusal>(#name);));
+    quote! {
+        #(#conditions)*
+        {
+            __visitor.method::<#value>(#name, #is_read);
+            #(#arguments)*
+            #refusal
+        }
+    }
 }
