@@ -38,6 +38,8 @@
 //! ```
 
 mod cluster;
+#[cfg(feature = "contract")]
+mod contract;
 mod grain;
 mod message;
 mod node;
@@ -50,6 +52,8 @@ mod turn;
 mod wire;
 
 pub use cluster::{TestCluster, TestClusterBuilder};
+#[cfg(feature = "contract")]
+pub use contract::assert_contract;
 pub use grain::{Probe, TestGrain};
 pub use message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 pub use node::TestNode;

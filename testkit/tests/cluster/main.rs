@@ -6,6 +6,8 @@ mod api;
 mod churn;
 mod clients;
 mod connections;
+#[cfg(feature = "contract")]
+mod contract;
 mod downing;
 mod gossip;
 mod grains;

@@ -1,0 +1,291 @@
+//! Decides whether one shape reads everything that another one writes, following the rules of serde.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::Value;
+
+use super::shape::{ANY_VARIANT, Field, Object, Others, Presence, Scalar, Shape, Side, Types};
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Mismatch {
+    /// The steps from the compared type, such as `.lines`, `[]` and `::Variant`.
+    pub(super) path: Vec<String>,
+    pub(super) cause: Cause,
+    /// Identifies the mismatch on all paths that lead to it.
+    origin: Option<(Pair, usize)>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Cause {
+    /// The types are unrelated.
+    Type {
+        written: String,
+        read: String,
+    },
+    /// The reader accepts some of the written values.
+    Range {
+        written: String,
+        read: String,
+    },
+    UnknownVariant(String),
+    /// The variant is read as the one with `#[serde(other)]`.
+    ReplacedVariant(String),
+    /// The reader knows the field or variant only under a name that is an alias for the writer.
+    Renamed {
+        written: String,
+        read: String,
+    },
+    /// The reader requires a field that the writer omits, always or `sometimes`.
+    MissingField {
+        sometimes: bool,
+    },
+    /// The reader does not know a field. It is `optional` if it may be omitted or null.
+    DroppedField {
+        optional: bool,
+    },
+    /// The same with `deny_unknown_fields`. Here null does not count as `optional`.
+    DeniedField {
+        optional: bool,
+    },
+}
+
+impl Cause {
+    /// Whether the reader loses data, but does not fail.
+    pub(super) fn is_loss(&self) -> bool {
+        matches!(self, Self::DroppedField { .. } | Self::ReplacedVariant(_))
+    }
+}
+
+/// Lists what goes wrong when `reader` reads what `writer` writes.
+pub(super) fn compare(writer: (&Types, &Shape), reader: (&Types, &Shape)) -> Vec<Mismatch> {
+    let mut comparison = Comparison { writer: writer.0, reader: reader.0, known: HashMap::new() };
+    // The root is not memoized: if it contains itself, its mismatches also apply at the deeper path.
+    comparison.shapes(writer.1, reader.1, Comparison::case)
+}
+
+struct Comparison<'a> {
+    writer: &'a Types,
+    reader: &'a Types,
+    /// The results for pairs of cases. A pair that is being compared counts as compatible, which ends recursion.
+    known: HashMap<Pair, Vec<Mismatch>>,
+}
+
+/// A written and a read case.
+type Pair = (*const Shape, *const Shape);
+
+type CompareCase<'a> = fn(&mut Comparison<'a>, &'a Shape, &'a Shape) -> Vec<Mismatch>;
+
+impl<'a> Comparison<'a> {
+    fn shapes(&mut self, written: &'a Shape, read: &'a Shape, compare: CompareCase<'a>) -> Vec<Mismatch> {
+        let (cases, readers) = (self.writer.cases(written, Side::Written), self.reader.cases(read, Side::Read));
+        let overlaps = cases.iter().any(|case| readers.iter().any(|reader| is_candidate(case, reader)));
+        let mut mismatches = Vec::new();
+        for case in cases {
+            let candidates = readers.iter().filter(|reader| is_candidate(case, reader));
+            let outcomes = candidates.map(|reader| compare(self, case, reader));
+            // An untagged enum takes the first variant that parses.
+            let best = outcomes.min_by_key(|all| all.iter().filter(|it| !it.cause.is_loss()).count());
+            let found = best.unwrap_or_else(|| {
+                here(unknown_variant(case, &readers).unwrap_or_else(|| self.other_type(written, read, overlaps)))
+            });
+            mismatches.extend(found);
+        }
+        mismatches.dedup();
+        mismatches
+    }
+
+    fn nested(&mut self, step: &str, written: &'a Shape, read: &'a Shape) -> Vec<Mismatch> {
+        within(step, self.shapes(written, read, Self::memoized))
+    }
+
+    fn memoized(&mut self, written: &'a Shape, read: &'a Shape) -> Vec<Mismatch> {
+        let pair = (&raw const *written, &raw const *read);
+        if let Some(mismatches) = self.known.get(&pair) {
+            return mismatches.clone();
+        }
+        self.known.insert(pair, Vec::new());
+        let mut mismatches = self.case(written, read);
+        // Keep only the shortest path to each mismatch: a recursive type has exponentially many.
+        mismatches.sort_by_key(|mismatch| mismatch.path.len());
+        let mut origins = HashSet::new();
+        mismatches.retain_mut(|mismatch| origins.insert(*mismatch.origin.get_or_insert((pair, origins.len()))));
+        self.known.insert(pair, mismatches.clone());
+        mismatches
+    }
+
+    /// Compares two cases for which [`is_candidate`] holds.
+    fn case(&mut self, written: &'a Shape, read: &'a Shape) -> Vec<Mismatch> {
+        match (written, read) {
+            (_, Shape::Scalar(Scalar::Any)) | (Shape::Literal(_), _) => Vec::new(),
+            (Shape::Scalar(w), Shape::Scalar(r)) if contains(r, w) => Vec::new(),
+            (Shape::Object(w), Shape::Object(r)) => {
+                let mismatches = self.objects(w, r);
+                let variants = w.tags().filter_map(|(_, tag)| tag.tag_value().and(tag.shape.variant()));
+                variants.fold(mismatches, |mismatches, variant| within(&format!("::{variant}"), mismatches))
+            }
+            (Shape::Tuple(items), _) => {
+                let reader = |index| if let Shape::Tuple(read) = read { read.get(index) } else { read.element() };
+                let pairs = items.iter().enumerate().filter_map(|(index, item)| Some((index, item, reader(index)?)));
+                pairs.flat_map(|(index, w, r)| self.nested(&format!(".{index}"), w, r)).collect()
+            }
+            _ => match (written.element(), read.element()) {
+                (Some(w), Some(r)) => self.nested("[]", w, r),
+                _ => here(self.other_type(written, read, true)),
+            },
+        }
+    }
+
+    fn objects(&mut self, written: &'a Object, read: &'a Object) -> Vec<Mismatch> {
+        let (mut mismatches, mut provided) = (Vec::new(), Vec::new());
+        for (name, field) in written.fields(Side::Written) {
+            let step = field.step(name);
+            let is_optional = field.written == Presence::Optional;
+            let cause = if let Some((own, reader)) = read.reader_of(name) {
+                provided.push(own);
+                mismatches.extend(self.nested(&step, &field.shape, &reader.shape));
+                (is_optional && reader.read == Presence::Required).then_some(Cause::MissingField { sometimes: true })
+            } else if let Some((own, _)) = field.aliases.iter().find_map(|alias| read.reader_of(alias)) {
+                provided.push(own);
+                Some(Cause::Renamed { written: name.clone(), read: own.clone() })
+            } else {
+                match &read.others {
+                    Others::Map { key, value } if self.reads_key(key, name) => {
+                        mismatches.extend(self.nested(&step, &field.shape, value));
+                        None
+                    }
+                    // The writer does not read the field either.
+                    Others::Ignored if field.read == Presence::Skipped => None,
+                    Others::Ignored => {
+                        Some(Cause::DroppedField { optional: is_optional || self.writer.is_nullable(&field.shape) })
+                    }
+                    _ => Some(Cause::DeniedField { optional: is_optional }),
+                }
+            };
+            mismatches.extend(cause.into_iter().flat_map(|cause| within(&step, here(cause))));
+        }
+        for (name, field) in read.fields(Side::Read).filter(|(name, _)| !provided.contains(name)) {
+            if field.read == Presence::Required {
+                mismatches.extend(within(&format!(".{name}"), here(Cause::MissingField { sometimes: false })));
+            } else if let Others::Map { key, value } = &written.others
+                && **key == Shape::STRING
+            {
+                mismatches.extend(self.nested(&format!(".{name}"), value, &field.shape));
+            }
+        }
+        if let Others::Map { key, value } = &written.others {
+            mismatches.extend(self.entries(key, value, &read.others));
+        }
+        mismatches
+    }
+
+    fn entries(&mut self, key: &'a Shape, value: &'a Shape, read: &'a Others) -> Vec<Mismatch> {
+        match read {
+            Others::Ignored => within("{}", here(Cause::DroppedField { optional: true })),
+            Others::Denied => within("{}", here(Cause::DeniedField { optional: true })),
+            Others::Map { key: read_key, value: read_value } => {
+                let mut mismatches = self.nested("{}", value, read_value);
+                if **read_key != Shape::STRING {
+                    mismatches.extend(self.nested("{key}", key, read_key));
+                }
+                mismatches
+            }
+        }
+    }
+
+    fn reads_key(&self, key: &Shape, name: &str) -> bool {
+        let name = Shape::literal(name.into());
+        self.reader.cases(key, Side::Read).iter().any(|case| is_candidate(&name, case))
+    }
+
+    fn other_type(&self, written: &Shape, read: &Shape, overlaps: bool) -> Cause {
+        let (written, read) = (self.writer.summary(written, Side::Written), self.reader.summary(read, Side::Read));
+        if overlaps { Cause::Range { written, read } } else { Cause::Type { written, read } }
+    }
+}
+
+/// Whether `read` is the right kind of JSON value for `written`, and the same variant.
+fn is_candidate(written: &Shape, read: &Shape) -> bool {
+    match (written, read) {
+        (_, Shape::Scalar(Scalar::Any)) => true,
+        (Shape::Scalar(Scalar::Integer { .. }), Shape::Scalar(Scalar::Float { .. })) => true,
+        (Shape::Scalar(w), Shape::Scalar(r)) => std::mem::discriminant(w) == std::mem::discriminant(r),
+        (Shape::Literal(w), Shape::Literal(r)) => r.accepts(&w.value),
+        (Shape::Literal(w), Shape::Scalar(Scalar::Integer { .. })) => w.value.is_number(),
+        (Shape::Literal(w), _) => w.value.is_string() && *read == Shape::STRING,
+        (Shape::Object(w), Shape::Object(r)) => r.tags().all(|(name, tag)| has_tag(w, name, tag)),
+        (Shape::Tuple(w), Shape::Tuple(r)) => w.len() == r.len(),
+        (Shape::Tuple(_), _) => read.element().is_some(),
+        _ => written.element().is_some() && read.element().is_some(),
+    }
+}
+
+fn has_tag(written: &Object, name: &String, tag: &Field) -> bool {
+    match tag.tag_value() {
+        Some(literal) => tag_value(written, name).is_some_and(|value| literal.accepts(value)),
+        None => written.fields(Side::Written).any(|(own, _)| own == name || tag.aliases.contains(own)),
+    }
+}
+
+fn tag_value<'a>(object: &'a Object, name: &str) -> Option<&'a Value> {
+    Some(&object.fields.get(name)?.tag_value()?.value)
+}
+
+/// Explains why none of `readers` reads `case`, if both belong to enums.
+fn unknown_variant(case: &Shape, readers: &[&Shape]) -> Option<Cause> {
+    let variant = case.variant()?;
+    let known: Vec<_> = readers.iter().filter_map(|reader| reader.variant()).collect();
+    if known.contains(&variant) {
+        let (written, read) = (format!("the variant `{variant}` in one form"), "another form".to_owned());
+        return Some(Cause::Type { written, read });
+    }
+    if let Some(read) = readers.iter().find(|reader| is_candidate(reader, case)).and_then(|reader| reader.variant()) {
+        return Some(Cause::Renamed { written: variant, read });
+    }
+    if readers.iter().any(|reader| is_fallback(case, reader, readers)) {
+        return Some(Cause::ReplacedVariant(variant));
+    }
+    (readers.is_empty() || !known.is_empty()).then_some(Cause::UnknownVariant(variant))
+}
+
+/// Whether `reader` has `#[serde(other)]`, and reads `case`. Only an internally tagged enum skips a variant's data.
+fn is_fallback(case: &Shape, reader: &Shape, readers: &[&Shape]) -> bool {
+    let is_content = |name: &String| {
+        let only = |object: &Object| object.fields.iter().all(|(own, field)| field.tag || own == name);
+        readers.iter().all(|reader| matches!(reader, Shape::Object(object) if only(object)))
+    };
+    match (case, reader) {
+        (Shape::Literal(_), Shape::Literal(literal)) => literal.aliases.contains(ANY_VARIANT),
+        (Shape::Object(written), Shape::Object(read)) => {
+            let is_other = |tag: &Field| tag.tag_value().is_some_and(|it| it.aliases.contains(ANY_VARIANT));
+            let may_be_adjacent =
+                written.fields.len() == 2 && written.fields.iter().any(|(name, field)| !field.tag && is_content(name));
+            !may_be_adjacent && read.tags().any(|(name, tag)| is_other(tag) && tag_value(written, name).is_some())
+        }
+        _ => false,
+    }
+}
+
+/// Whether every value of `inner` is a value of `outer`.
+fn contains(outer: &Scalar, inner: &Scalar) -> bool {
+    match (outer, inner) {
+        (Scalar::Integer { signed, bits, nonzero }, Scalar::Integer { signed: s, bits: b, nonzero: n }) => {
+            (if signed == s { bits >= b } else { *signed && bits > b }) && (*n || !nonzero)
+        }
+        (Scalar::Float { bits }, Scalar::Float { bits: inner }) => bits >= inner,
+        (Scalar::Float { bits }, Scalar::Integer { bits: inner, .. }) => bits > inner,
+        (Scalar::String { format: Some(outer) }, Scalar::String { format: Some(inner) }) => {
+            outer == inner || (outer == "ip" && inner.starts_with("ipv"))
+        }
+        (Scalar::String { format: None }, Scalar::String { .. }) => true,
+        _ => outer == inner,
+    }
+}
+
+fn here(cause: Cause) -> Vec<Mismatch> {
+    vec![Mismatch { path: Vec::new(), cause, origin: None }]
+}
+
+fn within(step: &str, mut mismatches: Vec<Mismatch>) -> Vec<Mismatch> {
+    mismatches.iter_mut().for_each(|mismatch| mismatch.path.insert(0, step.to_owned()));
+    mismatches
+}

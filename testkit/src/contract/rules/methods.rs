@@ -1,0 +1,125 @@
+//! The rules for changing methods.
+
+use std::collections::BTreeSet;
+
+use super::{Check, Tolerate};
+use crate::contract::compare::Cause;
+use crate::contract::finding::Direction;
+use crate::contract::shape::{Others, Shape, Side, Types};
+use crate::contract::version::{Access, Method};
+
+const HASH: &str = "idempotency keys and scheduled calls are compared by a hash of the arguments";
+
+impl Check<'_> {
+    pub(super) fn unordered_arguments(&mut self) {
+        for (name, method) in self.new.methods.iter().filter(|(_, method)| method.access == Access::Change) {
+            for (argument, shape) in &method.arguments {
+                let path = format!("{}::{name}({argument})", self.grain);
+                for path in unordered_sets(&self.new.types, shape, path, &mut BTreeSet::new()) {
+                    let problem = format!("the order of this set is not reproducible, but {HASH}");
+                    self.report(&path, problem, "Use a `BTreeSet` or a `Vec`");
+                }
+            }
+        }
+    }
+
+    /// A call of a change may be stored.
+    pub(super) fn stored_calls(&mut self) {
+        for (name, old) in self.old.methods.iter().filter(|(_, method)| method.access == Access::Change) {
+            self.old_call(name, old, "durable calls may still wait");
+        }
+    }
+
+    pub(super) fn concurrent_calls(&mut self) {
+        for (name, old) in &self.old.methods {
+            if old.access == Access::Read {
+                self.old_call(name, old, "old nodes still call it during the upgrade");
+            }
+            let Some(new) = self.new.methods.get(name) else { continue };
+            let path = format!("{}::{name}", self.grain);
+            for (argument, before) in &old.arguments {
+                if let Some(now) = new.arguments.get(argument) {
+                    self.new_argument(&format!("{path}({argument})"), before, now, new.access);
+                }
+            }
+            for direction in [Direction::Backward, Direction::Forward] {
+                self.flow(&format!("{path}.result"), &old.result, &new.result, direction, Tolerate::AnyLoss);
+                self.flow(&format!("{path}.refusal"), &old.refusal, &new.refusal, direction, Tolerate::AnyLoss);
+            }
+        }
+    }
+
+    /// Checks that this code accepts a call of the old version.
+    fn old_call(&mut self, name: &str, old: &Method, reason: &str) {
+        let path = format!("{}::{name}", self.grain);
+        let Some(new) = self.new.methods.get(name) else {
+            return self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
+        };
+        let problem = match (old.access, new.access) {
+            (Access::Change, Access::Read) => {
+                Some(("the change is now a read, but durable calls may still wait", "&mut "))
+            }
+            (Access::Read, Access::Change) => Some(("the read is now a change, but old nodes retry it as a read", "&")),
+            _ => None,
+        };
+        if let Some((problem, receiver)) = problem {
+            self.report(&path, problem, format!("Keep `{receiver}self`, and add a method with another name"));
+        }
+        for (argument, before) in &old.arguments {
+            let path = format!("{path}({argument})");
+            if let Some(now) = new.arguments.get(argument) {
+                self.flow(&path, before, now, Direction::Backward, Tolerate::Nothing);
+            } else {
+                self.report(
+                    &path,
+                    format!("the argument was removed, but {reason}"),
+                    format!("Keep it as `_{argument}`"),
+                );
+            }
+        }
+        for (argument, now) in new.arguments.iter().filter(|(argument, _)| !old.arguments.contains_key(*argument)) {
+            if !self.new.types.is_nullable(now) {
+                let problem = "calls of the recorded version lack this argument";
+                self.report(&format!("{path}({argument})"), problem, "Make it an `Option`");
+            }
+        }
+    }
+
+    /// Checks what the old version makes of an argument that this code sends.
+    fn new_argument(&mut self, path: &str, old: &Shape, new: &Shape, access: Access) {
+        for mismatch in self.mismatches(old, new, Direction::Forward) {
+            // The old member answers `UNIMPLEMENTED` without running the method.
+            if matches!(mismatch.cause, Cause::UnknownVariant(_)) {
+                continue;
+            }
+            self.report_mismatch(path, &mismatch, Direction::Forward);
+            if access == Access::Change && mismatch.cause == (Cause::DroppedField { optional: false }) {
+                let problem = format!("the new field is sent with every call, but {HASH}");
+                self.report(&format!("{path}{}", mismatch.path.concat()), problem, "Make it an `Option`");
+            }
+        }
+    }
+}
+
+/// The paths of the unordered sets in `shape`. A named type is searched once.
+fn unordered_sets<'a>(types: &'a Types, shape: &'a Shape, path: String, seen: &mut BTreeSet<&'a str>) -> Vec<String> {
+    let parts: Vec<(String, &Shape)> = match shape {
+        Shape::UnorderedSet(_) => return vec![path],
+        Shape::Scalar(_) | Shape::Literal(_) => Vec::new(),
+        Shape::Ref(name) => {
+            Vec::from_iter(types.0.get(name).filter(|_| seen.insert(name)).map(|it| (String::new(), it)))
+        }
+        Shape::Asymmetric { read, .. } => vec![(String::new(), read)],
+        Shape::OneOf(cases) => cases.iter().map(|case| (String::new(), case)).collect(),
+        Shape::List(element) | Shape::Set(element) => vec![("[]".to_owned(), element)],
+        Shape::Tuple(items) => items.iter().enumerate().map(|(index, item)| (format!(".{index}"), item)).collect(),
+        Shape::Object(object) => {
+            let mut parts: Vec<_> = object.fields(Side::Written).map(|(name, it)| (it.step(name), &it.shape)).collect();
+            if let Others::Map { value, .. } = &object.others {
+                parts.push(("{}".to_owned(), value));
+            }
+            parts
+        }
+    };
+    parts.into_iter().flat_map(|(step, part)| unordered_sets(types, part, format!("{path}{step}"), seen)).collect()
+}
