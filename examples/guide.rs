@@ -24,6 +24,8 @@ mod guide {
     struct Errors;
     #[doc = include_str!("../docs/guide/testing.md")]
     struct Testing;
+    #[doc = include_str!("../docs/guide/contract.md")]
+    struct Contract;
     #[doc = include_str!("../docs/guide/grpc.md")]
     struct Grpc;
     #[doc = include_str!("../docs/operations/deploying.md")]
