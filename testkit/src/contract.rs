@@ -93,13 +93,17 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     write(path, &records).map_err(|error| format!("cannot write {shown}: {error}"))
 }
 
-/// The findings that the last version does not have too. Those were accepted when it was recorded.
+/// The findings that the last version does not already have, with itself or with the versions before it.
 fn new_findings(grain: &str, version: &Version, records: &[Record]) -> Vec<Finding> {
     let recorded: Vec<_> = records.iter().map(|record| (record.number, &record.version)).collect();
     let mut findings = rules::check(grain, version, &recorded);
     if let Some(((number, last), previous)) = recorded.split_first() {
-        let accepted = rules::check(grain, last, previous);
-        findings.retain(|it| it.version == Some(*number) || !accepted.iter().any(|known| known.is_same(it)));
+        let (unchanged, accepted) =
+            (rules::check(grain, last, &[(*number, last)]), rules::check(grain, last, previous));
+        findings.retain(|finding| {
+            let known = if finding.version == Some(*number) { &unchanged } else { &accepted };
+            !known.iter().any(|known| known.is_same(finding))
+        });
     }
     findings
 }

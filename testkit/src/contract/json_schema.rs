@@ -22,8 +22,8 @@ pub(super) fn merge(written: Shape, read: Shape) -> Shape {
         (Shape::UnorderedSet(w), Shape::UnorderedSet(r)) => Shape::UnorderedSet(merge(*w, *r).into()),
         (Shape::Tuple(w), Shape::Tuple(r)) if w.len() == r.len() => Shape::Tuple(each(w, r)),
         (Shape::OneOf(w), Shape::OneOf(r)) if w.len() == r.len() => Shape::OneOf(each(w, r)),
-        (Shape::Object(w), Shape::Object(r)) if tags(&w) == tags(&r) && w.others == r.others => {
-            Shape::Object(merge_fields(w, r))
+        (Shape::Object(w), Shape::Object(r)) if tags(&w) == tags(&r) && is_map(&w) == is_map(&r) => {
+            Shape::Object(merge_objects(w, r))
         }
         (written, read) => Shape::Asymmetric { written: written.into(), read: read.into() },
     }
@@ -33,7 +33,14 @@ fn tags(object: &Object) -> Vec<(&String, Option<&Value>)> {
     object.tags().map(|(name, tag)| (name, tag.tag_value().map(|literal| &literal.value))).collect()
 }
 
-fn merge_fields(mut written: Object, mut read: Object) -> Object {
+fn is_map(object: &Object) -> bool {
+    matches!(object.others, Others::Map { .. })
+}
+
+fn merge_objects(mut written: Object, mut read: Object) -> Object {
+    if let (Others::Map { value: w, .. }, Others::Map { value: r, .. }) = (written.others, &mut read.others) {
+        **r = merge(*w, (**r).clone());
+    }
     for (name, field) in &mut read.fields {
         field.written = Presence::Skipped;
         if let Some(other) = written.fields.remove(name) {

@@ -217,6 +217,27 @@ fn flattened_fields_count_as_fields_of_the_parent() {
 }
 
 #[test]
+fn a_type_may_read_more_than_it_writes() {
+    types! {
+        #[serde(untagged)] enum Lenient { Text(String), Number(u8) }
+        #[derive(Clone)] #[serde(from = "Lenient")] #[schemars(inline)] struct Amount(String);
+        enum Open { A, #[serde(untagged)] Other(String) }
+        enum Opened { A, B, #[serde(untagged)] Other(String) }
+    }
+    impl From<Lenient> for Amount {
+        fn from(amount: Lenient) -> Self {
+            Self(match amount {
+                Lenient::Text(text) => text,
+                Lenient::Number(number) => number.to_string(),
+            })
+        }
+    }
+    change::<HashMap<Uuid, String>, HashMap<Uuid, Amount>>(json!([{UUID: "1"}, {UUID: 1}]), &[]);
+    change::<u8, Amount>(json!([1]), &[": this code writes string"]);
+    change::<Open, Opened>(json!(["A", "B", "C"]), &[]);
+}
+
+#[test]
 fn recursive_types_are_compared_once() {
     types! {
         enum Tree<T> { Node(Box<Branch<T>>), Leaf(T) }

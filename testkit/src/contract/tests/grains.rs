@@ -34,6 +34,13 @@ fn a_field_can_be_erased_but_not_renamed() {
 }
 
 #[test]
+fn an_unchanged_type_is_not_reported() {
+    types! { #[serde(untagged)] enum Shadowed { Narrow(Of<u8>), Wide(Wider) } }
+    type State = Of<(Shadowed, serde_json::Value, Result<std::time::Duration, std::net::IpAddr>)>;
+    assert_findings(&[&describe::<Stored<State>>(), &grain!(state<State>(1, 1), index<u8>("i"))], &[]);
+}
+
+#[test]
 fn code_must_read_what_it_writes() {
     types! { struct Lost { #[serde(skip_serializing_if = "Vec::is_empty")] x: Vec<u8> } }
     assert_findings(&[&describe::<Stored<Lost>>()], &["G.x: add `#[serde(default)]`"]);
