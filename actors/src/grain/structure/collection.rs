@@ -83,13 +83,16 @@ impl<G: GrainState> ReadContext for View<G> {
     }
 }
 
-impl<K: Key, V: Value> Collection<K, V> {
+impl<K: Key, V> Collection<K, V> {
     /// Declares a collection. The name and the key type are part of the stored format, so do not change them.
     ///
     /// # Panics
     /// If the name is empty, contains NUL or is longer than 100 bytes. In a constant, that is a compiler error.
     #[must_use]
-    pub const fn new(name: &'static str) -> Self {
+    pub const fn new(name: &'static str) -> Self
+    where
+        V: Value,
+    {
         assert!(is_collection_name(name), "a collection name must have 1 to 100 bytes and no NUL");
         Self { name, codec: Codec::JSON, key: PhantomData }
     }
