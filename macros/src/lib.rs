@@ -5,6 +5,7 @@ mod grain;
 mod structure;
 
 use proc_macro::TokenStream;
+use syn::Item;
 
 /// Defines the interface of a grain kind from a trait, and generates a typed client for it.
 ///
@@ -41,8 +42,10 @@ use proc_macro::TokenStream;
 #[proc_macro_attribute]
 pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
     match syn::parse(item.clone()) {
-        Ok(block) => structure::expand(arguments.into(), block).into(),
-        Err(_) => grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into(),
+        Ok(Item::Impl(block)) => structure::expand(arguments.into(), block, cfg!(feature = "serde")).into(),
+        Ok(Item::Struct(state)) => structure::misplaced(&state.ident, &state).into(),
+        Ok(Item::Enum(state)) => structure::misplaced(&state.ident, &state).into(),
+        _ => grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into(),
     }
 }
 

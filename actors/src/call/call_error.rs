@@ -187,9 +187,10 @@ impl<E: Display> From<CallError<E>> for GrainError {
 /// The `E` of a method's `Result<T, E>`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the refusal of a grain",
-    label = "needs `#[derive(Debug, thiserror::Error, Serialize, Deserialize)]`",
-    note = "the error of a method is a refusal: it is final, and is sent to the caller",
-    note = "for a failure that a retry may cure, return `Result<T, CallError>` and write `.map_err(CallError::failed)?`"
+    label = "write `CallError`, or your own type with `#[derive(Debug, thiserror::Error, Serialize, Deserialize)]`",
+    note = "your own type is a refusal: a final answer, which is sent to the caller",
+    note = "`CallError` is a failure that a retry may cure: convert other errors with `.map_err(CallError::failed)?`",
+    note = "for both, return `Result<T, CallError<YourRefusal>>`, without an alias"
 )]
 pub trait Refusal: Display + Sized + 'static {
     /// Returns its JSON.

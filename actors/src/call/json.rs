@@ -20,7 +20,8 @@ const MAX_DEPTH: usize = 128;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent to or from a grain, or stored by one",
     label = "needs `#[derive(Serialize, Deserialize)]`",
-    note = "for a type of another crate, enable that crate's feature `serde`"
+    note = "for a type of another crate, enable that crate's feature `serde`",
+    note = "each method in a `#[grain]` block is a call: put helper functions into another `impl` block"
 )]
 pub trait Value: Serialize + DeserializeOwned + Send + 'static {}
 

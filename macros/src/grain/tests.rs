@@ -50,7 +50,7 @@ fn errors_point_at_the_mistake() {
     };
     let trait_with = |method: &str| refused("", &format!("trait T {{ {method} }}"));
     let errors = [
-        refused("", "struct Account;"),
+        refused("", "fn account() {}"),
         refused("kind", "trait Account {}"),
         refused("", "trait Account<T> {}"),
         trait_with("const LIMIT: u32;"),
@@ -69,7 +69,7 @@ fn errors_point_at_the_mistake() {
         trait_with("async fn kind(&self) -> Result<i64, GrainError>;"),
     ];
     let expected = [
-        "struct: #[grain] can only be applied to a trait",
+        "fn: put #[grain] on the `impl` block of the struct, or on a trait",
         "kind: the kind name must be a string literal, as in #[grain(\"account\")]",
         "<T>: a grain trait cannot have generic parameters",
         "const LIMIT: u32;: a grain trait can only contain async methods",

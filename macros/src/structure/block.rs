@@ -8,6 +8,7 @@ use syn::{Attribute, Error, Ident, ImplItem, ImplItemConst, ItemImpl, Type};
 
 use super::method::{Method, Parameter};
 use super::options::Options;
+use super::rejected::Rejected;
 use super::types::{arguments_of, split, text};
 
 pub(super) struct Block {
@@ -18,6 +19,7 @@ pub(super) struct Block {
     pub(super) options: Options,
     /// Only those without errors.
     pub(super) methods: Vec<Method>,
+    pub(super) rejected: Vec<Rejected>,
     /// The type that methods take by reference.
     pub(super) services: Option<Type>,
     pub(super) indexes: Vec<Constant>,
@@ -35,12 +37,10 @@ impl Block {
     /// Returns `None` if nothing can be generated.
     pub(super) fn parse(options: TokenStream, item: &mut ItemImpl, errors: &mut Vec<Error>) -> Option<Self> {
         let this = (*item.self_ty).clone();
-        let (mut methods, mut indexes, mut collections) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut parsed, mut indexes, mut collections) = (Vec::new(), Vec::new(), Vec::new());
         for item in &mut item.items {
             match item {
-                ImplItem::Fn(item) => {
-                    Method::parse(item, &this).map_or_else(|it| errors.push(it), |it| methods.push(it))
-                }
+                ImplItem::Fn(item) => parsed.push((Method::parse(item, &this), item)),
                 ImplItem::Const(item) if arguments_of(&item.ty, "Index").is_some() => indexes.push(Constant::new(item)),
                 ImplItem::Const(item) if arguments_of(&item.ty, "Collection").is_some() => {
                     collections.push(Constant::new(item));
@@ -53,10 +53,12 @@ impl Block {
         }
         let name = match split(&this) {
             _ if item.trait_.is_some() => {
-                Err("put #[grain] on `impl Type`, or on a trait, but not on `impl Trait for Type`")
+                Err(format!("put #[grain] on `impl {}`, or on a trait, but not on `impl Trait for Type`", text(&this)))
             }
             Some((name, arguments)) if arguments.is_empty() && item.generics.params.is_empty() => Ok(name.unraw()),
-            _ => Err("a grain is a struct or an enum without generic parameters"),
+            _ => {
+                Err(format!("`{}` cannot be a grain: use a struct or an enum without generic parameters", text(&this)))
+            }
         };
         let name = name.map_err(|problem| errors.push(Error::new_spanned(&this, problem))).ok()?;
         let options: Options = syn::parse2(options).map_err(|error| errors.push(error)).unwrap_or_default();
@@ -68,8 +70,15 @@ impl Block {
         }
         let kind = options.kind.clone().unwrap_or_else(|| name.to_string().to_snake_case());
         let client = options.client.clone().unwrap_or_else(|| format_ident!("{name}Client", span = name.span()));
-        let mut block = Self { this, kind, client, options, methods: Vec::new(), services: None, indexes, collections };
-        errors.extend(methods.into_iter().filter_map(|method| block.add(method).err()));
+        let (methods, rejected, services) = Default::default();
+        let mut block = Self { this, kind, client, options, methods, rejected, services, indexes, collections };
+        for (method, item) in parsed {
+            match method.and_then(|method| block.add(method)) {
+                Ok(()) => {}
+                Err(error) if item.sig.receiver().is_none() || item.sig.ident == "new" => errors.push(error),
+                Err(error) => block.rejected.push(Rejected::new(item, &error, &block.this)),
+            }
+        }
         Some(block)
     }
 

@@ -4,14 +4,13 @@
 //! Options belong to the request.
 
 use proc_macro2::TokenStream;
-use quote::{quote, quote_spanned};
-use syn::spanned::Spanned as _;
+use quote::quote;
 
 use super::block::Block;
 use super::method::{Argument, Method};
 use super::types::text;
 
-pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block) -> TokenStream {
+pub(super) fn expand(Block { this, kind, client, options, methods, rejected, .. }: &Block) -> TokenStream {
     let support = quote!(::gristmill::generated::structure);
     let (name, address) = match &options.name_type {
         None => (
@@ -20,11 +19,12 @@ pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block)
         ),
         Some(of) => (
             quote!(::core::borrow::Borrow<#of>),
-            quote!(#support::Address::with_name::<#of>(cluster, #kind, ::core::borrow::Borrow::borrow(&name))),
+            quote!(#support::Address::with_name::<#this>(cluster, #kind, ::core::borrow::Borrow::borrow(&name))),
         ),
     };
     let docs = format!("A client for a grain of the kind `{kind}`, whose state is `{}`. Cloning is cheap.", text(this));
-    let requests = methods.iter().filter(|method| !method.is_prost).map(request);
+    let requests = methods.iter().filter(|method| !method.is_prost).map(|method| request(method, &text(this)));
+    let rejected = rejected.iter().map(|method| &method.request);
     // An `impl` block has no visibility, and the client must be at least as visible as the state.
     quote! {
         #[doc = #docs]
@@ -32,8 +32,8 @@ pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block)
         #[allow(unreachable_pub)]
         pub struct #client(#support::Address);
 
-        #[allow(dead_code, missing_docs, private_bounds, private_interfaces, unreachable_pub)]
-        #[allow(clippy::too_many_arguments, clippy::used_underscore_binding, clippy::wrong_self_convention)]
+        #[allow(dead_code, deprecated, non_snake_case, private_bounds, private_interfaces, unreachable_pub)]
+        #[allow(clippy::all, clippy::pedantic)]
         impl #client {
             /// Creates a client for the grain with this name, whether or not it is active.
             pub fn new(cluster: &impl ::gristmill::calls::AsCluster, name: impl #name) -> Self {
@@ -41,6 +41,7 @@ pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block)
             }
 
             #(#requests)*
+            #(#rejected)*
         }
 
         impl ::gristmill::GrainClient for #client {
@@ -63,19 +64,21 @@ pub(super) fn expand(Block { this, kind, client, options, methods, .. }: &Block)
     }
 }
 
-fn request(method: &Method) -> TokenStream {
+fn request(method: &Method, this: &str) -> TokenStream {
     let Method { ident, name, visibility, conditions, docs, value, refusal, .. } = method;
     let parameters = method.arguments().map(|Argument { ident, of, .. }| quote!(#ident: #of));
-    let keys = method.arguments().map(|argument| &argument.key);
+    let signature = method.signature();
     let values = method.arguments().rfold(quote!(()), |rest, Argument { ident, .. }| quote!((#ident, #rest)));
     let (request, build) =
         if method.is_read { (quote!(ReadRequest), quote!(read)) } else { (quote!(Request), quote!(change)) };
-    let values = quote_spanned!(method.arguments().next().map_or(ident.span(), |first| first.of.span())=> &#values);
+    let summary = format!("Calls `{this}::{ident}`.");
+    let summary = docs.iter().all(|it| !it.path().is_ident("doc")).then(|| quote!(#[doc = #summary]));
     quote! {
         #(#conditions)*
+        #summary
         #(#docs)*
         #visibility fn #ident(&self #(, #parameters)*) -> ::gristmill::calls::#request<#value, #refusal> {
-            self.0.#build(#name, &[#(#keys),*], #values)
+            self.0.#build(#name, &#signature, &#values)
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Generates the implementation of `GrainState`, through which a member runs the methods.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::Type;
 use syn::spanned::Spanned as _;
@@ -14,10 +14,11 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let Block { this, client, options, methods, indexes, .. } = block;
     let (support, error) = (quote!(::gristmill::generated::structure), quote!(::gristmill::GrainError));
     let name = options.name_type.as_ref().map_or_else(|| quote!(::std::string::String), ToTokens::to_token_stream);
-    let services = match &block.services {
-        Some(of) if is_trait_object(of) => quote!(::std::sync::Arc<#of>),
-        Some(of) => quote!(#of),
-        None => quote!(()),
+    let services = services(block);
+    // The trait checks these bounds once. With `for`, the compiler assumes them here even if they do not hold.
+    let assumed = quote! {
+        where for<'__a> Self:
+            ::core::default::Default + ::core::clone::Clone + ::core::marker::Send + ::core::marker::Sync
     };
     let format = format(this, options);
     let table = methods.iter().enumerate().map(|(id, method)| {
@@ -32,7 +33,8 @@ pub(super) fn expand(block: &Block) -> TokenStream {
         }
     });
     let indexes = indexes.iter().map(|Constant { ident, conditions }| {
-        quote_spanned!(ident.span()=> #(#conditions)* ::gristmill::generated::structure::DeclaredIndex::new::<Self, _>(Self::#ident))
+        let index = quote_spanned!(ident.span()=> Self::#ident);
+        quote!(#(#conditions)* #support::DeclaredIndex::new::<Self, _>(#index))
     });
     let [changes, reads] =
         [false, true].map(|is_read| methods.iter().enumerate().filter(move |(_, it)| it.is_read == is_read).map(arm));
@@ -45,7 +47,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
         impl ::gristmill::hosting::GrainState for #this {
             type Client = #client;
             type Name = #name;
-            type Services = #services;
+            #services
 
             const __FORMAT: ::core::option::Option<#support::Format<Self>> = #format;
             const __METHODS: &'static [#support::Method] = &[#(#table),*];
@@ -60,7 +62,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
                 __call: ::gristmill::Call<'_>,
                 __context: &::gristmill::Turn<Self>,
                 __services: &Self::Services,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> {
+            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
                 let __turn = __context;
                 match __method {
                     #(#changes)*
@@ -74,7 +76,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
                 __call: ::gristmill::Call<'_>,
                 __context: &::gristmill::View<Self>,
                 __services: &Self::Services,
-            ) -> ::core::result::Result<::gristmill::Reply, #error> {
+            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
                 let __turn = #support::turn_of(__context);
                 match __method {
                     #(#reads)*
@@ -83,6 +85,26 @@ pub(super) fn expand(block: &Block) -> TokenStream {
             }
         }
     }
+}
+
+/// Defines the type `Services`, which is `()` if `cfg` removes all methods that take it.
+fn services(Block { services, methods, rejected, .. }: &Block) -> TokenStream {
+    let none = quote! { type Services = (); };
+    let Some(of) = services.as_ref().or_else(|| rejected.iter().find_map(|method| method.services.as_ref())) else {
+        return none;
+    };
+    let of = if is_trait_object(of) { quote_spanned!(of.span()=> ::std::sync::Arc<#of>) } else { quote!(#of) };
+    let some = quote_spanned!(of.span()=> type Services = #of;);
+    let users = methods.iter().filter(|method| method.parameters.iter().any(|it| matches!(it, Parameter::Services(_))));
+    if services.is_none() || users.clone().any(|method| method.conditions.is_empty()) {
+        return some;
+    }
+    let conditions = users.map(|method| {
+        let predicates = method.conditions.iter().filter_map(|it| it.meta.require_list().ok()).map(|it| &it.tokens);
+        quote!(all(#(#predicates),*))
+    });
+    let is_used = quote!(any(#(#conditions),*));
+    quote!(#[cfg(#is_used)] #some #[cfg(not(#is_used))] #none)
 }
 
 fn is_trait_object(of: &Type) -> bool {
@@ -112,13 +134,16 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
         method.arguments().enumerate().map(|(index, _)| format_ident!("__argument{index}")).collect();
     let mut next = variables.iter();
     let passed = method.parameters.iter().map(|parameter| match parameter {
-        Parameter::Context => quote!(__context),
+        Parameter::Context(span) => Ident::new("__context", Span::call_site().located_at(*span)).into_token_stream(),
         Parameter::Services(of) if is_trait_object(of) => quote!(&**__services),
         Parameter::Services(_) => quote!(__services),
         Parameter::Argument(_) => next.next().into_token_stream(),
     });
-    let wait = method.is_async.then(|| quote!(.await));
-    let called = quote!(Self::#ident(self #(, #passed)*) #wait);
+    let passed = quote!(self #(, #passed)*);
+    let mut called = quote_spanned!(ident.span()=> Self::#ident(#passed));
+    if method.is_async {
+        called = quote_spanned!(ident.span()=> ::gristmill::generated::structure::method_future(#called).await);
+    }
     let result = match method.returns {
         Returns::Value => quote!(::core::result::Result::Ok(#called)),
         Returns::Refusal => quote!(#called.map_err(::gristmill::CallError::Refused)),
@@ -131,11 +156,10 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
             ::gristmill::generated::reply::<#value>(&#support::prost_result::<#value, #refusal>(#result)?)
         }
     } else {
-        let keys = method.arguments().map(|argument| &argument.key);
+        let signature = method.signature();
         let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
-        let types = method.arguments().map(|argument| &argument.of).rfold(quote!(()), |rest, of| quote!((#of, #rest)));
         quote! {
-            let #pattern = #support::arguments::<#types, Self>(&__call, &[#(#keys),*], __turn)?;
+            let #pattern = #support::arguments(&__call, &#signature, __turn)?;
             #support::reply::<#value, #refusal>(#result)
         }
     };
@@ -147,6 +171,7 @@ fn reject_alias(Method { value, conditions, .. }: &Method) -> TokenStream {
     let problem = alias_problem(value);
     quote_spanned! {value.span()=>
         #(#conditions)*
+        #[allow(deprecated)]
         const _: () = {
             #[allow(unused_imports)]
             use ::gristmill::generated::structure::NoResult as _;

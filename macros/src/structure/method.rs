@@ -1,15 +1,18 @@
 //! Parses one method of a grain, and rejects those that cannot be calls.
 
-use quote::ToTokens;
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt as _;
 use syn::{
-    Attribute, Error, FnArg, Ident, ImplItemFn, LitStr, Pat, PatType, ReceiverKind, Result, ReturnType, Type,
-    TypeReference, Visibility, parse_quote,
+    Attribute, Error, FnArg, Ident, ImplItemFn, LitStr, Pat, PatType, ReceiverKind, Result, ReturnType, Signature,
+    Type, TypeReference, Visibility, parse_quote,
 };
 
-use super::types::{arguments_of, bare, contains, split, text, without_self};
+use super::types::{arguments_of, bare, contains, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
+
+const CONTEXTS: [&str; 4] = ["Turn", "View", "GrainContext", "ClusterContext"];
 
 /// Types that are arguments, although they are often taken by reference.
 const PLAIN_DATA: [&str; 19] = [
@@ -40,8 +43,8 @@ pub(super) struct Method {
 }
 
 pub(super) enum Parameter {
-    /// The turn or the view.
-    Context,
+    /// The turn or the view, with the span of its type.
+    Context(Span),
     /// A reference to this type.
     Services(Type),
     Argument(Argument),
@@ -84,9 +87,17 @@ impl Method {
             let problem = format!("`{ident}` is a call, which cannot be generic: use a concrete type, or {HELPERS}");
             return Err(Error::new_spanned(&signature.generics, problem));
         }
-        let typed = signature.inputs.iter().filter_map(|it| if let FnArg::Typed(it) = it { Some(it) } else { None });
-        let parameters = typed.map(|input| Parameter::parse(input, is_read, this)).collect::<Result<_>>()?;
-        let (value, refusal, returns) = result(&signature.output, this)?;
+        // A private method that cannot be a call is often not meant to be one.
+        let with_advice = |error: Error, of: &Type| match item.vis {
+            Visibility::Inherited if !is_context(of) => Error::new_spanned(of, format!("{error}, or {HELPERS}")),
+            _ => error,
+        };
+        let parse = |input| Parameter::parse(input, is_read, this).map_err(|error| with_advice(error, &input.ty));
+        let parameters = typed_inputs(signature).map(parse).collect::<Result<_>>()?;
+        let (value, refusal, returns) = match &signature.output {
+            ReturnType::Default => (parse_quote!(()), never(), Returns::Value),
+            ReturnType::Type(_, written) => result(written, this).map_err(|error| with_advice(error, written))?,
+        };
         let attributes = |names: &[&str]| {
             item.attrs.iter().filter(|it| names.iter().any(|name| it.path().is_ident(name))).cloned().collect()
         };
@@ -112,6 +123,19 @@ impl Method {
         self.parameters.iter().filter_map(|it| if let Parameter::Argument(it) = it { Some(it) } else { None })
     }
 
+    /// Generates the expression that checks the types of the arguments, for both the client and the host.
+    pub(super) fn signature(&self) -> TokenStream {
+        let Self { value, refusal, .. } = self;
+        let keys = self.arguments().map(|argument| &argument.key);
+        // An error points from the first argument to the last.
+        let last = self.arguments().next_back().and_then(|argument| argument.of.to_token_stream().into_iter().last());
+        let close = last.map(|token| quote_spanned!(token.span()=> >));
+        let types = self.arguments().rfold(quote!(()), |rest, Argument { ident, of, .. }| {
+            quote_spanned!(ident.span()=> ::gristmill::generated::structure::Pair<#of, #rest #close)
+        });
+        quote!(::gristmill::generated::structure::signature::<#types, #value, #refusal>(&[#(#keys),*]))
+    }
+
     fn check_arguments(&self) -> Result<()> {
         for (index, Argument { ident, key, .. }) in self.arguments().enumerate() {
             if self.is_prost && index > 0 {
@@ -126,27 +150,24 @@ impl Method {
 }
 
 impl Parameter {
-    fn parse(input: &PatType, is_read: bool, this: &Type) -> Result<Self> {
+    pub(super) fn parse(input: &PatType, is_read: bool, this: &Type) -> Result<Self> {
         let reference = if let Type::Reference(reference) = bare(&input.ty) { Some(reference) } else { None };
         let error = |problem: String| Err(Error::new_spanned(&input.ty, problem));
         let (own, receiver) = if is_read { ("View", "&self") } else { ("Turn", "&mut self") };
-        // A type of the user may have the name of a context, but then it is passed by value and has no parameter.
         match (split(reference.map_or(&input.ty, |reference| &reference.elem)), reference) {
             (Some((name, grain)), Some(to)) if name == own && grain.len() == 1 && to.mutability.is_none() => {
-                return Ok(Self::Context);
+                return Ok(Self::Context(name.span()));
             }
-            (Some((name, _)), Some(_)) if name == "Turn" && is_read => {
-                return error(
-                    "a method with `&self` only reads, and takes a `&View<Self>`; to change the state or send calls, \
-                     take `&mut self`"
-                        .into(),
-                );
-            }
-            (Some((name, grain)), _)
-                if ["Turn", "View", "GrainContext", "ClusterContext"].iter().any(|context| name == context)
-                    && (reference.is_some() || !grain.is_empty()) =>
-            {
-                return error(format!("the context of a method with `{receiver}` is `&{own}<Self>`"));
+            (Some((name, _)), _) if is_context(&input.ty) => {
+                let (this, of) = (text(this), text(&input.ty));
+                let or = match (&*name.to_string(), is_read) {
+                    ("Turn", true) => ", or `&mut self` to change the state or send calls",
+                    ("View", false) => ", or `&self` if the method only reads",
+                    _ => "",
+                };
+                return error(format!(
+                    "a method of `{this}` with `{receiver}` cannot take a `{of}`: write `&{own}<Self>`{or}"
+                ));
             }
             _ => {}
         }
@@ -158,27 +179,41 @@ impl Parameter {
             return error(format!("`{of}` cannot be sent to a grain: use a concrete type that owns its data"));
         }
         let Pat::Ident(pattern) = &*input.pat else {
-            return Err(Error::new_spanned(&input.pat, "an argument is sent under its name, so it needs one"));
+            let problem = format!("an argument is sent under its name: write `name: {}`", text(&input.ty));
+            return Err(Error::new_spanned(&input.pat, problem));
         };
         let key = pattern.ident.unraw().to_string().trim_start_matches('_').into();
         Ok(Self::Argument(Argument { ident: pattern.ident.clone(), key, of: without_self(&input.ty, this) }))
     }
 }
 
+/// The parameters after `self`.
+pub(super) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
+    signature.inputs.iter().filter_map(|it| if let FnArg::Typed(it) = it { Some(it) } else { None })
+}
+
+/// Returns `true` if the type is meant as a context, whether or not it is the right one.
+pub(super) fn is_context(of: &Type) -> bool {
+    let (of, is_reference) = if let Type::Reference(to) = bare(of) { (&*to.elem, true) } else { (of, false) };
+    // A type of the user may have the name of a context, but then it is passed by value and has no parameter.
+    split(of).is_some_and(|(name, grain)| {
+        CONTEXTS.iter().any(|context| name == context) && (is_reference || !grain.is_empty())
+    })
+}
+
 /// Returns the type of the host's value, or an error if the reference is probably meant as an argument.
 fn services(reference: &TypeReference) -> std::result::Result<&Type, String> {
     let of = bare(&reference.elem);
-    let owned = match (of, split(of)) {
-        (Type::Slice(slice), _) => format!("Vec<{}>", text(&slice.elem)),
-        (_, Some((name, _))) if name == "str" => "String".into(),
-        (_, Some((name, _))) if PLAIN_DATA.iter().any(|plain| name == plain) => text(of),
-        _ if contains(of, "impl") => return Err("write a concrete type or `&dyn Trait` for the host's value".into()),
-        _ if reference.mutability.is_some() => {
-            return Err(format!("all grains share the host's value: take a `&{}`, or send one by value", text(of)));
-        }
-        _ => return Ok(of),
-    };
-    Err(format!("a caller sends owned values: take a `{owned}`"))
+    let (borrowed, owned) = (text(of), owned(of));
+    if borrowed != owned || split(of).is_some_and(|(name, _)| PLAIN_DATA.iter().any(|plain| name == plain)) {
+        Err(format!("`&{borrowed}` cannot be sent to a grain: write `{owned}`"))
+    } else if contains(of, "impl") {
+        Err(format!("a call cannot be generic: write a concrete type or `&dyn Trait` instead of `&{borrowed}`"))
+    } else if reference.mutability.is_some() {
+        Err(format!("all grains share the host's value: write `&{borrowed}`, or `{owned}` if callers send it"))
+    } else {
+        Ok(of)
+    }
 }
 
 /// Returns the name that `#[call]` sets, and whether it is that of a trait grain's method.
@@ -205,23 +240,31 @@ fn wire_name(options: &[Attribute]) -> Result<Option<(String, bool)>> {
 }
 
 /// Returns the types of the value and the refusal.
-fn result(output: &ReturnType, this: &Type) -> Result<(Type, Type, Returns)> {
-    let never: Type = parse_quote!(::gristmill::calls::Never);
-    let ReturnType::Type(_, written) = output else { return Ok((parse_quote!(()), never, Returns::Value)) };
+fn result(written: &Type, this: &Type) -> Result<(Type, Type, Returns)> {
     if contains(written, "&") || contains(written, "impl") {
-        let problem =
-            format!("`{}` cannot be sent to a caller: return a concrete type that owns its data", text(written));
+        let advice = match bare(written) {
+            Type::Reference(to) if !contains(&to.elem, "&") => format!("return an owned `{}`", owned(&to.elem)),
+            _ => "return a concrete type that owns its data".into(),
+        };
+        let problem = format!("`{}` cannot be sent to a caller: {advice}", text(written));
         return Err(Error::new_spanned(written, problem));
     }
     let output = without_self(written, this);
     match arguments_of(&output, "Result").as_deref() {
-        None => Ok((output.clone(), never, Returns::Value)),
+        // Without parameters it may be a type of the user. If it is an alias, the generated code rejects it.
+        None | Some([]) => Ok((output.clone(), never(), Returns::Value)),
         Some(&[value, error]) => Ok(match arguments_of(error, "CallError") {
-            Some(refusal) => (value.clone(), refusal.first().map_or(never, |it| (*it).clone()), Returns::CallError),
+            Some(refusal) => {
+                (value.clone(), refusal.first().map_or_else(never, |it| (*it).clone()), Returns::CallError)
+            }
             None => (value.clone(), error.clone(), Returns::Refusal),
         }),
         Some(_) => Err(Error::new_spanned(written, alias_problem(written))),
     }
+}
+
+fn never() -> Type {
+    parse_quote!(::gristmill::calls::Never)
 }
 
 pub(super) fn alias_problem(alias: &Type) -> String {

@@ -55,6 +55,16 @@ pub(super) fn without_self(of: &Type, this: &Type) -> Type {
     syn::parse2(replace(of.to_token_stream(), this)).unwrap_or_else(|_| of.clone())
 }
 
+/// The text of the type that owns what a reference to this type borrows.
+pub(super) fn owned(of: &Type) -> String {
+    match (bare(of), split(of)) {
+        (Type::Slice(slice), _) => format!("Vec<{}>", text(&slice.elem)),
+        (_, Some((name, _))) if name == "str" => "String".into(),
+        (_, Some((name, _))) if name == "Path" => "PathBuf".into(),
+        (of, _) => text(of),
+    }
+}
+
 /// The type as a user would write it, for an error message.
 pub(super) fn text(of: &Type) -> String {
     let spaced = of.to_token_stream().to_string();

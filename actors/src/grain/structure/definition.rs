@@ -32,15 +32,21 @@ const CANCELLATION_INTERVAL: Duration = Duration::from_millis(50);
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a grain",
     label = "needs `#[gristmill::grain]` on its `impl` block",
-    note = "name the struct here, not its client"
+    note = "if this is a client, name its struct instead"
 )]
-pub trait GrainState: Snapshottable {
+// The compiler ignores `on_unimplemented` for a supertrait, but prints the line of the bound with its comment.
+pub trait GrainState
+where
+    Self: Default + Clone, // A new grain has the default state, and each change runs on a clone.
+    Self: Send + Sync,     // Take a connection or a client as a parameter by reference, and not as a field.
+    Self: 'static,
+{
     /// The generated client.
     type Client: GrainClient;
     /// The type of the grain's name.
     type Name: Value + Sync;
     /// The value that the host provides with [`Kind::with`](crate::Kind::with), or `()`.
-    type Services: Send + Sync + 'static;
+    type Services: Send + Sync + 'static; // For a `&dyn Trait`, declare `trait Trait: Send + Sync`.
 
     /// Returns the typed name of the grain that a client calls, for example in the result of a query. `None` if the
     /// client was created from an untyped name that is not valid for this kind.
@@ -67,7 +73,10 @@ pub trait GrainState: Snapshottable {
         call: Call<'_>,
         turn: &Turn<Self>,
         services: &Self::Services,
-    ) -> impl Future<Output = Result<Reply, GrainError>> + Send;
+    ) -> impl Future<Output = Result<Reply, GrainError>> + Send
+    where
+        // An implementation may then assume these bounds, so a state that lacks one causes no further error.
+        Self: Default + Clone + Send + Sync;
 
     #[doc(hidden)]
     fn __read(
@@ -76,20 +85,10 @@ pub trait GrainState: Snapshottable {
         call: Call<'_>,
         view: &View<Self>,
         services: &Self::Services,
-    ) -> impl Future<Output = Result<Reply, GrainError>> + Send;
+    ) -> impl Future<Output = Result<Reply, GrainError>> + Send
+    where
+        Self: Default + Clone + Send + Sync;
 }
-
-/// The bounds of every state. This trait exists only to improve the compiler's error message.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` cannot be the state of a grain",
-    label = "needs `#[derive(Default, Clone)]`, and fields that are `Send + Sync`",
-    note = "a new grain has the default state, and each change runs on a clone",
-    note = "take a connection or a client as a parameter by reference, such as `http: &Client`, and not as a field"
-)]
-pub trait Snapshottable: Default + Clone + Send + Sync + 'static {}
-
-#[diagnostic::do_not_recommend]
-impl<T: Default + Clone + Send + Sync + 'static> Snapshottable for T {}
 
 /// How a state is stored.
 #[derive(Debug)]

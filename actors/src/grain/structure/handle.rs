@@ -44,9 +44,10 @@ impl Kind {
 
 /// The services of a grain that takes none. This trait exists only to improve the compiler's error message.
 #[diagnostic::on_unimplemented(
-    message = "a method of `{G}` takes a `&{Self}`, which its host has to provide",
+    message = "a method of `{G}` takes a parameter by reference, so its host has to provide a `{Self}`",
     label = "write `Kind::with::<{G}>(value)`",
-    note = "if callers are meant to send it, take a `{Self}` by value"
+    note = "if callers are meant to send it, take the parameter by value, without `&`",
+    note = "if the method is a helper function, put it into another `impl` block"
 )]
 pub trait NoServices<G> {
     /// The value.

@@ -42,7 +42,7 @@ impl Address {
     }
 
     /// Addresses the grain with a typed name.
-    pub fn with_name<N: Value>(cluster: &(impl AsCluster + ?Sized), kind: &str, name: &N) -> Self {
+    pub fn with_name<G: GrainState>(cluster: &(impl AsCluster + ?Sized), kind: &str, name: &G::Name) -> Self {
         Self::with_text(cluster, kind, json::name_to_text(name))
     }
 
@@ -53,13 +53,13 @@ impl Address {
     }
 
     /// Creates the request for a change.
-    pub fn change<T, E>(&self, method: &'static str, names: Names, values: &impl Arguments) -> Request<T, E> {
-        Request::new(Arc::clone(&self.0), method, names, values)
+    pub fn change<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> Request<T, E> {
+        (signature.request)(Arc::clone(&self.0), method, signature.names, values)
     }
 
     /// Creates the request for a read.
-    pub fn read<T, E>(&self, method: &'static str, names: Names, values: &impl Arguments) -> ReadRequest<T, E> {
-        self.change(method, names, values).into_read()
+    pub fn read<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> ReadRequest<T, E> {
+        self.change(method, signature, values).into_read()
     }
 }
 
@@ -69,25 +69,55 @@ impl Address {
     label = "needs `#[derive(Serialize, Deserialize)]`",
     note = "for a grain that stores nothing, write `#[gristmill::grain(memory)]`"
 )]
-pub trait Persistent: Serialize + DeserializeOwned + Send + 'static {}
+pub trait Persistent: Serialize + DeserializeOwned {}
 
 #[diagnostic::do_not_recommend]
-impl<T: Serialize + DeserializeOwned + Send + 'static> Persistent for T {}
+impl<T: Serialize + DeserializeOwned> Persistent for T {}
 
 /// The encoding of a state.
 #[must_use]
-pub const fn codec<G: Persistent>() -> Codec<G> {
+pub const fn codec<G: GrainState + Persistent>() -> Codec<G> {
     Codec::JSON
+}
+
+/// How the calls of a method with the arguments `A` are encoded and decoded. Its functions capture the bounds.
+#[derive(Debug)]
+pub struct Signature<A, T, E> {
+    names: Names,
+    request: NewRequest<A, T, E>,
+    decode: fn(Names, &[u8]) -> Result<A, String>,
+}
+
+type NewRequest<A, T, E> = fn(Arc<GrainRef>, &'static str, Names, &A) -> Request<T, E>;
+
+/// A pair in [`Arguments`]. Unlike a tuple, it begins and ends with separate tokens, which can take the user's spans.
+pub type Pair<T, Rest> = (T, Rest);
+
+/// Checks the types of the arguments. The client and the host both call this, so that a wrong type causes the same
+/// error twice, which the compiler prints once.
+#[must_use]
+pub fn signature<A: Arguments, T, E>(names: Names) -> Signature<A, T, E> {
+    Signature { names, request: Request::new, decode: arguments::decode }
+}
+
+/// Checks the future of one method, so that the compiler's error points at that method. The compiler also prints the
+/// line of the bound, with its comment.
+pub fn method_future<F>(future: F) -> impl Future<Output = F::Output> + Send
+where
+    F: Send, // Put the value into a block `{ … }` that ends before the await, or use a type that is `Send`.
+    F: Future,
+{
+    future
 }
 
 /// Decodes the arguments of a call to `grain`.
 ///
 /// # Errors
 /// An argument is unknown, missing, or has another type.
-pub fn arguments<A: Arguments, G>(call: &Call<'_>, names: Names, grain: &Turn<G>) -> Result<A, GrainError> {
+pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &Turn<G>) -> Result<A, GrainError> {
     let data = &call.envelope().data;
     // A method without parameters also takes the message of a timer.
-    arguments::decode(names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
+    (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
         GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
     })
 }
