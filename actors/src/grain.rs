@@ -37,7 +37,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
-use gristmill_core::placement::Unresolved;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, SqlRow, StorageError};
 use tokio::task::{AbortHandle, JoinSet};
@@ -350,12 +349,6 @@ impl GrainContext {
     fn change_phase(&self, from: u8, to: u8) -> u8 {
         self.phase.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).unwrap_or_else(|other| other)
     }
-}
-
-/// What the waiting callers learn if `on_activate` returns this error.
-fn activation_failure(error: &GrainError) -> Unresolved {
-    let text = error.to_string();
-    if error.is_transient() { Unresolved::Unavailable(text) } else { Unresolved::ActivationFailed(text) }
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> &str {

@@ -29,7 +29,7 @@ pub enum StorageError {
     /// The encoded state would exceed `ClusterConfigBuilder::max_state_size`. Nothing was saved. This converts to a
     /// `GrainError` with `ErrorCode::Internal` and the detail `max_state_size`, so a durable call is retried, and
     /// succeeds once the limit is raised.
-    #[error("the state has {bytes} bytes, but the limit is {limit}: keep long lists in Rows, or raise max_state_size")]
+    #[error("the state has {bytes} bytes, but the limit is {limit}: use a collection, or raise max_state_size")]
     #[non_exhaustive]
     StateTooLarge {
         /// The size of the encoded state.

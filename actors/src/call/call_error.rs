@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use gristmill_storage::StorageError;
 
 use super::error::{ErrorCode, GrainError};
-use super::json::Value;
+use super::json::{self, Value};
 use super::request_error::RequestError;
 
 /// The key of the detail that holds the JSON of a refusal. Stored replies contain it, so it must not change.
@@ -194,7 +194,7 @@ impl<E: Display> From<CallError<E>> for GrainError {
 )]
 pub trait Refusal: Display + Sized + 'static {
     /// Returns its JSON.
-    fn encode(&self) -> serde_json::Result<String>;
+    fn encode(&self) -> Result<String, String>;
 
     /// Returns `None` for a variant that this program does not know.
     fn decode(json: &str) -> Option<Self>;
@@ -202,8 +202,8 @@ pub trait Refusal: Display + Sized + 'static {
 
 #[diagnostic::do_not_recommend]
 impl<E: Error + Value> Refusal for E {
-    fn encode(&self) -> serde_json::Result<String> {
-        serde_json::to_string(self)
+    fn encode(&self) -> Result<String, String> {
+        json::encode(self).map(|json| String::from_utf8_lossy(&json).into())
     }
 
     fn decode(json: &str) -> Option<Self> {
@@ -213,7 +213,7 @@ impl<E: Error + Value> Refusal for E {
 
 #[diagnostic::do_not_recommend]
 impl Refusal for Never {
-    fn encode(&self) -> serde_json::Result<String> {
+    fn encode(&self) -> Result<String, String> {
         match *self {}
     }
 

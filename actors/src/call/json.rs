@@ -4,6 +4,7 @@
 //! `Value`. Stored bytes must not depend on them, so this module uses raw JSON instead.
 
 pub(crate) mod arguments;
+mod nulls;
 
 use std::collections::BTreeMap;
 
@@ -36,13 +37,28 @@ pub(crate) fn is_object(bytes: &[u8]) -> bool {
     bytes.first() == Some(&b'{')
 }
 
+/// Appends the JSON of a value, unless that would lose a part of it.
+pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String> {
+    let start = to.len();
+    serde_json::to_writer(&mut *to, value).map_err(|error| error.to_string())?;
+    nulls::check(value, to.get(start..).unwrap_or_default())
+}
+
+/// Like [`write`], into a new buffer.
+pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
+    let mut json = Vec::with_capacity(128);
+    write(value, &mut json).map(|()| json)
+}
+
 /// Converts encoded bytes without allocating.
 pub(crate) fn payload(json: Vec<u8>) -> Payload {
     if json.len() <= Payload::MAX_INLINE { Payload::copy_to(&mut BytesMut::new(), &json) } else { json.into() }
 }
 
-/// Returns the form of a message that is hashed: JSON with sorted keys and without null members. The order of a
-/// `HashMap` or a new `Option` therefore does not make a repeated call a different one. Other bytes are unchanged.
+/// Returns the form of a message that is hashed: JSON with sorted keys, so that the order of a `HashMap` does not make a
+/// repeated call a different one. Other bytes are unchanged.
+///
+/// Null members are left out only at the top level. Deeper, they may be the tag of a variant or an entry of a map.
 pub(crate) fn canonical(message: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(message.len());
     let json = str::from_utf8(message).ok().filter(|_| is_object(message));
@@ -57,7 +73,7 @@ fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
         b'{' => {
             to.push(b'{');
             for (key, value) in serde_json::from_str::<Members<'_>>(json).ok()? {
-                if value.get() != "null" {
+                if depth < MAX_DEPTH || value.get() != "null" {
                     serde_json::to_writer(&mut *to, &key).ok()?;
                     to.push(b':');
                     write_canonical(value.get(), depth.checked_sub(1)?, to)?;
@@ -90,7 +106,9 @@ pub(crate) fn name_to_text(name: &impl Serialize) -> String {
     let json = serde_json::to_string(name).unwrap_or_default();
     if is_object(json.as_bytes()) {
         // Reordering the fields of a struct must not rename its grains.
-        return String::from_utf8(canonical(json.as_bytes())).unwrap_or_default();
+        let mut sorted = Vec::new();
+        let written = write_canonical(&json, MAX_DEPTH - 1, &mut sorted);
+        return written.and_then(|()| String::from_utf8(sorted).ok()).unwrap_or_default();
     }
     serde_json::from_str(&json).unwrap_or(json)
 }
@@ -114,7 +132,7 @@ mod tests {
     #[test]
     fn canonical_form_never_changes() {
         let message = r#"{"to":"b\"ö","note":null,"items":[{"z":1.50,"a":[]},null,{"b":null}],"cents":3}"#;
-        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.50},null,{}],"to":"b\"ö"}"#;
+        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.50},null,{"b":null}],"to":"b\"ö"}"#;
         assert_eq!(str::from_utf8(&canonical(message.as_bytes())), Ok(expected));
     }
 
@@ -137,6 +155,7 @@ mod tests {
         assert_text(-7_i64, "-7");
         assert_text(u128::MAX, "340282366920938463463374607431768211455");
         assert_text(("acme".to_owned(), 7_u32), r#"["acme",7]"#);
+        assert_text(Ok::<Option<u8>, ()>(None), r#"{"Ok":null}"#);
         assert_text(Seat { row: 3, hall: "a".into() }, r#"{"hall":"a","row":3}"#);
     }
 

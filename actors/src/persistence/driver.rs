@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::{
     self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
 };
@@ -46,8 +47,16 @@ pub(crate) struct Driver {
     is_closed: AtomicBool,
     /// Set once the activation has done background work, for which no caller waits.
     priority: OnceLock<Arc<Priority>>,
-    /// Converts the message of a call with an idempotency key before it is hashed. `None` if the caller has done so.
-    canonical: Option<fn(&[u8]) -> Vec<u8>>,
+    structure: Option<Box<StructGrain>>,
+}
+
+/// What only the driver of a struct grain has.
+#[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "it is never created"))]
+struct StructGrain {
+    /// Converts the message of a call with an idempotency key before it is hashed.
+    canonical: fn(&[u8]) -> Vec<u8>,
+    /// The failure of the reads that are in flight when the activation ends.
+    ended: SetOnce<Failure>,
 }
 
 struct DriverState {
@@ -113,7 +122,7 @@ impl Driver {
             must_reload: false,
         };
         let (inner, is_closed, priority) = (Mutex::new(inner), AtomicBool::new(false), OnceLock::new());
-        Self { storage, cluster, grain, activation, inner, is_closed, priority, canonical: None }
+        Self { storage, cluster, grain, activation, inner, is_closed, priority, structure: None }
     }
 
     pub(crate) fn storage(&self) -> &Store {
@@ -183,6 +192,22 @@ impl Driver {
             (inner.machine.callers().map(CommitWaiter::take_reply).collect::<Vec<_>>(), inner.turn.take())
         };
         drop(left);
+        self.end_reads(Self::stopping());
+    }
+
+    /// Fails the reads of a struct grain, and drops its state, which cached references to the activation would otherwise
+    /// keep alive.
+    pub(crate) fn end_reads(&self, failure: Failure) {
+        let Some(structure) = &self.structure else { return };
+        // The first failure is the cause.
+        drop(structure.ended.set(failure));
+        let state = self.lock().machine.take_snapshot();
+        drop(state);
+    }
+
+    /// The failure of a read whose activation is ending. The read may have begun, but can safely be repeated.
+    pub(crate) const fn stopping() -> Failure {
+        Failure::NotDelivered(NotDeliveredReason::Stopping, String::new())
     }
 
     /// Removes the local callers whose deadline has passed, and returns the next deadline.

@@ -80,9 +80,8 @@ async fn change_that_leaves_the_json_unchanged_is_not_committed() {
         counted.fetch_add(is_commit_of_alice(&operation).into(), SeqCst);
         async { Ok(()) }
     });
-    assert_eq!((alice.deposit(0).await, alice.visit().await), (Ok(0), Ok(1)));
-    assert_eq!((commits.load(SeqCst), stored(&cluster, "account", "alice").await), (0, None));
-    assert_eq!((alice.deposit(5).await, alice.visit().await), (Ok(5), Ok(2)));
+    assert_eq!((alice.balance().await, stored(&cluster, "account", "alice").await), (Ok(0), None));
+    assert_eq!((alice.deposit(5).await, alice.deposit(0).await, alice.visit().await), (Ok(5), Ok(5), Ok(1)));
     alice.as_ref().deactivate().await.unwrap();
     assert_eq!((alice.deposit(0).await, alice.visit().await), (Ok(5), Ok(1)));
     assert_eq!(commits.load(SeqCst), 1);
@@ -299,4 +298,28 @@ async fn state_that_was_never_loaded_logs_an_error() {
     let grain = ForgetfulClient::new(cluster.member(0).context(), "a");
     assert_eq!((grain.get().await, grain.get().await), (Ok(0), Ok(0)));
     assert_eq!(count_logged("a State was read before it was loaded"), 1);
+}
+
+/// The methods that only the turn of a struct grain has do not hide those of an existing program.
+#[test]
+fn turn_of_a_trait_grain_keeps_its_signatures() {
+    trait Extension {
+        fn now(&self) -> u8 {
+            0
+        }
+    }
+    impl Extension for Turn {}
+    async fn existing<F: Future>(
+        turn: &Turn,
+        call: gristmill::durable::GrainCall<F>,
+    ) -> Result<u8, gristmill::storage::StorageError> {
+        let name: fn(&Turn) -> &str = Turn::name;
+        let rows: Result<_, gristmill::storage::StorageError> =
+            turn.query(gristmill::Sql::new(name(turn).to_owned())).await;
+        turn.send(call);
+        rows.map(|_| turn.now())
+    }
+    fn assert_auto_traits<T: Send + Sync + Unpin>() {}
+    assert_auto_traits::<(Turn, gristmill::durable::Later<'_>, gristmill::durable::Sent<'_>)>();
+    let _ = existing::<std::future::Ready<()>>;
 }

@@ -4,20 +4,24 @@
 mod account;
 mod calls;
 mod changes;
+mod conversions;
+mod defaults;
+mod lifecycle;
 #[path = "../cluster/log.rs"]
 #[allow(dead_code)] // other tests use more of it
 mod log;
 mod migration;
 mod reads;
-mod review;
 mod tables;
+mod threads;
+mod values;
 mod versions;
 
 use std::fmt::Debug;
 use std::time::Duration;
 
 use gristmill::storage::GrainStorage as _;
-use gristmill::{CallError, ErrorCode, GrainError, RequestError, Timing};
+use gristmill::{CallError, ErrorCode, GrainError, Kind, RequestError, Timing};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +30,15 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Its members have timers that tick rarely, so that paused time passes quickly.
 fn builder() -> TestClusterBuilder {
     TestCluster::builder().timing(Timing::lan())
+}
+
+/// Replaces the member that hosts a kind. Member 0 only calls.
+async fn deploy(cluster: &mut TestCluster, kind: Kind) {
+    let added = cluster.add_member_with(|config| config.kind(kind)).await;
+    if added > 1 {
+        cluster.shutdown(added - 1).await.unwrap();
+    }
+    cluster.eventually("all agree", TestCluster::all_agree).await;
 }
 
 /// Waits until `read` returns this value.

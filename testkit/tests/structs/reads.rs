@@ -1,6 +1,7 @@
 //! Reads run on stored snapshots, concurrently with each other and with changes.
 
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use futures_util::future::join_all;
 use gristmill::calls::Undelivered;
@@ -191,7 +192,7 @@ async fn running_read_continues_on_the_next_member() {
     let mut cluster = TestCluster::builder().members(3).kind(Kind::with::<Account>(gate.clone())).start().await;
     for member in [1, 2] {
         let grain = account(&cluster, &cluster.owned_by(member, "account").next().unwrap().identity);
-        grain.deposit(5).await.unwrap();
+        let cents = grain.deposit(5).await;
         let read = spawn(grain.slow_balance());
         gate.holds(1).await;
         if member == 1 {
@@ -204,7 +205,7 @@ async fn running_read_continues_on_the_next_member() {
         // The first attempt was dropped.
         gate.holds(1).await;
         gate.open_for(1);
-        assert_eq!(read.await.unwrap(), Ok(5));
+        assert_eq!(read.await.unwrap().ok(), Some(cents.unwrap()));
     }
 }
 
@@ -249,4 +250,64 @@ async fn read_reports_why_the_activation_has_failed() {
         };
         assert!(why.to_string().contains("injected"), "{why}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn moving_grain_answers_the_reads_of_known_callers() {
+    let gate = Gate::new();
+    let mut cluster = TestCluster::builder().kind(Kind::with::<Account>(gate.clone())).start().await;
+    let accounts: Vec<_> = (0..16).map(|name| account(&cluster, &name.to_string())).collect();
+    let _changes = spawn(join_all(accounts.iter().map(|it| it.slow_deposit(1).deadline(100 * SECOND))));
+    gate.holds(16).await;
+    cluster.add_member().await;
+    sleep(SECOND / 2).await;
+    let reads = join_all(accounts.iter().map(|it| it.balance().deadline(SECOND))).await;
+    assert_eq!(reads, vec![Ok(0); 16]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_passes_changes_that_overload_the_mailbox() {
+    let (_cluster, alice, gate) = start_with(|kind| kind.mailbox(NonZeroUsize::MIN)).await;
+    let _change = spawn(alice.slow_deposit(5).deadline(100 * SECOND));
+    gate.holds(1).await;
+    let _others = [spawn(alice.deposit(1)), spawn(alice.deposit(1))];
+    let _one_way = spawn(alice.deposit(1).one_way());
+    sleep(SECOND / 10).await;
+    assert_eq!(alice.balance().deadline(SECOND).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_running_reads_survive_a_deactivation() {
+    let (_cluster, alice, gate) = start().await;
+    let reads = spawn(join_all((0..900).map(|_| alice.slow_balance())));
+    gate.holds(900).await;
+    alice.as_ref().deactivate().await.unwrap();
+    sleep(SECOND).await;
+    gate.open_for(900);
+    assert_eq!(reads.await.unwrap().into_iter().find(Result::is_err), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_is_retried_if_reading_its_rows_fails() {
+    let (cluster, alice, _) = start().await;
+    alice.deposit(1).await.unwrap();
+    let has_failed = AtomicBool::new(false);
+    cluster.storage().before(move |operation| {
+        let is_log = matches!(operation, StorageOperation::Scan { limit: 100, .. });
+        let fails = is_log && !has_failed.swap(true, SeqCst);
+        async move { if fails { Err(StorageError::Failed("injected".into())) } else { Ok(()) } }
+    });
+    assert_eq!(alice.log().await, Ok(vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_reports_an_activation_that_has_timed_out() {
+    let (cluster, alice, _) = start_with(|kind| kind.activation_timeout(SECOND)).await;
+    cluster.storage().before(async |operation| match operation {
+        StorageOperation::Load(grain) if grain.identity == "alice" => std::future::pending().await,
+        _ => Ok(()),
+    });
+    let change = alice.deposit(1).await.unwrap_err().to_string();
+    sleep(60 * SECOND).await;
+    assert_eq!(alice.balance().await.unwrap_err().to_string(), change);
 }

@@ -4,7 +4,7 @@ use gristmill::durable::DurableCallStatus;
 use gristmill::{CallError, ErrorCode, Kind};
 use gristmill_testkit::TestCluster;
 
-use crate::{becomes, failure, stored};
+use crate::{becomes, deploy, failure, stored};
 
 mod old {
     use serde::{Deserialize, Serialize};
@@ -119,15 +119,6 @@ async fn start(carts: Kind) -> (TestCluster, old::CartClient, new::CartClient) {
     let context = cluster.member(0).context();
     let clients = (old::CartClient::new(context, "a"), new::CartClient::new(context, "a"));
     (cluster, clients.0, clients.1)
-}
-
-/// Replaces the member that hosts carts.
-async fn deploy(cluster: &mut TestCluster, carts: Kind) {
-    let added = cluster.add_member_with(|config| config.kind(carts)).await;
-    if added > 1 {
-        cluster.shutdown(added - 1).await.unwrap();
-    }
-    cluster.eventually("all agree", TestCluster::all_agree).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -50,7 +50,7 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
         to.extend_from_slice(name.as_bytes());
         to.extend_from_slice(b"\":");
         let value = to.len();
-        serde_json::to_writer(&mut *to, &self.0).map_err(|error| format!("`{name}`: {error}"))?;
+        super::write(&self.0, to).map_err(|error| format!("`{name}`: {error}"))?;
         if to.get(value..) == Some(b"null") {
             to.truncate(member);
         } else {
@@ -69,7 +69,7 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     fn finish((first, others): Self::Slots, names: &[&str]) -> Result<Self, String> {
         let (name, rest) = split(names);
         let first = first.or_else(|| serde_json::from_str("null").ok());
-        Ok((first.ok_or_else(|| format!("`{name}` is missing or not a finite number"))?, Rest::finish(others, rest)?))
+        Ok((first.ok_or_else(|| format!("`{name}` is missing"))?, Rest::finish(others, rest)?))
     }
 }
 

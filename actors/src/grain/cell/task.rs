@@ -24,7 +24,7 @@ use crate::call::{
     ActivationHandle as _, Call, Deadline, Ended, Envelope, ErrorCode, GrainError, Reply, ReplyTo, Running,
 };
 use crate::grain::settings::OnPanic;
-use crate::grain::{Grain, activation_failure, panic_message};
+use crate::grain::{Grain, panic_message};
 use crate::persistence::TurnEnd;
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
@@ -279,10 +279,13 @@ impl<G: Grain> Cell<G> {
                 self.context.activated();
                 return Ok(grain);
             }
-            Ok(Err(error)) => activation_failure(&error),
+            Ok(Err(error)) if error.is_transient() => Unresolved::Unavailable(error.to_string()),
+            Ok(Err(error)) => Unresolved::ActivationFailed(error.to_string()),
             Err(interruption) => Unresolved::ActivationFailed(format!("the activation {interruption}")),
         };
-        self.fail_queue(&Failure::Unresolved(refusal.clone()));
+        let failure = Failure::Unresolved(refusal.clone());
+        self.fail_queue(&failure);
+        self.context.known_driver().inspect(|driver| driver.end_reads(failure));
         Err(refusal)
     }
 

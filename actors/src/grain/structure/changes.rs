@@ -2,28 +2,24 @@
 
 use std::sync::Arc;
 
-use gristmill_core::transaction::Snapshot;
 use gristmill_storage::StorageError;
 
 use super::definition::{GrainState, Method, View};
 use super::reads::Reads;
 use super::state::Current;
 use crate::call::{Call, GrainError, Reply};
-use crate::grain::{Grain, GrainContext, activation_failure};
+use crate::grain::{Grain, GrainContext};
 
 pub(super) struct Changes<G: GrainState>(pub(super) Arc<Reads<G>>);
 
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let Reads { driver, view, failure, .. } = &*self.0;
-        let load = async {
-            let new = View::<G>::new(context, driver)?;
-            driver.set_snapshot(Snapshot::new(Current::<G>::load(&new.0.scope).await?));
-            // A struct grain is never reloaded, so this is the only attempt.
-            drop(view.set(new));
-            Ok(())
-        };
-        load.await.inspect_err(|error| drop(failure.set(activation_failure(error))))
+        let Reads { driver, view, .. } = &*self.0;
+        let new = View::<G>::new(context, driver)?;
+        driver.set_snapshot(Current::<G>::load(&new.0.scope).await?.into_snapshot());
+        // A struct grain is never reloaded, so this is the only attempt.
+        drop(view.set(new));
+        Ok(())
     }
 
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
@@ -49,7 +45,7 @@ impl<G: GrainState> Grain for Changes<G> {
         let reply = state.__change(method.id, call, &view.0, services).await?;
         let (next, save) = current.change_to(state, &view.0.scope)?;
         let needs_commit = driver.turn(|turn| {
-            turn.transaction.set_snapshot(Snapshot::new(next));
+            turn.transaction.set_snapshot(next.into_snapshot());
             if let Some((data, entries)) = save {
                 turn.transaction.save(data, entries);
             }

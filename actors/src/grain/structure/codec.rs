@@ -16,13 +16,13 @@ use bytes::Bytes;
 use prost::Message;
 use serde::de::{self, Deserializer, Visitor};
 
-use crate::call::json::{Value, is_object};
+use crate::call::json::{self, Value, is_object};
 
 const JSON_FOLLOWS: u8 = 0;
 
 /// Encodes and decodes a `T`. Its functions capture the bounds, which the state of a memory grain does not meet.
 pub struct Codec<T> {
-    to_json: fn(&T) -> serde_json::Result<Vec<u8>>,
+    to_json: fn(&T) -> Result<Vec<u8>, String>,
     from_json: fn(&[u8]) -> serde_json::Result<T>,
     pub(super) fields: fn() -> Option<&'static [&'static str]>,
     from_prost: Option<fn(&[u8]) -> Result<T, prost::DecodeError>>,
@@ -31,7 +31,7 @@ pub struct Codec<T> {
 
 impl<T: Value> Codec<T> {
     pub(super) const JSON: Self = Self {
-        to_json: serde_json::to_vec,
+        to_json: json::encode,
         from_json: |json| serde_json::from_slice(json),
         fields: fields::<T>,
         from_prost: None,
@@ -59,10 +59,6 @@ impl<T> Codec<T> {
         self.from_prost.is_some() && !is_object(stored) && stored.first() != Some(&JSON_FOLLOWS)
     }
 
-    pub(super) const fn prefers_prost(&self) -> bool {
-        self.to_prost.is_some()
-    }
-
     pub(super) fn json(&self, value: &T) -> Result<Bytes, String> {
         let json = (self.to_json)(value).map_err(|error| format!("a {} has no JSON: {error}", type_name::<T>()))?;
         Ok(json.into_boxed_slice().into())
@@ -70,13 +66,19 @@ impl<T> Codec<T> {
 
     /// Returns the bytes to store for a value with this JSON, and the value that they decode to.
     pub(super) fn encode(&self, value: &T, json: Bytes, may_be_prost: bool) -> Result<(Bytes, T), String> {
-        let stored = match self.to_prost.filter(|_| may_be_prost) {
+        let to_prost = self.to_prost.filter(|_| may_be_prost);
+        let stored = match to_prost {
             Some(to_prost) => to_prost(value).into(),
             None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
-            None => json,
+            None => json.clone(),
         };
-        let hint = |error| format!("it would not load again, for example because a number is not finite: {error}");
-        let decoded = self.decode(&stored).map_err(hint)?;
+        let decoded = self.decode(&stored).map_err(|error| format!("it would not load again: {error}"))?;
+        if to_prost.is_some() && histogram(&self.json(&decoded)?) != histogram(&json) {
+            let of = type_name::<T>();
+            return Err(format!(
+                "its prost message loses a part of this {of}, which it cannot have before `reads_prost`"
+            ));
+        }
         Ok((stored, decoded))
     }
 
@@ -104,6 +106,13 @@ impl<T> fmt::Debug for Codec<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Codec").finish_non_exhaustive()
     }
+}
+
+/// Counts each byte. This compares JSON regardless of the order of its maps and sets.
+fn histogram(json: &[u8]) -> [usize; 256] {
+    let mut counts = [0; 256];
+    json.iter().for_each(|byte| counts.get_mut(usize::from(*byte)).into_iter().for_each(|count| *count += 1));
+    counts
 }
 
 /// Returns the keys that a struct declares, including aliases. `None` for other types, and with `serde(flatten)`.

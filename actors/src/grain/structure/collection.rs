@@ -14,7 +14,7 @@ use super::definition::{GrainState, View};
 use crate::call::GrainError;
 use crate::call::call_error::CallError;
 use crate::call::json::Value;
-use crate::call::storage_error::read_error;
+use crate::call::storage_error::{changed_nothing, read_error};
 use crate::grain::durable::rows::{change_row, decode_key, is_collection_name};
 use crate::grain::durable::turn::{Scope, Turn};
 use crate::node::index::key::{Key, bytes_of, span};
@@ -185,14 +185,15 @@ impl<K: Key, V> Collection<K, V> {
         let (prefix, driver) = (self.prefix(&source)?, &source.scope.driver);
         let keys = span(&prefix, &keys, bytes_of);
         let rows = match source.is_turn {
-            true => driver.read_rows(keys, order, limit).await,
-            false => driver.storage().scan(&keys.start..&keys.end, order, limit).await,
+            true => driver.read_rows(keys, order, limit).await.map_err(read_error),
+            // A read can be repeated, so its caller retries.
+            false => driver.storage().scan(&keys.start..&keys.end, order, limit).await.map_err(changed_nothing),
         };
         let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
         let decode = |(key, value): (Bytes, Bytes)| {
             Ok((decode_key(&prefix, &key)?, self.codec.decode(&value).map_err(malformed)?))
         };
-        rows.map_err(read_error)?.into_iter().map(decode).collect()
+        rows?.into_iter().map(decode).collect()
     }
 }
 

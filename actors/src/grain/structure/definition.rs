@@ -3,6 +3,7 @@
 use std::any::{Any, type_name};
 use std::fmt;
 use std::future::pending;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::codec::Codec;
 use crate::call::call_error::CallError;
 use crate::call::json::{self, Value};
-use crate::call::storage_error::read_error;
+use crate::call::storage_error::changed_nothing;
 use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Running};
 use crate::grain::GrainContext;
 use crate::grain::durable::turn::{Named, Scope, Turn};
@@ -110,8 +111,6 @@ pub struct Method {
     pub name: &'static str,
     /// It takes `&self`.
     pub is_read: bool,
-    /// It is an `async fn`.
-    pub is_async: bool,
     /// It serves the calls of a trait grain.
     pub is_prost: bool,
     /// Callers send arguments.
@@ -137,8 +136,9 @@ impl DeclaredIndex {
     /// Erases the types of an index.
     #[must_use]
     pub fn new<G: GrainState, K: Key + 'static>(index: Index<G::Client, G, K>) -> Self {
+        // Decoding runs the user's code, whose panic would otherwise stop the index builder, and with it the node.
         Self(AnyIndex::with_decoder(G::Client::KIND, index, |data| {
-            Some(Box::new(G::__FORMAT?.codec.decode(&data).ok()?))
+            Some(Box::new(catch_unwind(AssertUnwindSafe(|| G::__FORMAT?.codec.decode(&data).ok())).ok()??))
         }))
     }
 }
@@ -183,7 +183,7 @@ impl<G: GrainState> View<G> {
     /// # Errors
     /// The statement is invalid or would modify data, or the storage backend has failed.
     pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
-        Ok(self.0.scope.driver.storage().select(&sql).await.map_err(read_error)?)
+        Ok(self.0.scope.driver.storage().select(&sql).await.map_err(changed_nothing)?)
     }
 }
 
@@ -208,7 +208,7 @@ impl<G> fmt::Debug for View<G> {
 }
 
 impl<G: GrainState> Turn<G> {
-    /// Returns a client for this grain, to send it a durable call or to read its state from before this change.
+    /// Returns a client for this grain, to send it a durable call.
     /// Awaiting one of its changes would deadlock, and fails with a [call cycle](crate::RequestError::CallCycle).
     #[must_use]
     pub fn me(&self) -> G::Client {

@@ -20,7 +20,6 @@ use crate::grain::kind::Kind;
 use crate::grain::settings::{KindSettings, OnPanic};
 use crate::persistence::Driver;
 use crate::request::GrainClient;
-use crate::runtime::sync::lock;
 
 impl Kind {
     /// Creates the kind of a [struct grain](macro@crate::grain), with the indexes that its block declares.
@@ -71,7 +70,7 @@ pub(super) fn create_driver(context: &GrainContext) -> &Arc<Driver> {
     context.driver.get_or_init(|| {
         let (storage, cluster) = (Driver::storage_or_none(context.cluster.storage()), context.cluster.clone());
         let driver = Driver::new(storage, cluster, Arc::clone(&context.identity), (context.activation, context.epoch));
-        Arc::new(driver.comparing_json())
+        Arc::new(driver.for_struct_grain())
     })
 }
 
@@ -97,7 +96,7 @@ impl<G: GrainState> StructHandle<G> {
         if !self.reads.view.initialized() {
             self.cell.begin();
         }
-        self.reads.deliver(envelope, method, limit)
+        self.reads.deliver(envelope, method.id, limit)
     }
 }
 
@@ -130,14 +129,13 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn stop(&self) {
-        self.reads.close();
         self.cell.stop();
-        // A cold cell has no task that would cancel the running reads.
-        lock(&self.reads.context.background).tasks.iter_mut().for_each(|tasks| tasks.abort_all());
+        // A cold cell has no task that would end the reads.
+        self.reads.driver.end_reads(Driver::stopping());
     }
 
     fn discard(&self) {
-        self.reads.close();
+        self.reads.discard();
         self.cell.discard();
     }
 

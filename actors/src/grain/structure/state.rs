@@ -1,6 +1,7 @@
 //! Loads the state of a struct grain, and decides what a change has to store.
 
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,16 +18,26 @@ use crate::grain::durable::turn::Scope;
 use crate::node::index::{self, AnyIndex};
 use crate::persistence::index_status::outdate_unknown;
 
-/// The contents of a [`Snapshot`].
+/// The contents of a [`Snapshot`]. The machine drops snapshots while it handles an input, which a panic in the user's
+/// destructor must not interrupt.
+struct Contained<G>(Option<Current<G>>);
+
+impl<G> Drop for Contained<G> {
+    fn drop(&mut self) {
+        drop(catch_unwind(AssertUnwindSafe(|| self.0 = None)));
+    }
+}
+
+/// A state, and what is known about its record.
 pub(super) struct Current<G> {
     pub(super) state: G,
     /// `None` for a memory grain.
     stored: Option<Arc<Stored>>,
 }
 
-/// What is known about the record of a state.
 struct Stored {
-    /// The JSON of the state, without unknown fields. Empty if the next change has to convert the record.
+    /// The JSON of the state, without unknown fields. Empty if the record is missing or differs from what this
+    /// program would write, so that the next change stores the state in any case.
     json: Bytes,
     /// The top-level fields that a newer version has written, by key and with their JSON.
     unknown: Arc<[(String, String)]>,
@@ -34,7 +45,7 @@ struct Stored {
     may_be_prost: bool,
     entries: BTreeSet<Bytes>,
     schema: u32,
-    /// The maximum size to save. If the stored state is larger than the configured limit, its size is the limit.
+    /// The maximum size to save. If the loaded state is larger than the configured limit, its size is the limit.
     limit: usize,
 }
 
@@ -44,7 +55,12 @@ pub(super) type Save = (NewData, Vec<(Bytes, RowChange)>);
 impl<G: GrainState> Current<G> {
     /// Returns the state of a snapshot that the machine has provided.
     pub(super) fn of(snapshot: Option<&Snapshot>) -> Result<&Self, GrainError> {
-        snapshot.and_then(Snapshot::get).ok_or_else(|| StorageError::StaleWriter.into())
+        let current = snapshot.and_then(Snapshot::get).and_then(|contained: &Contained<G>| contained.0.as_ref());
+        current.ok_or_else(|| StorageError::StaleWriter.into())
+    }
+
+    pub(super) fn into_snapshot(self) -> Snapshot {
+        Snapshot::new(Contained(Some(self)))
     }
 
     pub(super) async fn load(scope: &Scope) -> Result<Self, GrainError> {
@@ -58,7 +74,8 @@ impl<G: GrainState> Current<G> {
         let mut stored = Stored { json: Bytes::new(), unknown: [].into(), may_be_prost: true, entries, schema, limit };
         let Some(record) = record else {
             let state = G::default();
-            stored.json = codec.json(&state).unwrap_or_default();
+            // A unit struct has nothing to store, and a later version with fields could not load `null`.
+            stored.json = codec.json(&state).ok().filter(|json| json == "null").unwrap_or_default();
             return Ok(Self { state, stored: Some(Arc::new(stored)) });
         };
         if record.schema > reads_schema {
@@ -71,14 +88,16 @@ impl<G: GrainState> Current<G> {
         let state =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
         stored.may_be_prost = codec.is_prost(&record.data);
-        if !stored.may_be_prost || codec.prefers_prost() {
-            stored.json = codec.json(&state).unwrap_or_default();
-        }
-        if !stored.may_be_prost && stored.json != record.data {
+        let json = codec.json(&state).unwrap_or_default();
+        if !stored.may_be_prost && json != record.data {
             stored.unknown = unknown_fields(codec, &record.data).into();
         }
+        let complete = with_unknown_fields(&json, &stored.unknown);
+        if complete == record.data && record.schema >= schema {
+            stored.json = json;
+        }
         stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
-        (stored.schema, stored.limit) = (schema.max(record.schema), limit.max(record.data.len()));
+        (stored.schema, stored.limit) = (schema.max(record.schema), limit.max(record.data.len()).max(complete.len()));
         Ok(Self { state, stored: Some(Arc::new(stored)) })
     }
 

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use gristmill_core::transaction::{Outgoing, Snapshot};
+use gristmill_core::transaction::Outgoing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
@@ -133,7 +133,7 @@ pub const fn turn_of<G>(view: &View<G>) -> &Turn<G> {
 /// # Errors
 /// The method has refused or failed, or its result has no JSON.
 pub fn reply<T: Value, E: Refusal>(result: Result<T, CallError<E>>) -> Result<Reply, GrainError> {
-    let json = serde_json::to_vec(&result.map_err(CallError::into_wire)?);
+    let json = json::encode(&result.map_err(CallError::into_wire)?);
     let json = json.map_err(|error| GrainError::internal(format_args!("the result has no JSON: {error}")))?;
     Ok(Reply { message: SmolStr::default(), data: json::payload(json) })
 }
@@ -200,7 +200,7 @@ impl<T> NoResult for Returns<T> {}
 pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>, GrainError> {
     let driver = create_driver(context);
     let view = View::new(context, driver)?;
-    driver.set_snapshot(Snapshot::new(Current::<G>::load(&view.0.scope).await?));
+    driver.set_snapshot(Current::<G>::load(&view.0.scope).await?.into_snapshot());
     driver.begin_change();
     Ok(view)
 }

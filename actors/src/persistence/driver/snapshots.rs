@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use gristmill_core::request::Failure;
 use gristmill_core::transaction::Snapshot;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, Sql, SqlRow, StorageError, StorageFuture};
 use tokio::sync::SetOnce;
 
-use super::{CommitWaiter, Driver, Input, WaiterKind};
+use super::{CommitWaiter, Driver, Input, StructGrain, WaiterKind};
 use crate::call::json;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
@@ -22,9 +23,21 @@ impl Driver {
         configured.unwrap_or_else(|| Store::new(NoBackend))
     }
 
-    /// Compares the messages of calls with an idempotency key as JSON.
-    pub(crate) fn comparing_json(self) -> Self {
-        Self { canonical: Some(json::canonical), ..self }
+    /// Lets the driver serve reads, and compare the messages of calls with an idempotency key as JSON.
+    pub(crate) fn for_struct_grain(self) -> Self {
+        Self { structure: Some(Box::new(StructGrain { canonical: json::canonical, ended: SetOnce::new() })), ..self }
+    }
+
+    /// The failure of the remaining reads, once the activation has ended.
+    pub(crate) fn end_of_reads(&self) -> Option<&Failure> {
+        self.structure.as_ref()?.ended.get()
+    }
+
+    /// Waits for the [end of the reads](Self::end_of_reads).
+    pub(crate) async fn reads_ended(&self) {
+        if let Some(structure) = &self.structure {
+            structure.ended.wait().await;
+        }
     }
 
     /// Sets the state that the grain has loaded.

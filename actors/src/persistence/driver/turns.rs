@@ -112,7 +112,7 @@ impl Driver {
 
     /// Builds the idempotency key of a call.
     pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
-        let canonical = self.canonical.map(|canonical| canonical(&call.message));
+        let canonical = self.structure.as_ref().map(|structure| (structure.canonical)(&call.message));
         IdempotencyKey::new(&self.grain, &call.method, &call.key, canonical.as_deref().unwrap_or(&call.message))
             .ok_or_else(|| {
                 let problem =
@@ -252,8 +252,7 @@ impl Driver {
             }
             Err(error) => outcome_of_error(error),
         };
-        // Holding the previous state keeps its destructor from running under the lock.
-        let (has_failed, _previous) = (answer.is_err(), inner.machine.snapshot().cloned());
+        let has_failed = answer.is_err();
         inner.read = Weak::new();
         self.submit(
             inner,

@@ -22,6 +22,11 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.snapshot = Some(loaded);
     }
 
+    /// Takes the snapshot when the activation has ended.
+    pub const fn take_snapshot(&mut self) -> Option<Snapshot> {
+        self.snapshot.take()
+    }
+
     /// The state from which the next turn starts. It may not be stored yet.
     #[must_use]
     pub const fn snapshot(&self) -> Option<&Snapshot> {
