@@ -39,11 +39,11 @@ pub(super) enum Cause {
     MissingField {
         sometimes: bool,
     },
-    /// The reader does not know a field. It is `optional` if it may be omitted or null.
+    /// The reader does not know a field. It is `optional` if it may be omitted.
     DroppedField {
         optional: bool,
     },
-    /// The same with `deny_unknown_fields`. Here null does not count as `optional`.
+    /// The same with `deny_unknown_fields`.
     DeniedField {
         optional: bool,
     },
@@ -155,9 +155,7 @@ impl<'a> Comparison<'a> {
                     }
                     // The writer does not read the field either.
                     Others::Ignored if field.read == Presence::Skipped => None,
-                    Others::Ignored => {
-                        Some(Cause::DroppedField { optional: is_optional || self.writer.is_nullable(&field.shape) })
-                    }
+                    Others::Ignored => Some(Cause::DroppedField { optional: is_optional }),
                     _ => Some(Cause::DeniedField { optional: is_optional }),
                 }
             };

@@ -95,7 +95,8 @@ impl Check<'_> {
             self.report_mismatch(path, &mismatch, Direction::Forward);
             if access == Access::Change && mismatch.cause == (Cause::DroppedField { optional: false }) {
                 let problem = format!("the new field is sent with every call, but {HASH}");
-                self.report(&format!("{path}{}", mismatch.path.concat()), problem, "Make it an `Option`");
+                let remedy = r#"Make it an `Option` with `#[serde(default, skip_serializing_if = "Option::is_none")]`"#;
+                self.report(&format!("{path}{}", mismatch.path.concat()), problem, remedy);
             }
         }
     }

@@ -113,7 +113,10 @@ fn methods_and_optional_arguments_can_be_added() {
     assert_findings(&[&change!(a: Role), &change!(a: Roles)], &[]);
     assert_findings(&[&change!(a: u8), &change!(a: u8, b: u8)], &["G::m(b): Make it an `Option`"]);
     assert_findings(&[&change!(a: u8), &change!(a: Option<u8>)], &["G::m(a): u8 or null"]);
-    assert_findings(&[&change!(a: Of<u8>), &change!(a: Wider)], &["G::m(a).y: drops it"]);
+    assert_findings(
+        &[&change!(a: Of<u8>), &change!(a: Wider)],
+        &["G::m(a).y: drops it", "G::m(a).y: hash of the arguments"],
+    );
 }
 
 #[test]
@@ -133,11 +136,17 @@ fn calls_of_old_versions_must_still_run() {
 fn arguments_must_keep_their_hash() {
     types! {
         struct Defaulted { x: u8, #[serde(default)] y: u8 }
+        struct Null { x: u8, y: Option<u8> }
+        struct Omitted { x: u8, #[serde(default, skip_serializing_if = "Option::is_none")] y: Option<u8> }
         #[derive(PartialEq, Eq, Hash, PartialOrd, Ord)] enum Two { A, B }
         #[serde(tag = "t")] enum Tagged<T> { It { id: uuid::Uuid, set: T } }
     }
     let prepared = grain!(state<()>(1, 2), method<()>("m", false), argument<Defaulted>("m", "a"));
     assert_findings(&[&change!(a: Of<u8>), &prepared], &["G::m(a).y: hash of the arguments"]);
+    let null = grain!(state<()>(1, 2), method<()>("m", false), argument<Null>("m", "a"));
+    assert_findings(&[&change!(a: Of<u8>), &null], &["G::m(a).y: skip_serializing_if"]);
+    let omitted = grain!(state<()>(1, 2), method<()>("m", false), argument<Omitted>("m", "a"));
+    assert_findings(&[&change!(a: Of<u8>), &omitted], &[]);
     assert_findings(&[&change!(a: BTreeSet<Two>, b: Tagged<BTreeSet<String>>, c: HashMap<u8, Vec<u8>>)], &[]);
     assert_findings(
         &[&change!(a: HashSet<Two>, b: Vec<Tagged<HashSet<String>>>)],
