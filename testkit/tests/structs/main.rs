@@ -4,6 +4,7 @@
 mod account;
 mod calls;
 mod changes;
+mod compiler;
 mod conversions;
 mod defaults;
 mod lifecycle;
