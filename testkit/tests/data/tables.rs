@@ -166,11 +166,18 @@ async fn a_stale_activation_writes_nothing(database: &Database) {
     cluster.partition([0], [1]);
     let is_alone = |cluster: &TestCluster| cluster.running().all(|node| node.context().topology().members().len() == 1);
     cluster.eventually("each member is alone", is_alone).await;
-    let [one, other] = [0, 1].map(|node| GuestClient::new(cluster.member(node).context(), "alice"));
-    assert_eq!((one.seats().await, other.seats().await), (Ok(0), Ok(0)));
-    assert_eq!(one.book(1).await, Ok(1));
-    assert_eq!(rejection(other.book(2).await).code, ErrorCode::Aborted);
-    assert_eq!(other.seats().await, Ok(1));
+    for guest in 0..10 {
+        let [one, other] = [0, 1].map(|node| GuestClient::new(cluster.member(node).context(), guest.to_string()));
+        assert_eq!((one.seats().await, other.seats().await), (Ok(0), Ok(0)));
+        assert_eq!(one.book(2 * guest).await, Ok(1));
+        let booked = other.book(2 * guest + 1).await;
+        // A member that notices the other cluster discards its activations, and the next one is not stale.
+        if booked != Ok(2) {
+            assert_eq!(rejection(booked).code, ErrorCode::Aborted);
+            return assert_eq!(other.seats().await, Ok(1));
+        }
+    }
+    panic!("no activation was stale");
 }
 
 async fn state_is_initialized_from_an_existing_row(database: &Database) {
