@@ -6,7 +6,7 @@
 /// [`RequestError`](crate::RequestError).
 pub mod calls {
     #[cfg(feature = "serde")]
-    pub use crate::call::call_error::Never;
+    pub use crate::call::call_error::{Never, Refusal};
     pub use crate::call::request_error::{NotRunning, Undelivered};
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
@@ -42,10 +42,10 @@ pub mod durable {
     pub use gristmill_core::transaction::DurableCallStatus;
 }
 
-/// The life cycle of activations, and hosting an existing ractor actor as a grain.
+/// The trait of struct grains, the life cycle of activations, and hosting an existing ractor actor as a grain.
 pub mod hosting {
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::{GrainState, ReadContext};
+    pub use crate::grain::structure::GrainState;
     pub use crate::grain::{Answer, DeactivationReason, HostedCall, OnPanic};
     #[doc(inline)]
     pub use gristmill_messages::{ActivationEpoch, ActivationId};
@@ -132,6 +132,8 @@ pub mod query {
 /// | `PostgresStorage` | `postgres` | members on many machines |
 /// | `RedbStorage` | `redb` | legacy: no transactions |
 pub mod storage {
+    #[cfg(feature = "serde")]
+    pub use crate::grain::structure::CollectionReader;
     #[cfg(feature = "sqlite")]
     #[doc(inline)]
     pub use gristmill_storage::SqliteStorage;

@@ -10,7 +10,8 @@ use gristmill::{GrainClient as _, Turn, View};
 use crate::node::TestNode;
 
 /// A turn for a unit test, which dereferences to the [`Turn`] that a change takes. It is never committed: its calls are
-/// not sent, its statements do not run, and its rows are visible only through the turn itself.
+/// not sent, its statements do not run, and its rows are visible only through the turn itself, as in
+/// `Account::LOG.get(&*turn, &key)`.
 ///
 /// Only a hosted grain is rolled back. A method that is called directly keeps what it has changed before an error.
 #[derive(Debug)]

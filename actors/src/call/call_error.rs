@@ -76,12 +76,13 @@ impl<E> CallError<E> {
     }
 
     /// Returns `true` if the call itself is at fault, so that retrying does not help: a refusal, a violated SQL
-    /// constraint, a reused idempotency key, or an invalid name, argument or cursor. An HTTP server would answer 4xx.
+    /// constraint, a reused idempotency key, an invalid cursor, or a name or argument that the client cannot send. An
+    /// HTTP server would answer 4xx.
     #[must_use]
     pub const fn is_final(&self) -> bool {
         use RequestError::{InvalidArguments, InvalidIdentity, Rejected, TooLarge};
         match self {
-            Self::Refused(_) | Self::Failed(InvalidIdentity(_) | InvalidArguments(_) | TooLarge { .. }) => true,
+            Self::Refused(_) | Self::Failed(InvalidIdentity(_) | InvalidArguments { .. } | TooLarge { .. }) => true,
             Self::Failed(Rejected(error)) => error.is_final(),
             Self::Failed(_) => false,
         }
@@ -114,11 +115,15 @@ impl<E: Refusal> CallError<E> {
             }
             Self::Failed(error) => GrainError::from(error),
         };
-        // These codes describe another grain. From this one they would be final, or claim that it has not run.
-        if failure.is_final() || matches!(failure.code, ErrorCode::Panicked | ErrorCode::Unimplemented) {
-            (failure.message, failure.code) = (failure.to_string(), ErrorCode::Internal);
-            failure.details.remove(REFUSAL);
-        }
+        // Other codes describe another grain. From this one they would be final, or claim that its change has not run
+        // or may be committed.
+        let code = match failure.code {
+            ErrorCode::Internal | ErrorCode::Unavailable | ErrorCode::Aborted => return failure,
+            ErrorCode::Unknown => ErrorCode::Aborted,
+            _ => ErrorCode::Internal,
+        };
+        (failure.message, failure.code) = (failure.to_string(), code);
+        failure.details.remove(REFUSAL);
         failure
     }
 }
@@ -184,19 +189,21 @@ impl<E: Display> From<CallError<E>> for GrainError {
     }
 }
 
-/// The `E` of a method's `Result<T, E>`.
+/// The `E` of a method's `Result<T, E>`: [`Never`], or any type that implements `Error`, `Serialize` and `Deserialize`.
+/// Use it as a bound in generic code, but do not implement it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the refusal of a grain",
     label = "write `CallError`, or your own type with `#[derive(Debug, thiserror::Error, Serialize, Deserialize)]`",
     note = "your own type is a refusal: a final answer, which is sent to the caller",
-    note = "`CallError` is a failure that a retry may cure: convert other errors with `.map_err(CallError::failed)?`",
+    note = "`CallError` is a failure that a retry may resolve: convert other errors with `.map_err(CallError::failed)?`",
     note = "for both, return `Result<T, CallError<YourRefusal>>`, without an alias"
 )]
 pub trait Refusal: Display + Sized + 'static {
-    /// Returns its JSON.
+    #[doc(hidden)]
     fn encode(&self) -> Result<String, String>;
 
     /// Returns `None` for a variant that this program does not know.
+    #[doc(hidden)]
     fn decode(json: &str) -> Option<Self>;
 }
 

@@ -6,9 +6,10 @@
 pub(crate) mod arguments;
 mod nulls;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use gristmill_messages::Payload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,9 @@ use serde_json::value::RawValue;
 
 /// serde_json's recursion limit, which it does not apply to raw values. Deeper values cannot be decoded anyway.
 const MAX_DEPTH: usize = 128;
+
+/// A longer message keeps its buffer, instead of being copied from it.
+const MAX_REUSED_BYTES: usize = 4_096;
 
 /// An argument, a result, a row or a name. This trait exists only to improve the compiler's error message.
 #[diagnostic::on_unimplemented(
@@ -32,7 +36,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Value for T {}
 /// The members of a JSON object, sorted by key.
 pub(crate) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// Returns `true` for a JSON object. As a protobuf message these bytes would begin a group, which prost never writes.
+/// Returns `true` for a JSON object. No proto3 message begins with this byte, which would open a group.
 pub(crate) fn is_object(bytes: &[u8]) -> bool {
     bytes.first() == Some(&b'{')
 }
@@ -50,13 +54,25 @@ pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
     write(value, &mut json).map(|()| json)
 }
 
-/// Converts encoded bytes without allocating.
-pub(crate) fn payload(json: Vec<u8>) -> Payload {
-    if json.len() <= Payload::MAX_INLINE { Payload::copy_to(&mut BytesMut::new(), &json) } else { json.into() }
+/// Returns what `write` appends to a buffer. A short message needs no allocation.
+pub(crate) fn payload(write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>) -> Result<Payload, String> {
+    thread_local! {
+        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    let mut json = BUFFER.try_with(Cell::take).unwrap_or_default();
+    json.clear();
+    write(&mut json)?;
+    let payload = match json.len() {
+        ..=Payload::MAX_INLINE => Payload::copy_to(&mut BytesMut::new(), &json),
+        length if length <= MAX_REUSED_BYTES => Bytes::copy_from_slice(&json).into(),
+        _ => return Ok(json.into()),
+    };
+    let _ = BUFFER.try_with(|buffer| buffer.set(json));
+    Ok(payload)
 }
 
-/// Returns the form of a message that is hashed: JSON with sorted keys, so that the order of a `HashMap` does not make a
-/// repeated call a different one. Other bytes are unchanged.
+/// Returns the form of a message that is hashed: JSON with sorted keys, so that the order of a `HashMap` does not make
+/// a repeated call a different one. Other bytes are unchanged.
 ///
 /// Null members are left out only at the top level. Deeper, they may be the tag of a variant or an entry of a map.
 pub(crate) fn canonical(message: &[u8]) -> Vec<u8> {
@@ -90,8 +106,9 @@ fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
             }
             b']'
         }
-        _ => {
-            to.extend(json.as_bytes());
+        first => {
+            // Versions of serde_json differ in whether they write the sign of a positive exponent.
+            to.extend(json.bytes().filter(|byte| *first == b'"' || *byte != b'+'));
             return Some(());
         }
     };
@@ -104,7 +121,7 @@ fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
 /// name, which every call rejects.
 pub(crate) fn name_to_text(name: &impl Serialize) -> String {
     let json = serde_json::to_string(name).unwrap_or_default();
-    if is_object(json.as_bytes()) {
+    if json.starts_with(['{', '[']) {
         // Reordering the fields of a struct must not rename its grains.
         let mut sorted = Vec::new();
         let written = write_canonical(&json, MAX_DEPTH - 1, &mut sorted);
@@ -113,7 +130,7 @@ pub(crate) fn name_to_text(name: &impl Serialize) -> String {
     serde_json::from_str(&json).unwrap_or(json)
 }
 
-/// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value names one grain.
+/// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value has one name.
 pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
     let parse = |json: &str| serde_json::from_str(json).ok().filter(|name| name_to_text(name) == text);
     parse(&serde_json::to_string(text).ok()?).or_else(|| parse(text))
@@ -131,8 +148,8 @@ mod tests {
 
     #[test]
     fn canonical_form_never_changes() {
-        let message = r#"{"to":"b\"ö","note":null,"items":[{"z":1.50,"a":[]},null,{"b":null}],"cents":3}"#;
-        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.50},null,{"b":null}],"to":"b\"ö"}"#;
+        let message = r#"{"to":"b\"ö+","note":null,"items":[{"z":1.5e+16,"a":[]},null,{"b":null}],"cents":3}"#;
+        let expected = r#"{"cents":3,"items":[{"a":[],"z":1.5e16},null,{"b":null}],"to":"b\"ö+"}"#;
         assert_eq!(str::from_utf8(&canonical(message.as_bytes())), Ok(expected));
     }
 
@@ -157,6 +174,7 @@ mod tests {
         assert_text(("acme".to_owned(), 7_u32), r#"["acme",7]"#);
         assert_text(Ok::<Option<u8>, ()>(None), r#"{"Ok":null}"#);
         assert_text(Seat { row: 3, hall: "a".into() }, r#"{"hall":"a","row":3}"#);
+        assert_text((Seat { row: 3, hall: "a".into() }, 1_u8), r#"[{"hall":"a","row":3},1]"#);
     }
 
     #[test]

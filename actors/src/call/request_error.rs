@@ -83,8 +83,14 @@ pub enum RequestError {
     NotRunning,
     /// The arguments of a call to a struct grain cannot be represented as JSON, for example a map with tuple keys.
     /// Nothing was sent.
-    #[error("invalid arguments for {0}")]
-    InvalidArguments(String),
+    #[error("invalid arguments for `{method}`: {problem}")]
+    #[non_exhaustive]
+    InvalidArguments {
+        /// The name of the method.
+        method: String,
+        /// A description, which names the argument.
+        problem: String,
+    },
 }
 
 /// The error returned when this node has not started or has shut down.

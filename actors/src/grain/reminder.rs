@@ -25,8 +25,6 @@ impl GrainContext {
     /// returned reminder with that of the call. In a reminder's method, set the next reminder last, because an error
     /// after that point is not retried.
     ///
-    /// In a struct grain, a reminder can call only a method with `#[call(prost = "…")]`.
-    ///
     /// The method name is not validated, because `receive` may handle any name. See
     /// [`ClusterEvent::UnknownReminder`](crate::ClusterEvent::UnknownReminder).
     ///

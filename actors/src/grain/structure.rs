@@ -12,6 +12,7 @@
 mod changes;
 mod codec;
 mod collection;
+mod context;
 #[cfg(feature = "contract")]
 pub mod contract;
 mod definition;
@@ -20,7 +21,8 @@ mod reads;
 mod request;
 mod state;
 pub mod support;
+mod testing;
 
-pub use self::collection::{Collection, ReadContext};
+pub use self::collection::{Collection, CollectionReader};
 pub use self::definition::{GrainState, View};
 pub use self::request::{AsCluster, ReadRequest, Request};

@@ -51,7 +51,6 @@ pub(crate) struct Driver {
 }
 
 /// What only the driver of a struct grain has.
-#[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "it is never created"))]
 struct StructGrain {
     /// Converts the message of a call with an idempotency key before it is hashed.
     canonical: fn(&[u8]) -> Vec<u8>,
@@ -65,8 +64,8 @@ struct DriverState {
     earlier: Option<watch::Sender<EarlierCommits>>,
     /// The running transactional turn.
     turn: Option<Box<OpenTurn>>,
-    /// The verdict for the reads that have arrived since the last turn ended. They share one waiter, so that they cannot
-    /// fill the pipeline.
+    /// The verdict for the reads that have arrived since the last turn ended. They share one waiter, so that they
+    /// cannot fill the pipeline.
     read: Weak<ReadVerdict>,
     /// The grain has loaded its [`State`](crate::State).
     has_state: bool,
@@ -195,8 +194,8 @@ impl Driver {
         self.end_reads(Self::stopping());
     }
 
-    /// Fails the reads of a struct grain, and drops its state, which cached references to the activation would otherwise
-    /// keep alive.
+    /// Fails the reads of a struct grain, and drops its state, which cached references to the activation would
+    /// otherwise keep alive.
     pub(crate) fn end_reads(&self, failure: Failure) {
         let Some(structure) = &self.structure else { return };
         // The first failure is the cause.

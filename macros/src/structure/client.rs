@@ -1,7 +1,7 @@
 //! Generates the client.
 //!
-//! Its inherent methods are `new` and the user's, for good: any other could collide with a method of a later program.
-//! Options belong to the request.
+//! Its inherent methods are `new` and the user's, permanently: any other could collide with a method of a later
+//! program. Options belong to the request.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -22,12 +22,12 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     };
     let format = format(this, options);
     let table = methods.iter().enumerate().map(|(id, method)| {
-        let Method { name, conditions, is_read, is_prost, .. } = method;
+        let Method { name, conditions, is_read, is_async, is_prost, .. } = method;
         let has_arguments = method.arguments().next().is_some();
         quote! {
             #(#conditions)*
             #support::Method {
-                id: #id, name: #name, is_read: #is_read, is_prost: #is_prost,
+                id: #id, name: #name, is_read: #is_read, is_async: #is_async, is_prost: #is_prost,
                 has_arguments: #has_arguments,
             }
         }

@@ -2,8 +2,9 @@
 #![allow(unused_imports)]
 
 use gristmill::calls::{
-    DecodeError as _, InvalidId as _, InvalidIdentity as _, KindName as _, NamedMessage as _, NotDeliveredReason as _,
-    NotRunning as _, ProtoService as _, Undelivered as _, Unresolved as _,
+    AsCluster as _, DecodeError as _, InvalidId as _, InvalidIdentity as _, KindName as _, NamedMessage as _,
+    Never as _, NotDeliveredReason as _, NotRunning as _, ProtoService as _, ReadRequest as _, Refusal as _,
+    Request as _, Undelivered as _, Unresolved as _,
 };
 use gristmill::discovery::{
     ClusterProvider as _, Discovery as _, MemoryProvider as _, ProviderError as _, ProviderFuture as _, SeedNodes as _,
@@ -11,10 +12,11 @@ use gristmill::discovery::{
 };
 use gristmill::durable::{
     DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _, Later as _,
-    RefusedCall as _, Sent as _,
+    OutgoingCall as _, RefusedCall as _, Sent as _,
 };
 use gristmill::hosting::{
-    ActivationEpoch as _, ActivationId as _, Answer as _, DeactivationReason as _, HostedCall as _, OnPanic as _,
+    ActivationEpoch as _, ActivationId as _, Answer as _, DeactivationReason as _, GrainState as _, HostedCall as _,
+    OnPanic as _,
 };
 use gristmill::membership::{
     Accusation as _, ClusterGossip as _, ConsensusError as _, ConsensusHandle as _, Downing as _, Evidence as _,
@@ -37,9 +39,9 @@ use gristmill::pubsub::{DeliveryStatus as _, PublishReceipt as _, Subscriber as 
 use gristmill::query::{Find as _, FindError as _, Index as _, Key as _, Page as _, TupleKey as _};
 use gristmill::storage::SqliteStorage as _;
 use gristmill::storage::{
-    Commit as _, FromSqlValue as _, GrainStorage as _, MemoryStorage as _, NewState as _, Order as _, Record as _,
-    Reminder as _, RowChange as _, Sql as _, SqlRow as _, SqlValue as _, StateChange as _, StorageError as _,
-    StorageFuture as _, copy_storage as _,
+    CollectionReader as _, Commit as _, FromSqlValue as _, GrainStorage as _, MemoryStorage as _, NewState as _,
+    Order as _, Record as _, Reminder as _, RowChange as _, Sql as _, SqlRow as _, SqlValue as _, StateChange as _,
+    StorageError as _, StorageFuture as _, copy_storage as _,
 };
 use gristmill::storage::{PostgresBuilder as _, PostgresStorage as _};
 use gristmill::storage::{RedbBuilder as _, RedbStorage as _};

@@ -180,6 +180,15 @@ impl Account {
         AccountClient::new(turn, "mirror").balance_of(turn.name().clone()).await
     }
 
+    pub(crate) async fn deposit_after_a_timeout(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        self.cents += AccountClient::new(turn, "bob").slow_balance().deadline(Duration::from_secs(1)).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn remind_to_visit(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        Ok(turn.remind("visit", Duration::from_secs(1)).await.map(drop)?)
+    }
+
     pub(crate) fn spawn(&mut self, turn: &Turn<Self>, gate: &Gate) {
         let gate = gate.clone();
         turn.spawn(async move { gate.pass().await });

@@ -153,7 +153,9 @@ async fn value_without_json_fails_with_its_name() {
     let cluster = builder().kind(Kind::of::<Board>()).start().await;
     let board = BoardClient::new(cluster.member(0).context(), (String::new(), 0));
     let unsent = board.mark([((0, 0), true)].into()).await;
-    assert!(matches!(&unsent, Err(CallError::Failed(RequestError::InvalidArguments(why))) if why.contains("`cells`")));
+    assert!(
+        matches!(&unsent, Err(CallError::Failed(RequestError::InvalidArguments { problem, .. })) if problem.contains("`cells`"))
+    );
     assert!(failure(board.cells().await, ErrorCode::Internal).message.contains("the result has no JSON"));
     assert_eq!(board.posts().await.unwrap().0, 0);
     // The receiver could never decode it, so it would be retried forever.
@@ -190,6 +192,7 @@ async fn error_says_whether_it_is_final_or_may_have_committed() {
     assert_eq!(flags(alice.slow_deposit(1).deadline(SECOND).await), (false, true));
     gate.open_for(1);
     becomes(|| alice.balance(), Ok(2)).await;
+    assert_eq!(flags(alice.deposit_after_a_timeout().await), (false, false));
     Gate::after_commits(&cluster, Err(gristmill::storage::StorageError::Failed("injected".into()))).open_for(1);
     assert_eq!(flags(alice.deposit(1).await), (false, true));
 }

@@ -36,6 +36,9 @@ async fn unit_test_gets_a_turn_and_a_view() {
     let carol = AccountClient::new(&turn, "carol");
     assert_eq!([30, 31].map(|cents| turn.has_sent(carol.deposit(cents))), [true, false]);
 
+    alice.change_everything(&turn, Ending::Succeed).unwrap();
+    assert_eq!(Account::LOG.get(&*turn, &71).await, Ok(Some("changed".into())));
+
     let view = cluster.member(0).view_for::<Account>("alice").await;
     assert_eq!(alice.log(&view).await, Ok(vec![(1, "changed".into())]));
     sleep(5 * SECOND).await;
@@ -221,6 +224,15 @@ async fn timer_and_one_way_message_call_a_change() {
     alice.start_visiting().await.unwrap();
     assert_eq!(alice.balance().await, Ok(5));
     becomes(|| alice.visits(), Ok(3)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reminder_calls_a_change_but_another_message_does_not() {
+    let (_cluster, alice, _) = start().await;
+    alice.as_ref().notify_encoded("close", "\n\x06reason".into()).await.unwrap();
+    alice.remind_to_visit().await.unwrap();
+    becomes(|| alice.visits(), Ok(1)).await;
+    assert_eq!(alice.deposit(1).await, Ok(1));
 }
 
 #[derive(Default, Clone)]

@@ -78,6 +78,7 @@ async fn read_reports_an_activation_that_has_panicked() {
     let cluster = builder().kind(Kind::of::<Broken>()).start().await;
     let broken = BrokenClient::new(cluster.member(0).context(), "a");
     let change = broken.change().await;
+    assert!(change.as_ref().is_err_and(|error| error.to_string().contains("panicked")), "{change:?}");
     sleep(60 * SECOND).await;
     assert_eq!(broken.read().await, change);
 }

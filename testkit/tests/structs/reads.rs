@@ -13,7 +13,7 @@ use tokio::spawn;
 use tokio::time::{Instant, sleep};
 
 use crate::account::{Account, AccountClient, Ending, Gate, account, local_and_remote, start, start_with};
-use crate::{SECOND, becomes, failure};
+use crate::{SECOND, failure};
 
 #[tokio::test(start_paused = true)]
 async fn reads_pass_a_hanging_change_and_do_not_see_it() {
@@ -114,7 +114,8 @@ async fn read_is_dropped_when_its_caller_has_gone() {
         let begin = Instant::now();
         read.abort();
         gate.holds(0).await;
-        assert!(begin.elapsed() < SECOND);
+        // Each of the two reads notices it within 50 ms, and the test polls too.
+        assert!(begin.elapsed() <= SECOND / 8);
 
         let late = alice.slow_balance().deadline(SECOND).await;
         assert_eq!(late, Err(CallError::Failed(RequestError::DeadlineExceeded { after: SECOND })));
@@ -210,17 +211,26 @@ async fn running_read_continues_on_the_next_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn isolated_member_begins_no_read() {
+async fn member_without_its_lease_begins_no_read() {
     let gate = Gate::new();
-    let cluster = TestCluster::builder().members(3).kind(Kind::with::<Account>(gate.clone())).start().await;
+    let builder = crate::builder().members(2).configure(gristmill::ClusterConfigBuilder::witness);
+    let cluster = builder.kind(Kind::with::<Account>(gate.clone())).start().await;
     cluster.settled().await;
-    let name = cluster.owned_by(2, "account").next().unwrap().identity;
-    let [here, there] = [0, 2].map(|member| AccountClient::new(cluster.member(member).context(), &name));
+    let name = cluster.owned_by(1, "account").next().unwrap().identity;
+    let there = AccountClient::new(cluster.member(1).context(), name);
     assert_eq!((there.deposit(5).await, there.balance().await), (Ok(5), Ok(5)));
-    cluster.partition([2], [0, 1]);
-    becomes(|| here.deposit(1).once("after the eviction"), Ok(6)).await;
+    // While the database is down, a member that misses a peer pauses, but is not evicted.
+    cluster.storage().before(async |_| Err(StorageError::Unavailable("injected".into())));
+    cluster.stall(0);
+    sleep(5 * SECOND).await;
     gate.open_for(1);
-    assert!(there.balance().deadline(SECOND).await.is_err() && there.slow_balance().deadline(SECOND).await.is_err());
+    let reads = [there.balance(), there.slow_balance()].map(|read| spawn(read.deadline(60 * SECOND)));
+    sleep(SECOND).await;
+    assert!(reads.iter().all(|read| !read.is_finished()));
+    cluster.heal();
+    for read in reads {
+        assert_eq!(read.await.unwrap(), Ok(5));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -291,13 +301,13 @@ async fn many_running_reads_survive_a_deactivation() {
 async fn read_is_retried_if_reading_its_rows_fails() {
     let (cluster, alice, _) = start().await;
     alice.deposit(1).await.unwrap();
-    let has_failed = AtomicBool::new(false);
+    static HAS_FAILED: AtomicBool = AtomicBool::new(false);
     cluster.storage().before(move |operation| {
         let is_log = matches!(operation, StorageOperation::Scan { limit: 100, .. });
-        let fails = is_log && !has_failed.swap(true, SeqCst);
+        let fails = is_log && !HAS_FAILED.swap(true, SeqCst);
         async move { if fails { Err(StorageError::Failed("injected".into())) } else { Ok(()) } }
     });
-    assert_eq!(alice.log().await, Ok(vec![]));
+    assert_eq!((alice.log().await, HAS_FAILED.load(SeqCst)), (Ok(vec![]), true));
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,6 +318,7 @@ async fn read_reports_an_activation_that_has_timed_out() {
         _ => Ok(()),
     });
     let change = alice.deposit(1).await.unwrap_err().to_string();
+    assert!(change.contains("took longer"), "{change}");
     sleep(60 * SECOND).await;
     assert_eq!(alice.balance().await.unwrap_err().to_string(), change);
 }

@@ -11,7 +11,7 @@ use gristmill_testkit::storage::StorageOperation;
 use tokio::spawn;
 use tokio::time::{sleep, timeout};
 
-use crate::account::{Account, AccountClient, Ending, Gate, account, is_commit_of_alice};
+use crate::account::{Account, AccountClient, Ending, Gate, is_commit_of_alice};
 use crate::{SECOND, becomes, builder};
 
 #[derive(Default, Clone)]
@@ -44,7 +44,9 @@ async fn synchronous_reads_run_in_parallel() {
 async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
     let gate = Gate::new();
     let kind = Kind::with::<Account>(gate.clone());
-    let mut cluster = builder().members(2).kind(kind).start().await;
+    let mut cluster = builder().members(3).kind(kind).start().await;
+    let id = cluster.member(0).context().owner(("account", "alice")).unwrap().id;
+    let owner = (0..3).find(|member| cluster.member(*member).id() == id).unwrap();
     gate.open_for(100_000_000);
     let commits = Arc::new(AtomicU64::new(0));
     for after in [false, true] {
@@ -58,7 +60,7 @@ async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
     let (known, is_done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let tasks: Vec<_> = (0..12_u32)
         .map(|task| {
-            let alice = AccountClient::new(cluster.member(task as usize % 2).context(), "alice");
+            let alice = AccountClient::new(cluster.member((owner + 1 + task as usize % 2) % 3).context(), "alice");
             let (known, is_done) = (Arc::clone(&known), Arc::clone(&is_done));
             spawn(async move {
                 let (mut deposits, mut round) = (0, 0);
@@ -100,13 +102,13 @@ async fn reads_are_not_stale_while_commits_fail_and_grains_move() {
         let target = known.load(SeqCst) + 100;
         becomes(async || known.load(SeqCst) >= target, true).await;
     };
-    let member = cluster.add_member().await;
     progress().await;
-    cluster.shutdown(member).await.unwrap();
+    cluster.shutdown(owner).await.unwrap();
     progress().await;
     is_done.store(true, SeqCst);
     let deposits: u64 = join_all(tasks).await.into_iter().map(Result::unwrap).sum();
     cluster.storage().heal();
     assert!(deposits > 0 && known.load(SeqCst) == deposits);
-    becomes(|| account(&cluster, "alice").balance(), Ok(deposits)).await;
+    let alice = AccountClient::new(cluster.member((owner + 1) % 3).context(), "alice");
+    becomes(|| alice.balance(), Ok(deposits)).await;
 }

@@ -122,7 +122,7 @@ async fn optional_infinity_fails_its_change() {
 async fn argument_that_would_arrive_as_none_fails_its_call() {
     let (_cluster, profile) = start_profile().await;
     assert_eq!(profile.patch(None).await, Ok("None".into()));
-    assert!(matches!(profile.patch(Some(None)).await, Err(CallError::Failed(RequestError::InvalidArguments(_)))));
+    assert!(matches!(profile.patch(Some(None)).await, Err(CallError::Failed(RequestError::InvalidArguments { .. }))));
 }
 
 #[tokio::test(start_paused = true)]

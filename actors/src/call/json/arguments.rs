@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use gristmill_messages::Payload;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, Visitor};
 
 use super::Value;
@@ -78,13 +79,14 @@ fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
 }
 
 /// Encodes arguments. An error names the argument.
-pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Vec<u8>, String> {
-    let mut json = Vec::with_capacity(64);
-    json.push(b'{');
-    arguments.write(names, &mut json)?;
-    json.pop_if(|last| *last == b',');
-    json.push(b'}');
-    Ok(json)
+pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload, String> {
+    super::payload(|json| {
+        json.push(b'{');
+        arguments.write(names, json)?;
+        json.pop_if(|last| *last == b',');
+        json.push(b'}');
+        Ok(())
+    })
 }
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.
@@ -156,9 +158,9 @@ mod tests {
     #[test]
     fn arguments_are_an_object_without_none() {
         let pay: Pay = ("bob".into(), (None, (30, ())));
-        assert_eq!(encode(NAMES, &pay).unwrap(), br#"{"to":"bob","cents":30}"#);
+        assert_eq!(*encode(NAMES, &pay).unwrap(), *br#"{"to":"bob","cents":30}"#);
         assert_eq!(decode(NAMES, br#"{"cents":30,"to":"bob"}"#), Ok(pay));
-        assert_eq!(encode(&[], &()).unwrap(), b"{}");
+        assert_eq!(*encode(&[], &()).unwrap(), *b"{}");
     }
 
     #[test]

@@ -11,7 +11,8 @@ use serde_json::Error;
 /// Checks that `json`, which is that of `value`, has lost nothing. A type with its own `Deserialize` may restore such a
 /// value, so the decoded one is compared.
 pub(super) fn check<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
-    let written = if str::from_utf8(json).is_ok_and(|json| json.contains("null")) { count(value) } else { 0 };
+    let has_null = json.contains(&b'n') && str::from_utf8(json).is_ok_and(|json| json.contains("null"));
+    let written = if has_null { count(value) } else { 0 };
     if written == 0 || serde_json::from_slice(json).is_ok_and(|decoded: T| count(&decoded) == written) {
         return Ok(());
     }

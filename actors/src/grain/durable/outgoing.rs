@@ -17,7 +17,7 @@ use crate::call::{ErrorCode, GrainError};
 pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
 
 /// A call that has not been awaited, and that a [`Turn`](crate::Turn) can send: what a method of a generated client
-/// returns, unless it is a read. Other crates cannot implement this trait.
+/// returns, unless it is a read. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "a turn cannot send `{Self}`",
     label = "not a call that changes a grain",

@@ -21,8 +21,8 @@ use crate::persistence::Driver;
 /// index entry.
 pub(crate) const MAX_ROW_KEY_BYTES: usize = 1_000;
 
-/// A persistent, ordered collection of a trait grain, stored alongside its [`State`](crate::State). A change writes one row
-/// regardless of the collection's size, and rows are loaded on demand.
+/// A persistent, ordered collection of a trait grain, stored alongside its [`State`](crate::State). A change writes one
+/// row regardless of the collection's size, and rows are loaded on demand.
 ///
 /// ```
 /// use gristmill::{GrainContext, GrainError, Rows, Turn};

@@ -115,9 +115,10 @@ impl<G> Turn<G> {
     /// crashes, because the receiving grain removes it from storage in the same commit that stores its changes.
     ///
     /// Calls from one grain to another are handled in the order in which they were sent. If the receiver returns a
-    /// refusal, or rejects the call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom [code](crate::ErrorCode), it becomes a dead
-    /// letter: see [`or`](Sent::or) and [`durable_calls`](crate::ClusterContext::durable_calls). After any other error,
-    /// it is retried with a backoff of one second to ten minutes, and later calls overtake it.
+    /// refusal, or rejects the call with `FailedPrecondition`, `InvalidArgument`, `NotFound` or a custom
+    /// [code](crate::ErrorCode), it becomes a dead letter: see [`or`](Sent::or) and
+    /// [`durable_calls`](crate::ClusterContext::durable_calls). After any other error, it is retried with a backoff of
+    /// one second to ten minutes, and later calls overtake it.
     ///
     /// The turn fails if it sends more than 1,000 calls, or a call larger than 64 KiB.
     #[doc(alias("durable call", "outbox"))]
@@ -170,8 +171,8 @@ impl<G> Turn<G> {
     /// nothing. Statements run in order after the method has returned, so they cannot return rows.
     ///
     /// If a statement violates a constraint, the method's reply is replaced by a rejection that names the constraint:
-    /// see [`StorageError::Constraint`]. The change is then undone, and a trait grain is reloaded. The next turn waits for this commit,
-    /// so that no other call fails with it.
+    /// see [`StorageError::Constraint`]. The change is then undone, and a trait grain is reloaded. The next turn waits
+    /// for this commit, so that no other call fails with it.
     pub fn execute(&self, sql: Sql) {
         let checked = if self.scope.driver.storage().runs_sql() { check_sql(&sql) } else { Err(StorageError::NoSql) };
         self.change(|transaction| {

@@ -9,16 +9,15 @@ use super::reads::Reads;
 use super::state::Current;
 use crate::call::{Call, GrainError, Reply};
 use crate::grain::{Grain, GrainContext};
+use crate::persistence::Driver;
 
 pub(super) struct Changes<G: GrainState>(pub(super) Arc<Reads<G>>);
 
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         let Reads { driver, view, .. } = &*self.0;
-        let new = View::<G>::new(context, driver)?;
-        driver.set_snapshot(Current::<G>::load(&new.0.scope).await?.into_snapshot());
         // A struct grain is never reloaded, so this is the only attempt.
-        drop(view.set(new));
+        drop(view.set(activate(context, driver).await?));
         Ok(())
     }
 
@@ -57,4 +56,14 @@ impl<G: GrainState> Grain for Changes<G> {
         }
         Ok(reply)
     }
+}
+
+/// Parses the grain's name, and hands its stored state to the machine.
+pub(super) async fn activate<G: GrainState>(
+    context: &GrainContext,
+    driver: &Arc<Driver>,
+) -> Result<View<G>, GrainError> {
+    let view = View::new(context, driver)?;
+    driver.set_snapshot(Current::<G>::load(&view.0.scope).await?.into_snapshot());
+    Ok(view)
 }

@@ -6,7 +6,7 @@
 //! | 0 | JSON follows | JSON follows |
 //! | other, or none | JSON | prost |
 //!
-//! No message of prost begins with `{` or 0. The 0 is written only while there is a prost type, because other JSON,
+//! No proto3 message begins with `{` or 0. The 0 is written only while there is a prost type, because other JSON,
 //! such as `80`, can be a valid message.
 
 use std::any::type_name;
@@ -25,9 +25,11 @@ pub struct Codec<T> {
     to_json: fn(&T) -> Result<Vec<u8>, String>,
     from_json: fn(&[u8]) -> serde_json::Result<T>,
     pub(super) fields: fn() -> Option<&'static [&'static str]>,
-    from_prost: Option<fn(&[u8]) -> Result<T, prost::DecodeError>>,
+    from_prost: Option<FromProst<T>>,
     to_prost: Option<fn(&T) -> Vec<u8>>,
 }
+
+type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
 impl<T: Value> Codec<T> {
     pub(super) const JSON: Self = Self {
@@ -75,9 +77,7 @@ impl<T> Codec<T> {
         let decoded = self.decode(&stored).map_err(|error| format!("it would not load again: {error}"))?;
         if to_prost.is_some() && histogram(&self.json(&decoded)?) != histogram(&json) {
             let of = type_name::<T>();
-            return Err(format!(
-                "its prost message loses a part of this {of}, which it cannot have before `reads_prost`"
-            ));
+            return Err(format!("its prost message loses a part of this {of}: use new fields only with `reads_prost`"));
         }
         Ok((stored, decoded))
     }
@@ -108,7 +108,8 @@ impl<T> fmt::Debug for Codec<T> {
     }
 }
 
-/// Counts each byte. This compares JSON regardless of the order of its maps and sets.
+/// Counts each byte. This compares JSON regardless of the order of its maps and sets, and so misses values that
+/// were only swapped.
 fn histogram(json: &[u8]) -> [usize; 256] {
     let mut counts = [0; 256];
     json.iter().for_each(|byte| counts.get_mut(usize::from(*byte)).into_iter().for_each(|count| *count += 1));

@@ -45,6 +45,8 @@ use crate::node::index::key::{Key, bytes_of, span};
 /// }
 /// ```
 ///
+/// A collection is only a name and its types: its rows belong to the grain whose turn or view is passed.
+///
 /// Rows are committed with their [`Turn`], which sees them immediately. A [`View`] sees only committed rows, which may
 /// be newer than its snapshot of the state.
 pub struct Collection<K, V> {
@@ -53,12 +55,12 @@ pub struct Collection<K, V> {
     key: PhantomData<fn(K) -> K>,
 }
 
-/// A context through which a method reads a [`Collection`]: a [`Turn`] or a [`View`]. Other crates cannot implement it.
+/// A context through which a method reads a [`Collection`]: a [`Turn`] or a [`View`]. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "a collection cannot be read through `{Self}`",
     label = "pass the method's `&Turn<Self>` or `&View<Self>`"
 )]
-pub trait ReadContext: Sync {
+pub trait CollectionReader: Sync {
     #[doc(hidden)]
     fn __source(&self) -> RowSource<'_>;
 }
@@ -71,13 +73,13 @@ pub struct RowSource<'a> {
     is_persistent: bool,
 }
 
-impl<G: GrainState> ReadContext for Turn<G> {
+impl<G: GrainState> CollectionReader for Turn<G> {
     fn __source(&self) -> RowSource<'_> {
         RowSource { scope: &self.scope, is_turn: true, is_persistent: G::__FORMAT.is_some() }
     }
 }
 
-impl<G: GrainState> ReadContext for View<G> {
+impl<G: GrainState> CollectionReader for View<G> {
     fn __source(&self) -> RowSource<'_> {
         RowSource { is_turn: false, ..self.0.__source() }
     }
@@ -109,6 +111,9 @@ impl<K: Key, V> Collection<K, V> {
 
     /// Also reads the messages `M` of a trait grain's [`Rows`](crate::Rows). This is the second upgrade. A row is
     /// converted only when it is inserted again.
+    ///
+    /// Keep this option permanently unless the JSON of a row is always an object. Other JSON is ambiguous without it,
+    /// so a member that still has the option would misread the rows of one that has not.
     #[must_use]
     pub const fn reads_prost<M: Message + Default + Into<V>>(self) -> Self {
         Self { codec: self.codec.reads_prost::<M>(), ..self }
@@ -131,7 +136,7 @@ impl<K: Key, V> Collection<K, V> {
     ///
     /// # Errors
     /// The storage backend has failed, or the row cannot be decoded.
-    pub async fn get(&self, context: &impl ReadContext, key: &K) -> Result<Option<V>, CallError> {
+    pub async fn get(&self, context: &impl CollectionReader, key: &K) -> Result<Option<V>, CallError> {
         Ok(self.ascending(context, key..=key, 1).await?.pop().map(|(_, value)| value))
     }
 
@@ -141,7 +146,7 @@ impl<K: Key, V> Collection<K, V> {
     /// As for [`get`](Self::get).
     pub async fn ascending(
         &self,
-        context: &impl ReadContext,
+        context: &impl CollectionReader,
         keys: impl RangeBounds<K>,
         limit: usize,
     ) -> Result<Vec<(K, V)>, CallError> {
@@ -154,7 +159,7 @@ impl<K: Key, V> Collection<K, V> {
     /// As for [`get`](Self::get).
     pub async fn descending(
         &self,
-        context: &impl ReadContext,
+        context: &impl CollectionReader,
         keys: impl RangeBounds<K>,
         limit: usize,
     ) -> Result<Vec<(K, V)>, CallError> {

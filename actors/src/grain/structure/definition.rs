@@ -1,31 +1,16 @@
-//! What the macro declares about a struct grain, and the contexts of its methods.
+//! What the macro declares about a struct grain.
 
-use std::any::{Any, type_name};
-use std::fmt;
-use std::future::pending;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
-use gristmill_messages::ClusterIdentity;
-use gristmill_storage::{Sql, SqlRow};
-use tokio::time::{Instant, sleep_until};
+use gristmill_storage::Reminder;
 
 use super::codec::Codec;
-use crate::call::call_error::CallError;
 use crate::call::json::{self, Value};
-use crate::call::storage_error::changed_nothing;
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply, Running};
-use crate::grain::GrainContext;
-use crate::grain::durable::turn::{Named, Scope, Turn};
-use crate::node::context::ClusterContext;
+use crate::call::{Call, Envelope, GrainError, Reply};
+use crate::grain::durable::turn::Turn;
 use crate::node::index::key::Key;
 use crate::node::index::{AnyIndex, Index};
-use crate::persistence::Driver;
 use crate::request::GrainClient;
-
-/// How often a waiting method checks whether its caller has gone. A remote cancellation wakes no task.
-const CANCELLATION_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A struct grain: a type with [`#[grain]`](macro@crate::grain) on its `impl` block, which implements this trait.
 ///
@@ -111,6 +96,8 @@ pub struct Method {
     pub name: &'static str,
     /// It takes `&self`.
     pub is_read: bool,
+    /// It is an `async fn`.
+    pub is_async: bool,
     /// It serves the calls of a trait grain.
     pub is_prost: bool,
     /// Callers send arguments.
@@ -122,9 +109,13 @@ impl Method {
     pub(super) fn find<G: GrainState>(envelope: &Envelope) -> Option<&'static Self> {
         let named = || G::__METHODS.iter().filter(|method| method.name == &*envelope.message);
         let is_json = json::is_object(&envelope.data);
-        // A timer sends prost. A caller that waits would decode the JSON reply as prost, possibly to a wrong value.
-        let ignores_message = |method: &&Self| !is_json && !method.has_arguments && envelope.origin.deadline.is_none();
-        named().find(|method| method.is_prost != is_json).or_else(|| named().find(ignores_message))
+        // Other prost messages need a method of their own: they have arguments, or their caller would decode the JSON
+        // reply as prost, possibly to a wrong value.
+        let takes_no_message = |method: &&Self| {
+            let is_timed = envelope.data.decode().is_ok_and(|reminder: Reminder| reminder.method == method.name);
+            is_timed || envelope.data.is_empty() && !method.has_arguments && envelope.origin.deadline.is_none()
+        };
+        named().find(|method| method.is_prost != is_json).or_else(|| named().find(takes_no_message))
     }
 }
 
@@ -148,114 +139,3 @@ impl DeclaredIndex {
 /// A read runs on a snapshot of the state that is stored and never changes. The rows and tables that it reads through
 /// its view are committed, and may be newer than the snapshot.
 pub struct View<G>(pub(super) Turn<G>);
-
-impl<G: GrainState> View<G> {
-    /// Creates the view of an activation, and with it the turn that all its changes share.
-    pub(super) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
-        let text = &context.identity.identity;
-        let name = json::name_from_text::<G::Name>(text).ok_or_else(|| {
-            let problem = format!("the name {text:?} is not a {}: call through the client", type_name::<G::Name>());
-            GrainError::new(ErrorCode::InvalidArgument, problem)
-        })?;
-        Ok(Self(Turn::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, name)))
-    }
-
-    /// The name of this grain within its kind.
-    #[must_use]
-    pub fn name(&self) -> &G::Name {
-        self.0.name()
-    }
-
-    /// Returns a client for this grain.
-    #[must_use]
-    pub fn me(&self) -> G::Client {
-        self.0.me()
-    }
-
-    /// The current time. See [`Turn::now`].
-    #[must_use]
-    pub fn now(&self) -> SystemTime {
-        self.0.now()
-    }
-
-    /// Runs a read-only SQL query on your own tables.
-    ///
-    /// # Errors
-    /// The statement is invalid or would modify data, or the storage backend has failed.
-    pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
-        Ok(self.0.scope.driver.storage().select(&sql).await.map_err(changed_nothing)?)
-    }
-}
-
-impl<G> View<G> {
-    /// The identity (kind and name) of this grain.
-    #[must_use]
-    pub fn identity(&self) -> &ClusterIdentity {
-        self.0.identity()
-    }
-
-    /// The cluster context, for queries and untyped calls.
-    #[must_use]
-    pub fn cluster(&self) -> &ClusterContext {
-        self.0.cluster()
-    }
-}
-
-impl<G> fmt::Debug for View<G> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("View").field("identity", self.identity()).finish_non_exhaustive()
-    }
-}
-
-impl<G: GrainState> Turn<G> {
-    /// Returns a client for this grain, to send it a durable call.
-    /// Awaiting one of its changes would deadlock, and fails with a [call cycle](crate::RequestError::CallCycle).
-    #[must_use]
-    pub fn me(&self) -> G::Client {
-        G::Client::from_grain(self.cluster().grain(self.identity().clone()))
-    }
-
-    /// The current time, by the clock of scheduled calls. Prefer it to [`SystemTime::now`]: in tests it follows Tokio's
-    /// paused clock, and `TestCluster::jump` advances it.
-    #[must_use]
-    pub fn now(&self) -> SystemTime {
-        self.time_of_day()
-    }
-
-    /// Runs a read-only SQL query on your own tables. It sees the statements that earlier changes have
-    /// [executed](Self::execute), but not those of this one.
-    ///
-    /// # Errors
-    /// The statement is invalid or would modify data, or the storage backend has failed.
-    pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
-        Ok(self.scope.context.query(sql).await?)
-    }
-
-    /// Completes when the caller's deadline has passed, or within 50 ms after it has stopped waiting. It never
-    /// completes for a durable call or a one-way message.
-    ///
-    /// A change always runs to its end. It can select on this future to give up early, and should then return a
-    /// [failure](CallError::failed): if it returns `Ok`, it is committed.
-    pub async fn cancelled(&self) {
-        let Some(deadline) = Running::deadline() else { return pending().await };
-        let is_gone = || self.cluster().activation_handle(self.activation()).is_none_or(|it| it.is_caller_gone());
-        abandoned(deadline, is_gone).await;
-    }
-}
-
-/// Completes when the deadline has passed or the caller has gone.
-pub(super) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
-    while !is_gone() && Instant::now() < deadline {
-        sleep_until(deadline.min(Instant::now() + CANCELLATION_INTERVAL)).await;
-    }
-}
-
-#[diagnostic::do_not_recommend]
-impl<G: GrainState> Named for G {
-    type Name = G::Name;
-
-    #[expect(clippy::expect_used, reason = "only `View::new` creates the turn of a struct grain")]
-    fn select<'a>(_: &'a str, parsed: &'a dyn Any) -> &'a G::Name {
-        parsed.downcast_ref().expect("the turn has the name type of its grain")
-    }
-}

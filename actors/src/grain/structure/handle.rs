@@ -96,7 +96,7 @@ impl<G: GrainState> StructHandle<G> {
         if !self.reads.view.initialized() {
             self.cell.begin();
         }
-        self.reads.deliver(envelope, method.id, limit)
+        self.reads.deliver(envelope, method, limit)
     }
 }
 

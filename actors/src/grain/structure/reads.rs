@@ -1,5 +1,6 @@
-//! The reads of an activation. They bypass the mailbox, and each runs in a task of its own, concurrently with the others
-//! and with changes. A read is dropped when its caller has gone, its deadline has passed or the activation has ended.
+//! The reads of an activation. They bypass the mailbox, and each runs in a task of its own, concurrently with the
+//! others and with changes. A read is dropped when its caller has gone, its deadline has passed or the activation has
+//! ended.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -15,7 +16,8 @@ use gristmill_core::transaction::Snapshot;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::definition::{GrainState, View, abandoned};
+use super::context::abandoned;
+use super::definition::{GrainState, Method, View};
 use super::state::Current;
 use crate::call::outcome::Outcome;
 use crate::call::trace::{Relation, Side};
@@ -24,7 +26,7 @@ use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
 use crate::telemetry::warn_throttled;
 
-/// The part of an activation that its reads need. Its changes use it too.
+/// What the reads of an activation share. Its changes use the same driver, services and view.
 pub(super) struct Reads<G: GrainState> {
     pub(super) context: GrainContext,
     pub(super) driver: Arc<Driver>,
@@ -51,10 +53,10 @@ impl<G: GrainState> Reads<G> {
     pub(super) fn deliver(
         self: &Arc<Self>,
         mut envelope: Envelope,
-        method: usize,
+        method: &'static Method,
         limit: usize,
     ) -> Result<(), Refused> {
-        if self.driver.is_closed() || self.is_discarded.load(Ordering::SeqCst) {
+        if self.driver.is_closed() || self.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         let (others, read) = (self.in_flight.fetch_add(1, Ordering::Relaxed), InFlight(Arc::clone(self)));
@@ -63,7 +65,10 @@ impl<G: GrainState> Reads<G> {
         }
         self.was_used.store(true, Ordering::Relaxed);
         self.context.cluster.node().runtime.spawn(async move {
-            let ended = read.0.run_until_stopped(method, &envelope).await;
+            let ended = match read.0.run_at_once(method, &envelope) {
+                Some(answer) => Ok(answer),
+                None => Box::pin(read.0.wait_and_run(method, &envelope)).await,
+            };
             drop(read);
             match ended {
                 Ok(answer) => envelope.reply.take().answer(answer),
@@ -83,55 +88,53 @@ impl<G: GrainState> Reads<G> {
         self.was_used.swap(false, Ordering::Relaxed) || self.in_flight.load(Ordering::Relaxed) > 0
     }
 
-    /// Most reads end in their first poll, and then set no timer.
-    async fn run_until_stopped(&self, method: usize, envelope: &Envelope) -> Result<Answer, Failure> {
-        let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
-        let is_gone = || envelope.reply.is_cancelled();
-        let expired = || match envelope.reply.is_local() {
-            true => Failure::DeadlinePassed { sent: true },
+    /// Returns the reason why a read must not run any further.
+    fn failure(&self, envelope: &Envelope, now: Instant) -> Option<Failure> {
+        let is_abandoned = || envelope.reply.is_cancelled() || envelope.origin.deadline.is_none_or(|it| it.end <= now);
+        match self.driver.end_of_reads() {
+            Some(failure) => Some(failure.clone()),
+            None if !is_abandoned() => None,
+            None if envelope.reply.is_local() => Some(Failure::DeadlinePassed { sent: true }),
             // A remote caller has its own timer.
-            false => Failure::UnknownOutcome("the read has timed out".into()),
-        };
-        let mut read = pin!(self.wait_and_run(method, envelope));
-        let mut stopped = None;
+            None => Some(Failure::UnknownOutcome("the read has timed out".into())),
+        }
+    }
+
+    /// Runs a read that is not `async`, unless it would have to wait. This keeps its future out of its task.
+    fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
+        let (view, now) = (self.view.get().filter(|_| !method.is_async)?, Instant::now());
+        let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.is_discarded();
+        let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
+        self.run(view, &snapshot, method.id, envelope).now_or_never()
+    }
+
+    /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
+    async fn wait_and_run(&self, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
+        let mut read = pin!(async {
+            let (view, snapshot) = (self.view.wait().await, self.driver.await_snapshot().await?);
+            self.context.cluster.lease().held().await;
+            if self.is_discarded() { None } else { Some(self.run(view, &snapshot, method.id, envelope).await) }
+        });
+        let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
+        let (ended, gone) =
+            (pin!(self.driver.reads_ended()), pin!(abandoned(deadline, || envelope.reply.is_cancelled())));
+        let mut has_failure = select(ended, gone);
         poll_fn(|cx| {
-            if let Some(failure) = self.driver.end_of_reads() {
-                return Poll::Ready(Err(failure.clone()));
-            }
-            if is_gone() || deadline <= Instant::now() {
-                return Poll::Ready(Err(expired()));
+            if let Some(failure) = self.failure(envelope, Instant::now()) {
+                return Poll::Ready(Err(failure));
             }
             if let Poll::Ready(answer) = read.as_mut().poll(cx) {
                 return Poll::Ready(answer.ok_or_else(Driver::stopping));
             }
-            let wait =
-                async { drop(select(pin!(self.driver.reads_ended()), pin!(abandoned(deadline, is_gone))).await) };
-            ready!(stopped.get_or_insert_with(|| Box::pin(wait)).as_mut().poll(cx));
-            Poll::Ready(Err(self.driver.end_of_reads().cloned().unwrap_or_else(expired)))
+            ready!(has_failure.poll_unpin(cx));
+            Poll::Ready(Err(self.failure(envelope, Instant::now()).unwrap_or_else(Driver::stopping)))
         })
         .await
     }
 
-    /// Returns `None` if the activation is ending.
-    async fn wait_and_run(&self, method: usize, envelope: &Envelope) -> Option<Answer> {
-        let lease = self.context.cluster.lease();
-        let (view, snapshot) = match self.view.get().zip(self.driver.stored_snapshot()) {
-            Some(ready) if lease.holds(Instant::now(), &mut None) => ready,
-            // Boxed, so that this rare path does not enlarge every read's task.
-            _ => {
-                let wait = async {
-                    let ready = (self.view.wait().await, self.driver.await_snapshot().await?);
-                    lease.held().await;
-                    Some(ready)
-                };
-                Box::pin(wait).await?
-            }
-        };
-        // An activation that may be stale is discarded before the lease is renewed.
-        if self.is_discarded.load(Ordering::SeqCst) {
-            return None;
-        }
-        Some(self.run(view, &snapshot, method, envelope).await)
+    /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
+    fn is_discarded(&self) -> bool {
+        self.is_discarded.load(Ordering::SeqCst)
     }
 
     /// Runs the method, and catches its panics.

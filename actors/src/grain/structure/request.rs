@@ -97,10 +97,7 @@ enum Progress {
 impl<T, E> Request<T, E> {
     pub(super) fn new<A: Arguments>(grain: Arc<GrainRef>, method: &'static str, names: Names, values: &A) -> Self {
         let (arguments, progress) = match arguments::encode(names, values) {
-            Ok(json) => (
-                json::payload(json),
-                Progress::Unsent(names, |names, json| arguments::decode::<A>(names, json).map(drop)),
-            ),
+            Ok(json) => (json, Progress::Unsent(names, |names, json| arguments::decode::<A>(names, json).map(drop))),
             Err(problem) => (Payload::default(), Progress::Invalid(problem)),
         };
         Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
@@ -113,17 +110,17 @@ impl<T, E> Request<T, E> {
 
     /// Sets an idempotency key, so that the change runs only once.
     ///
-    /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored result or refusal. The call is
-    /// therefore retried until its deadline, and can safely be repeated later, even after a restart. A key belongs to one
-    /// grain and one method, and fails with different arguments.
+    /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored result or refusal. The call
+    /// is therefore retried until its deadline, and can safely be repeated later, even after a restart. A key belongs
+    /// to one grain and one method, and fails with different arguments.
     #[doc(alias = "idempotency key")]
     pub fn once(self, key: impl AsRef<str>) -> Self {
         self.with_options(|grain| grain.once(key))
     }
 
     /// Sets the timeout of the call, including its retries. By default, a call from a grain inherits the deadline of
-    /// the call that it handles, and other calls use the [request timeout](crate::ClusterConfigBuilder::request_timeout).
-    /// A durable call has no deadline.
+    /// the call that it handles, and other calls use the [request
+    /// timeout](crate::ClusterConfigBuilder::request_timeout). A durable call has no deadline.
     #[doc(alias = "timeout")]
     pub fn deadline(self, timeout: Duration) -> Self {
         self.with_options(|grain| grain.deadline(timeout))
@@ -139,7 +136,7 @@ impl<T, E> Request<T, E> {
     /// # Errors
     /// The message was not sent.
     pub async fn one_way(self) -> Result<(), CallError> {
-        self.check_arguments().map_err(RequestError::InvalidArguments)?;
+        self.check_arguments()?;
         Ok(self.grain.tell(self.message).await?)
     }
 
@@ -149,13 +146,13 @@ impl<T, E> Request<T, E> {
     }
 
     /// Checks a call for which no caller would receive the grain's error.
-    fn check_arguments(&self) -> Result<(), String> {
+    fn check_arguments(&self) -> Result<(), RequestError> {
         let checked = match &self.progress {
             Progress::Unsent(names, check) => check(names, &self.message.arguments),
             Progress::Invalid(problem) => Err(problem.clone()),
             Progress::Sent(_) => Err("the call was already awaited".into()),
         };
-        checked.map_err(|problem| format!("`{}`: {problem}", self.message.method))
+        checked.map_err(|problem| self.message.invalid(problem))
     }
 }
 
@@ -182,12 +179,7 @@ impl Progress {
         loop {
             match self {
                 Self::Sent(reply) => return reply.as_mut().poll(context),
-                Self::Invalid(problem) => {
-                    return Poll::Ready(Err(RequestError::InvalidArguments(format!(
-                        "`{}`: {problem}",
-                        message.method
-                    ))));
-                }
+                Self::Invalid(problem) => return Poll::Ready(Err(message.invalid(problem.clone()))),
                 Self::Unsent(..) => {
                     let (grain, message) = (Arc::clone(grain), message.clone());
                     *self = Self::Sent(Box::pin(async move { grain.call(&message, message.is_read).await }));
@@ -201,7 +193,7 @@ impl<T, E> OutgoingCall for Request<T, E> {
     fn __capture(self) -> Captured {
         let JsonCall { method, arguments, .. } = &self.message;
         let call = match self.check_arguments() {
-            Err(problem) => Err(GrainError::internal(RequestError::InvalidArguments(problem))),
+            Err(error) => Err(GrainError::internal(error)),
             Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
                 "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
             ))),
@@ -226,6 +218,12 @@ impl<T: Value, E: Refusal> Future for ReadRequest<T, E> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.get_mut().0).poll(context)
+    }
+}
+
+impl JsonCall {
+    fn invalid(&self, problem: String) -> RequestError {
+        RequestError::InvalidArguments { method: self.method.into(), problem }
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Current<G> {
 
 struct Stored {
     /// The JSON of the state, without unknown fields. Empty if the record is missing or differs from what this
-    /// program would write, so that the next change stores the state in any case.
+    /// program would write, including its schema, so that the next change stores the state in any case.
     json: Bytes,
     /// The top-level fields that a newer version has written, by key and with their JSON.
     unknown: Arc<[(String, String)]>,
@@ -74,8 +74,9 @@ impl<G: GrainState> Current<G> {
         let mut stored = Stored { json: Bytes::new(), unknown: [].into(), may_be_prost: true, entries, schema, limit };
         let Some(record) = record else {
             let state = G::default();
-            // A unit struct has nothing to store, and a later version with fields could not load `null`.
-            stored.json = codec.json(&state).ok().filter(|json| json == "null").unwrap_or_default();
+            // A unit struct has nothing to store, and a later version with fields could not load `null`. A raised
+            // schema has to be stored all the same, because it protects the rows.
+            stored.json = codec.json(&state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
             return Ok(Self { state, stored: Some(Arc::new(stored)) });
         };
         if record.schema > reads_schema {

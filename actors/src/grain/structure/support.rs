@@ -3,7 +3,6 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use gristmill_core::transaction::Outgoing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
@@ -11,17 +10,14 @@ use smol_str::SmolStr;
 pub use super::codec::Codec;
 pub use super::definition::{DeclaredIndex, Format, Method};
 use super::definition::{GrainState, View};
-use super::handle::create_driver;
 use super::request::{AsCluster, ReadRequest, Request};
-use super::state::Current;
+pub use super::testing::{has_sent, name_text, test_view};
 use crate::call::call_error::CallError;
 pub use crate::call::call_error::Refusal;
 pub use crate::call::json::Value;
 pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
 use crate::call::{Call, GrainError, Reply, json};
-use crate::grain::GrainContext;
-use crate::grain::durable::outgoing::OutgoingCall;
 use crate::grain::durable::turn::Turn;
 use crate::request::GrainRef;
 
@@ -116,13 +112,13 @@ where
 /// An argument is unknown, missing, or has another type.
 pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &Turn<G>) -> Result<A, GrainError> {
     let data = &call.envelope().data;
-    // A method without parameters also takes the message of a timer.
+    // Any other message that `Method::find` accepts has no arguments.
     (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
         GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
     })
 }
 
-/// The turn inside a view, for [`arguments`].
+/// The turn inside a view, for `arguments`.
 #[must_use]
 pub const fn turn_of<G>(view: &View<G>) -> &Turn<G> {
     &view.0
@@ -133,9 +129,10 @@ pub const fn turn_of<G>(view: &View<G>) -> &Turn<G> {
 /// # Errors
 /// The method has refused or failed, or its result has no JSON.
 pub fn reply<T: Value, E: Refusal>(result: Result<T, CallError<E>>) -> Result<Reply, GrainError> {
-    let json = json::encode(&result.map_err(CallError::into_wire)?);
-    let json = json.map_err(|error| GrainError::internal(format_args!("the result has no JSON: {error}")))?;
-    Ok(Reply { message: SmolStr::default(), data: json::payload(json) })
+    let value = result.map_err(CallError::into_wire)?;
+    let data = json::payload(|json| json::write(&value, json));
+    let data = data.map_err(|error| GrainError::internal(format_args!("the result has no JSON: {error}")))?;
+    Ok(Reply { message: SmolStr::default(), data })
 }
 
 /// Returns the result of a method that serves the calls of a trait grain.
@@ -192,30 +189,3 @@ pub trait NoResult {
 }
 
 impl<T> NoResult for Returns<T> {}
-
-/// Creates the view of a grain that a test calls directly. Its [turn](turn_of) is open, and is never committed.
-///
-/// # Errors
-/// The name of the context is not valid for the grain, or its stored state cannot be loaded.
-pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>, GrainError> {
-    let driver = create_driver(context);
-    let view = View::new(context, driver)?;
-    driver.set_snapshot(Current::<G>::load(&view.0.scope).await?.into_snapshot());
-    driver.begin_change();
-    Ok(view)
-}
-
-/// Returns the text of a typed name.
-pub fn name_text<N: Value>(name: &N) -> String {
-    json::name_to_text(name)
-}
-
-/// Returns `true` if the turn has sent or scheduled an equal call, not counting fallbacks.
-pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
-    let Ok((call, hash)) = call.__capture().checked() else { return false };
-    let is_equal = |outgoing: &Outgoing| match outgoing {
-        Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
-        Outgoing::Cancel(..) => false,
-    };
-    turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
-}

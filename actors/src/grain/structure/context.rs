@@ -1,0 +1,135 @@
+//! The contexts of a struct grain's methods: [`View`], and what its [`Turn`] adds to that of a trait grain.
+
+use std::any::{Any, type_name};
+use std::fmt;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use gristmill_messages::ClusterIdentity;
+use gristmill_storage::{Sql, SqlRow};
+use tokio::time::{Instant, sleep_until};
+
+use super::definition::{GrainState, View};
+use crate::call::call_error::CallError;
+use crate::call::storage_error::changed_nothing;
+use crate::call::{ErrorCode, GrainError, Running, json};
+use crate::grain::GrainContext;
+use crate::grain::durable::turn::{Named, Scope, Turn};
+use crate::node::context::ClusterContext;
+use crate::persistence::Driver;
+use crate::request::GrainClient;
+
+/// How often a waiting method checks whether its caller has gone. A remote cancellation wakes no task.
+const CANCELLATION_INTERVAL: Duration = Duration::from_millis(50);
+
+impl<G: GrainState> View<G> {
+    /// Creates the view of an activation, and with it the turn that all its changes share.
+    pub(super) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
+        let text = &context.identity.identity;
+        let name = json::name_from_text::<G::Name>(text).ok_or_else(|| {
+            let problem = format!("the name {text:?} is not a {}: call through the client", type_name::<G::Name>());
+            GrainError::new(ErrorCode::InvalidArgument, problem)
+        })?;
+        Ok(Self(Turn::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, name)))
+    }
+
+    /// The name of this grain within its kind.
+    #[must_use]
+    pub fn name(&self) -> &G::Name {
+        self.0.name()
+    }
+
+    /// Returns a client for this grain.
+    #[must_use]
+    pub fn me(&self) -> G::Client {
+        self.0.me()
+    }
+
+    /// The current time. See [`Turn::now`].
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        self.0.now()
+    }
+
+    /// Runs a read-only SQL query on your own tables.
+    ///
+    /// # Errors
+    /// The statement is invalid or would modify data, or the storage backend has failed.
+    pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
+        Ok(self.0.scope.driver.storage().select(&sql).await.map_err(changed_nothing)?)
+    }
+}
+
+impl<G> View<G> {
+    /// The identity (kind and name) of this grain.
+    #[must_use]
+    pub fn identity(&self) -> &ClusterIdentity {
+        self.0.identity()
+    }
+
+    /// The cluster context, for queries and untyped calls.
+    #[must_use]
+    pub fn cluster(&self) -> &ClusterContext {
+        self.0.cluster()
+    }
+}
+
+impl<G> fmt::Debug for View<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("View").field("identity", self.identity()).finish_non_exhaustive()
+    }
+}
+
+impl<G: GrainState> Turn<G> {
+    /// Returns a client for this grain, to send it a durable call.
+    /// Awaiting one of its changes would deadlock, and fails with a [call cycle](crate::RequestError::CallCycle).
+    #[must_use]
+    pub fn me(&self) -> G::Client {
+        G::Client::from_grain(self.cluster().grain(self.identity().clone()))
+    }
+
+    /// The current time, by the clock of scheduled calls. Prefer it to [`SystemTime::now`]: in tests it follows Tokio's
+    /// paused clock, and `TestCluster::jump` advances it.
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        self.time_of_day()
+    }
+
+    /// Runs a read-only SQL query on your own tables. It sees the statements that earlier changes have
+    /// [executed](Self::execute), but not those of this one.
+    ///
+    /// # Errors
+    /// The statement is invalid or would modify data, or the storage backend has failed.
+    pub async fn query(&self, sql: Sql) -> Result<Vec<SqlRow>, CallError> {
+        Ok(self.scope.context.query(sql).await?)
+    }
+
+    /// Completes when the caller's deadline has passed, or within 50 ms after it has stopped waiting. It never
+    /// completes for a durable call or a one-way message.
+    ///
+    /// A change always runs to its end. It can select on this future to give up early, and should then return a
+    /// [failure](CallError::failed): if it returns `Ok`, it is committed.
+    pub async fn cancelled(&self) {
+        let Some(deadline) = Running::deadline() else { return pending().await };
+        let is_gone = || self.cluster().activation_handle(self.activation()).is_none_or(|it| it.is_caller_gone());
+        abandoned(deadline, is_gone).await;
+    }
+}
+
+/// Completes when the deadline has passed or the caller has gone.
+pub(super) async fn abandoned(deadline: Instant, is_gone: impl Fn() -> bool) {
+    while !is_gone() && Instant::now() < deadline {
+        sleep_until(deadline.min(Instant::now() + CANCELLATION_INTERVAL)).await;
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<G: GrainState> Named for G {
+    type Name = G::Name;
+
+    #[expect(clippy::expect_used, reason = "only `View::new` creates the turn of a struct grain")]
+    fn select<'a>(_: &'a str, parsed: &'a dyn Any) -> &'a G::Name {
+        parsed.downcast_ref().expect("the turn has the name type of its grain")
+    }
+}

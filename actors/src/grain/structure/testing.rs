@@ -1,0 +1,38 @@
+//! Support for the test kit, whose tests call the methods of a grain directly.
+
+use gristmill_core::transaction::Outgoing;
+
+use super::changes::activate;
+use super::definition::{GrainState, View};
+use super::handle::create_driver;
+use crate::call::GrainError;
+use crate::call::json::{self, Value};
+use crate::grain::GrainContext;
+use crate::grain::durable::outgoing::OutgoingCall;
+use crate::grain::durable::turn::Turn;
+
+/// Creates the view of a grain that a test calls directly. Its turn is open, and is never committed.
+///
+/// # Errors
+/// The name of the context is not valid for the grain, or its stored state cannot be loaded.
+pub async fn test_view<G: GrainState>(context: &GrainContext) -> Result<View<G>, GrainError> {
+    let driver = create_driver(context);
+    let view = activate(context, driver).await?;
+    driver.begin_change();
+    Ok(view)
+}
+
+/// Returns the text of a typed name.
+pub fn name_text<N: Value>(name: &N) -> String {
+    json::name_to_text(name)
+}
+
+/// Returns `true` if the turn has sent or scheduled an equal call, not counting fallbacks.
+pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
+    let Ok((call, hash)) = call.__capture().checked() else { return false };
+    let is_equal = |outgoing: &Outgoing| match outgoing {
+        Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
+        Outgoing::Cancel(..) => false,
+    };
+    turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
+}
