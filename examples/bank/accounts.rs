@@ -1,67 +1,42 @@
-//! Accounts that pay each other.
+use gristmill::Turn;
+use serde::{Deserialize, Serialize};
 
-use gristmill::{ErrorCode, GrainContext, GrainError, State, Turn};
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Balance {
-    #[prost(int64, tag = "1")]
-    cents: i64,
-    /// A closed account rejects deposits.
-    #[prost(bool, tag = "2")]
-    closed: bool,
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Account {
+    cents: u64,
+    is_closed: bool,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Payment {
-    #[prost(string, tag = "1")]
-    pub(crate) to: String,
-    #[prost(int64, tag = "2")]
-    pub(crate) cents: i64,
+#[derive(Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Declined {
+    #[error("the account is closed")]
+    Closed,
+    #[error("there is not enough money")]
+    TooLittle,
 }
 
 #[gristmill::grain]
-pub(crate) trait Account {
-    async fn deposit(&mut self, cents: i64) -> Result<(), GrainError>;
-    /// Sends money to another account. If that account rejects it, it is refunded. Returns the new balance.
-    async fn pay(&mut self, payment: Payment, turn: &Turn) -> Result<i64, GrainError>;
-    async fn close(&mut self) -> Result<(), GrainError>;
-    #[call(idempotent)]
-    async fn balance(&self) -> Result<i64, GrainError>;
-}
-
-#[derive(Default)]
-pub(crate) struct Ledger {
-    balance: State<Balance>,
-}
-
-impl Account for Ledger {
-    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        self.balance = State::load(context).await?;
+impl Account {
+    pub(crate) fn deposit(&mut self, cents: u64) -> Result<(), Declined> {
+        if self.is_closed {
+            return Err(Declined::Closed);
+        }
+        self.cents += cents;
         Ok(())
     }
 
-    async fn deposit(&mut self, cents: i64) -> Result<(), GrainError> {
-        if self.balance.closed {
-            return Err(GrainError::new(ErrorCode::FailedPrecondition, "the account is closed"));
-        }
-        Ok(self.balance.save(|balance| balance.cents += cents).await?)
+    /// Returns the new balance. If the other account refuses the money, it is refunded.
+    pub(crate) fn pay(&mut self, turn: &Turn<Self>, to: String, cents: u64) -> Result<u64, Declined> {
+        self.cents = self.cents.checked_sub(cents).ok_or(Declined::TooLittle)?;
+        turn.send(AccountClient::new(turn, to).deposit(cents)).or(turn.me().deposit(cents));
+        Ok(self.cents)
     }
 
-    async fn pay(&mut self, Payment { to, cents }: Payment, turn: &Turn) -> Result<i64, GrainError> {
-        if cents <= 0 || self.balance.cents < cents {
-            return Err(GrainError::new(ErrorCode::FailedPrecondition, "there is not enough money"));
-        }
-        self.balance.save(|balance| balance.cents -= cents).await?;
-        let account = |name: &str| AccountClient::new(turn.cluster(), name);
-        turn.send(account(&to).deposit(cents)).or(account(turn.name()).deposit(cents));
-        Ok(self.balance.cents)
+    pub(crate) fn close(&mut self) {
+        self.is_closed = true;
     }
 
-    async fn close(&mut self) -> Result<(), GrainError> {
-        Ok(self.balance.save(|balance| balance.closed = true).await?)
-    }
-
-    async fn balance(&self) -> Result<i64, GrainError> {
-        Ok(self.balance.cents)
+    pub(crate) fn balance(&self) -> u64 {
+        self.cents
     }
 }

@@ -10,7 +10,7 @@
 //! killed the members that hosted 8, 9, 10, 8, 12, 7, 8, 8, 11, 9 accounts
 //! replaced each member
 //! killed all members
-//! 2344 payments: 1640 made, 78 of them refunded; 704 rejected; 710 sent twice
+//! 2344 payments: 1640 made, 78 of them refunded; 704 declined; 710 sent twice
 //! ok: bank
 //! ```
 
@@ -25,22 +25,23 @@ use std::time::Duration;
 
 use gristmill::membership::{Member, Topology};
 use gristmill::storage::SqliteStorage;
-use gristmill::{ClusterActor, ClusterConfig, ClusterContext, ErrorCode, RequestError, Shutdown};
+use gristmill::{CallError, ClusterActor, ClusterConfig, ClusterContext, Kind, Shutdown};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
-use crate::accounts::{Account as _, AccountClient, Ledger, Payment};
+use crate::accounts::{Account, AccountClient, Declined};
 use crate::members::{TIMEOUT, ports, wait_for_members};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const ACCOUNTS: u64 = 20;
-const OPENING: i64 = 1_000;
+const OPENING: u64 = 1_000;
+const PAYMENT: u64 = 400;
 const CALLERS: u64 = 10;
 const KILLS: usize = 10;
 
-/// The account that rejects deposits.
+/// The account that refuses deposits.
 const CLOSED: &str = "closed";
 
 /// Payments that have been answered.
@@ -65,7 +66,7 @@ async fn member(file: &str, listen: &str, seeds: &str) -> Result<(), Failure> {
         .listen(listen)
         .seeds(seeds.split(','))
         .storage(SqliteStorage::open(file)?)
-        .kind(Ledger::kind(Ledger::default));
+        .kind(Kind::of::<Account>());
     let (cluster, _context) = ClusterActor::start_member(config.build()?).await?;
     // Nothing is written to stdin, so this returns when it is closed.
     drop(tokio::io::stdin().read_u8().await);
@@ -86,7 +87,7 @@ async fn bank() -> Result<(), Failure> {
     let (cluster, context) = ClusterActor::start_client(config).await?;
     wait_for_members(&context, 3).await?;
     for account in 0..ACCOUNTS {
-        AccountClient::new(&context, account.to_string()).once("opening").deposit(OPENING).await?;
+        AccountClient::new(&context, account.to_string()).deposit(OPENING).once("opening").await?;
     }
     AccountClient::new(&context, CLOSED).close().await?;
     println!("{ACCOUNTS} accounts with {OPENING} cents each, and a closed one");
@@ -128,22 +129,24 @@ async fn bank() -> Result<(), Failure> {
     OPEN.store(false, Ordering::Relaxed);
 
     // The expected balances, if each acknowledged payment was applied exactly once.
-    let mut expected: BTreeMap<_, _> = (0..ACCOUNTS).map(|account| (account.to_string(), OPENING)).collect();
+    // They are signed, because the payments are not added up in the order in which they were made.
+    let mut expected: BTreeMap<_, _> =
+        (0..ACCOUNTS).map(|account| (account.to_string(), i128::from(OPENING))).collect();
     let (mut made, mut refunded) = (0, 0);
     for caller in callers {
-        for (from, Payment { to, cents }) in caller.await?? {
+        for (from, to) in caller.await?? {
             made += 1;
             if to == CLOSED {
                 refunded += 1;
                 continue;
             }
-            *expected.entry(from).or_default() -= cents;
-            *expected.entry(to).or_default() += cents;
+            *expected.entry(from).or_default() -= i128::from(PAYMENT);
+            *expected.entry(to).or_default() += i128::from(PAYMENT);
         }
     }
     let [all, again] = [&DONE, &AGAIN].map(|count| count.load(Ordering::Relaxed));
-    let rejected = all - made;
-    println!("{all} payments: {made} made, {refunded} of them refunded; {rejected} rejected; {again} sent twice");
+    let declined = all - made;
+    println!("{all} payments: {made} made, {refunded} of them refunded; {declined} declined; {again} sent twice");
     audit(&context, &expected).await?;
     cluster.shutdown(Shutdown::immediate()).await?;
     drop(members);
@@ -153,18 +156,18 @@ async fn bank() -> Result<(), Failure> {
 }
 
 /// Waits until the transfers in flight have completed and each account has its expected balance.
-async fn audit(context: &ClusterContext, expected: &BTreeMap<String, i64>) -> Result<(), Failure> {
+async fn audit(context: &ClusterContext, expected: &BTreeMap<String, i128>) -> Result<(), Failure> {
     let started = Instant::now();
     loop {
         let mut balances = BTreeMap::new();
         for account in expected.keys() {
-            let balance = AccountClient::new(context, account).deadline(TIMEOUT).balance().await?;
-            balances.insert(account.clone(), balance);
+            let balance = AccountClient::new(context, account).balance().deadline(TIMEOUT).await?;
+            balances.insert(account.clone(), i128::from(balance));
         }
         if balances == *expected {
             return Ok(());
         }
-        let (sum, all) = (balances.values().sum::<i64>(), expected.values().sum::<i64>());
+        let (sum, all) = (balances.values().sum::<i128>(), expected.values().sum::<i128>());
         if sum > all || started.elapsed() > TIMEOUT {
             return Err(format!("{sum} of {all} cents: {balances:?} instead of {expected:?}").into());
         }
@@ -172,8 +175,8 @@ async fn audit(context: &ClusterContext, expected: &BTreeMap<String, i64>) -> Re
     }
 }
 
-/// Makes payments sequentially, retrying each until it is answered. Returns those that succeeded.
-async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, Payment)>, Failure> {
+/// Makes payments sequentially, retrying each until it is answered. Returns payer and payee of those that were made.
+async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, String)>, Failure> {
     let mut made = Vec::new();
     for number in 0.. {
         if !OPEN.load(Ordering::Relaxed) {
@@ -181,30 +184,32 @@ async fn pay(context: ClusterContext, caller: u64) -> Result<Vec<(String, Paymen
         }
         let (from, to) = ((caller * 7 + number * 3) % ACCOUNTS, (caller + number * 11 + 1) % (ACCOUNTS + 1));
         let to = if to == ACCOUNTS { CLOSED.into() } else { to.to_string() };
-        let (from, payment) = (from.to_string(), Payment { to, cents: 400 });
-        let account = AccountClient::new(&context, &from).once(format!("{caller}-{number}"));
-        let answer = answer(&account, &payment).await?;
+        let (account, key) = (AccountClient::new(&context, from.to_string()), format!("{caller}-{number}"));
+        let answer = answer(&account, &to, &key).await?;
         // Simulates a client that lost the response and retries.
         if rand::random_bool(0.3) {
             AGAIN.fetch_add(1, Ordering::Relaxed);
-            assert_eq!(self::answer(&account, &payment).await?, answer);
+            assert_eq!(self::answer(&account, &to, &key).await?, answer);
         }
-        made.extend(answer.map(|_| (from, payment)));
+        match answer {
+            Ok(_) => made.push((from.to_string(), to)),
+            Err(declined) => assert_eq!(declined, Declined::TooLittle),
+        }
         DONE.fetch_add(1, Ordering::Relaxed);
     }
     Ok(made)
 }
 
-/// Retries a payment until it is answered. Returns the new balance, or `None` if it was rejected.
-async fn answer(account: &AccountClient, payment: &Payment) -> Result<Option<i64>, Failure> {
+/// Retries a payment until it is answered. Returns the new balance, or why the payment was declined.
+async fn answer(account: &AccountClient, to: &str, key: &str) -> Result<Result<u64, Declined>, Failure> {
     let started = Instant::now();
     loop {
-        match account.pay(payment.clone()).await {
-            Ok(left) => return Ok(Some(left)),
-            Err(RequestError::Rejected(error)) if error.code == ErrorCode::FailedPrecondition => return Ok(None),
+        match account.pay(to.into(), PAYMENT).once(key).await {
+            Ok(left) => return Ok(Ok(left)),
+            Err(CallError::Refused(declined)) => return Ok(Err(declined)),
             Err(error) if started.elapsed() > TIMEOUT => return Err(error.into()),
-            // The idempotency key makes a retry safe after any error.
-            Err(_) => sleep(Duration::from_millis(50)).await,
+            // The idempotency key makes a retry safe after any failure.
+            Err(CallError::Failed(_)) => sleep(Duration::from_millis(50)).await,
         }
     }
 }
