@@ -1,84 +1,70 @@
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use gristmill::{ErrorCode, GrainContext, GrainError, Rows, State, Turn, query::Index, storage::Sql};
+use gristmill::{CallError, Collection, Turn, View, query::Index, storage::Sql};
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, PartialEq, prost::Message, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Bid {
-    #[prost(string, tag = "1")]
-    bidder: String,
-    #[prost(int64, tag = "2")]
-    cents: i64,
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Auction {
+    ends: Option<SystemTime>, // `None` before the opening and after the settlement
+    is_settled: bool,
+    price: i64, // the highest bid, in cents
 }
 
-#[derive(Clone, PartialEq, prost::Message, serde::Serialize)]
-pub(crate) struct Lot {
-    #[prost(uint64, optional, tag = "1")]
-    ends: Option<u64>, // Unix time in seconds; `None` once the auction is settled
-    #[prost(message, repeated, tag = "2")]
-    bids: Vec<Bid>, // highest first; the state stores only the highest
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Refused {
+    #[error("the name is taken")]
+    Taken,
+    #[error("the auction is not open")]
+    NotOpen,
+    #[error("the bid must be more than {price} cents")]
+    TooLow { price: i64 },
 }
-
-pub(crate) const RUNNING: Index<AuctionClient, Lot, u64> = Index::new("running", |lot| lot.ends);
-pub(crate) const SALES: &str = "CREATE TABLE IF NOT EXISTS sales (lot TEXT, buyer TEXT, cents BIGINT)";
 
 #[gristmill::grain]
-pub(crate) trait Auction {
-    async fn open(&mut self, seconds: u32, turn: &Turn) -> Result<(), GrainError>;
-    async fn bid(&mut self, bid: Bid, turn: &Turn) -> Result<(), GrainError>;
-    async fn settle(&mut self, turn: &Turn) -> Result<(), GrainError>;
-    async fn announce(&self, turn: &Turn) -> Result<(), GrainError>;
-    async fn show(&self, below: i64) -> Result<Lot, GrainError>;
-}
+impl Auction {
+    const BIDDERS: Collection<i64, String> = Collection::new("bidders"); // by the cents that they have bid
+    pub(crate) const RUNNING: Index<AuctionClient, Self, SystemTime> = Index::new("ends", |auction| auction.ends);
 
-#[derive(Default)]
-pub(crate) struct House {
-    lot: State<Lot>,
-    bids: Rows<i64, Bid>,
-}
-
-impl Auction for House {
-    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        (self.lot, self.bids) = (State::load(context).await?, Rows::open(context, "bids").await?);
+    pub(crate) fn open(&mut self, turn: &Turn<Self>, duration: Duration) -> Result<(), Refused> {
+        if self.ends.is_some() || self.is_settled {
+            return Err(Refused::Taken);
+        }
+        self.ends = Some(turn.now() + duration);
+        turn.after(duration).send(turn.me().settle());
+        turn.send(turn.me().announce());
         Ok(())
     }
 
-    async fn open(&mut self, seconds: u32, turn: &Turn) -> Result<(), GrainError> {
-        require(!State::is_saved(&self.lot), "the name is taken")?;
-        let ends = now(turn) + u64::from(seconds);
-        turn.at(UNIX_EPOCH + Duration::from_secs(ends)).send(AuctionClient::new(turn.cluster(), turn.name()).settle());
-        Ok(self.lot.save(|lot| lot.ends = Some(ends)).await?)
-    }
-
-    async fn bid(&mut self, bid: Bid, turn: &Turn) -> Result<(), GrainError> {
-        require(self.lot.ends > Some(now(turn)), "the auction is closed")?;
-        require(bid.cents > self.lot.bids.first().map_or(0, |best| best.cents), "the bid is too low")?;
-        self.bids.insert(turn, &bid.cents, &bid);
-        turn.send(AuctionClient::new(turn.cluster(), turn.name()).announce()); // runs after the bid is committed
-        Ok(self.lot.save(|lot| lot.bids = vec![bid]).await?)
-    }
-
-    async fn settle(&mut self, turn: &Turn) -> Result<(), GrainError> {
-        if let Some(Bid { bidder, cents }) = self.lot.bids.first() {
-            turn.execute(Sql::new("INSERT INTO sales VALUES ($1, $2, $3)").bind(turn.name()).bind(bidder).bind(*cents));
+    pub(crate) fn bid(&mut self, turn: &Turn<Self>, bidder: String, cents: i64) -> Result<(), Refused> {
+        if self.ends.is_none_or(|ends| ends <= turn.now()) {
+            return Err(Refused::NotOpen);
         }
-        turn.send(AuctionClient::new(turn.cluster(), turn.name()).announce());
-        Ok(self.lot.save(|lot| lot.ends = None).await?)
+        if cents <= self.price {
+            return Err(Refused::TooLow { price: self.price });
+        }
+        self.price = cents;
+        Self::BIDDERS.insert(turn, &cents, &bidder);
+        turn.send(turn.me().announce());
+        Ok(())
     }
 
-    async fn announce(&self, turn: &Turn) -> Result<(), GrainError> {
-        Ok(turn.cluster().publish(turn.name(), serde_json::json!(*self.lot).to_string()).await.map(drop)?)
+    pub(crate) async fn show(&self, view: &View<Self>, below: i64) -> Result<(Self, Vec<(i64, String)>), CallError> {
+        Ok((self.clone(), Self::BIDDERS.descending(view, ..below, 20).await?))
     }
 
-    async fn show(&self, below: i64) -> Result<Lot, GrainError> {
-        let bids = self.bids.descending(..below, 20).await?;
-        Ok(Lot { ends: self.lot.ends, bids: bids.into_iter().map(|(_, bid)| bid).collect() })
+    async fn settle(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        if let Some(buyer) = Self::BIDDERS.get(turn, &self.price).await? {
+            let sale = Sql::new("INSERT INTO sales VALUES ($1, $2, $3)");
+            turn.execute(sale.bind(turn.name()).bind(buyer).bind(self.price));
+        }
+        self.ends = None;
+        self.is_settled = true;
+        turn.send(turn.me().announce());
+        Ok(())
     }
-}
 
-fn now(turn: &Turn) -> u64 {
-    turn.due().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
-fn require(condition: bool, message: &str) -> Result<(), GrainError> {
-    condition.then_some(()).ok_or_else(|| GrainError::new(ErrorCode::FailedPrecondition, message))
+    /// Tells the watchers to read again. As a durable call, it runs after the change that sent it is committed.
+    async fn announce(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
+        Ok(turn.cluster().publish(turn.name(), ()).await.map(drop)?)
+    }
 }
