@@ -1,4 +1,4 @@
-// The browser test, started by `.ci/browser`. Times are printed and never asserted: they depend on the machine's load.
+// The dashboard test, started by `.ci/browser`. Times are printed and never asserted: they depend on the load.
 
 import { testCluster } from './cluster.mjs';
 import { testDocuments } from './documents.mjs';

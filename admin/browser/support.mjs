@@ -54,16 +54,18 @@ export async function servedPage({ url }) {
   return { headers, body: read('index.html').replace('</head>', () => parts) };
 }
 
-/** Opens a tab, and returns helpers that read and operate it as a user would. */
-export async function openTab() {
+/** Chromium logs every HTTP error. These statuses are expected while members join and leave. */
+const isApiError = message =>
+  /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
+
+/** Opens a tab, and returns helpers that read and operate it as a user would. An unexpected error fails the test. */
+export async function openTab(isExpected = isApiError) {
   const page = await browser.newPage({ viewport: { width: 1600, height: 1000 } });
   page.setDefaultTimeout(DEADLINE);
   const errors = [];
   page.on('pageerror', error => errors.push(error.stack));
   page.on('console', message => {
-    // Chromium logs every HTTP error. These statuses are expected while members join and leave.
-    const isExpected = /status of (404|409|503|504)/.test(message.text()) && message.location().url.includes('/api/');
-    if (message.type() === 'error' && !isExpected) errors.push(message.text());
+    if (message.type() === 'error' && !isExpected(message)) errors.push(message.text());
   });
 
   const textOf = selector => page.evaluate(selector => {
