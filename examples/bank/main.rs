@@ -87,9 +87,9 @@ async fn bank() -> Result<(), Failure> {
     let (cluster, context) = ClusterActor::start_client(config).await?;
     wait_for_members(&context, 3).await?;
     for account in 0..ACCOUNTS {
-        AccountClient::new(&context, account.to_string()).deposit(OPENING).once("opening").await?;
+        AccountClient::new(&context, account.to_string()).deposit(OPENING).once("opening").deadline(TIMEOUT).await?;
     }
-    AccountClient::new(&context, CLOSED).close().await?;
+    AccountClient::new(&context, CLOSED).close().deadline(TIMEOUT).await?;
     println!("{ACCOUNTS} accounts with {OPENING} cents each, and a closed one");
 
     let callers: Vec<_> = (0..CALLERS).map(|caller| tokio::spawn(pay(context.clone(), caller))).collect();
