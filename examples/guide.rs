@@ -2,16 +2,20 @@
 
 #[cfg(doctest)]
 mod guide {
+    #[doc = include_str!("../README.md")]
+    struct Readme;
     #[doc = include_str!("../docs/guide/first-grain.md")]
     struct FirstGrain;
     #[doc = include_str!("../docs/guide/nodes.md")]
     struct Nodes;
     #[doc = include_str!("../docs/guide/state.md")]
     struct State;
+    #[doc = include_str!("../docs/guide/reads.md")]
+    struct Reads;
     #[doc = include_str!("../docs/guide/transactions.md")]
     struct Transactions;
-    #[doc = include_str!("../docs/guide/rows.md")]
-    struct Rows;
+    #[doc = include_str!("../docs/guide/collections.md")]
+    struct Collections;
     #[doc = include_str!("../docs/guide/queries.md")]
     struct Queries;
     #[doc = include_str!("../docs/guide/tables.md")]
@@ -26,6 +30,10 @@ mod guide {
     struct Testing;
     #[doc = include_str!("../docs/guide/contract.md")]
     struct Contract;
+    #[doc = include_str!("../docs/guide/changing.md")]
+    struct Changing;
+    #[doc = include_str!("../docs/guide/trait-grains.md")]
+    struct TraitGrains;
     #[doc = include_str!("../docs/guide/grpc.md")]
     struct Grpc;
     #[doc = include_str!("../docs/operations/deploying.md")]
@@ -54,6 +62,8 @@ mod guide {
     struct WritingABackend;
     #[doc = include_str!("../docs/legacy.md")]
     struct Legacy;
+    #[doc = include_str!("../docs/migrating/from-trait-grains.md")]
+    struct FromTraitGrains;
     #[doc = include_str!("../docs/migrating/from-protoactor-go.md")]
     struct FromProtoactorGo;
     #[doc = include_str!("../docs/migrating/from-ractor.md")]
