@@ -4,35 +4,38 @@
 //! of the cluster compute which of them owns the name. The owner activates the grain for its first message, and
 //! deactivates it when it is idle. Members find each other by gossip; there is no coordinator.
 //!
-//! ```
+//! A grain is a struct, and its methods are its calls. This needs the feature `serde`:
+//!
+#![cfg_attr(feature = "serde", doc = "```")]
+#![cfg_attr(not(feature = "serde"), doc = "```ignore")]
 //! use std::time::Duration;
 //!
-//! use gristmill::{ClusterActor, ClusterConfig, GrainError, Shutdown};
+//! use gristmill::storage::MemoryStorage;
+//! use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
+//!
+//! #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+//! pub struct Account {
+//!     cents: u64,
+//! }
 //!
 //! #[gristmill::grain]
-//! pub trait Account {
-//!     /// Adds to the balance and returns it.
-//!     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-//! }
-//!
-//! #[derive(Default)]
-//! struct Ledger {
-//!     cents: i64,
-//! }
-//!
-//! impl Account for Ledger {
-//!     async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
+//! impl Account {
+//!     pub fn deposit(&mut self, cents: u64) {
 //!         self.cents += cents;
-//!         Ok(self.cents)
+//!     }
+//!
+//!     pub fn balance(&self) -> u64 {
+//!         self.cents
 //!     }
 //! }
 //!
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = ClusterConfig::builder("shop").kind(Ledger::kind(Ledger::default)).build()?;
-//! let (cluster, context) = ClusterActor::start_member(config).await?;
+//! let config = ClusterConfig::builder("shop").storage(MemoryStorage::new()).kind(Kind::of::<Account>());
+//! let (cluster, context) = ClusterActor::start_member(config.build()?).await?;
 //! let alice = AccountClient::new(&context, "alice");
-//! assert_eq!(alice.deposit(100).await?, 100);
+//! alice.deposit(100).await?;
+//! assert_eq!(alice.balance().await?, 100);
 //! cluster.shutdown(Shutdown::graceful(Duration::from_secs(5))).await?;
 //! # Ok(())
 //! # }
@@ -41,21 +44,23 @@
 //! There are three handles:
 //! - [`Cluster`] controls the node: it shuts it down, or waits until it has stopped.
 //! - [`ClusterContext`] uses the cluster: it calls grains, publishes, and shows the members. It is cheap to clone; a
-//!   grain has one in its [`GrainContext`].
-//! - [`GrainRef`] calls one [`Grain`], with options.
+//!   grain reaches one through its [`Turn`] or [`View`].
+//! - A generated client, such as `AccountClient`, calls one grain. [`GrainRef`] is its untyped form.
 //!
 //! | to | see |
 //! | --- | --- |
-//! | define a kind of grain | [`#[grain]`](macro@grain) on a trait; [`Grain`] is the untyped layer below |
-//! | host grains | the generated `kind` function, [`Kind::new`], or [`Kind::actor`] for a ractor actor; [`ClusterConfig::builder`] |
-//! | call grains without a trait | [`ClusterContext::request`] and [`notify`](ClusterContext::notify); [`ClusterContext::grain`] for a deadline or idempotent retries |
-//! | handle a failed call | [`RequestError`]: each variant says whether the grain may have run |
-//! | persist state | [`State`], [`Rows`] for large collections, and a backend from [`storage`] |
-//! | change state and call other grains exactly once | [`Turn`]; [`GrainRef::once`] for an idempotency key; [`durable`] for pending calls and dead letters |
-//! | write to your own SQL tables | [`Turn::execute`] and [`GrainContext::query`] |
+//! | define a kind of grain | [`#[grain]`](macro@grain) on an `impl` block |
+//! | host grains | [`Kind::of`], or [`Kind::with`] to provide a service; [`ClusterConfig::builder`] |
+//! | set a deadline or an idempotency key | [`calls::Request`] |
+//! | handle a failed call | [`CallError`]; each variant of [`RequestError`] says whether the grain may have run |
+//! | persist data | a backend from [`storage`]; [`Collection`] for data that grows |
+//! | change state and call other grains exactly once | [`Turn`]; [`durable`] for pending calls and dead letters |
+//! | use your own SQL tables | [`Turn::execute`], [`Turn::query`] and [`View::query`] |
 //! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
 //! | find grains by their state | [`query`] |
 //! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
+//! | use protobuf messages or activation hooks | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |
+//! | host and call untyped grains | [`Grain`] and [`Kind::new`], or [`Kind::actor`] for a ractor actor; [`ClusterContext::request`] and [`notify`](ClusterContext::notify) |
 //! | publish and subscribe | [`pubsub`] |
 //! | configure failure detection and split-brain handling | [`Timing`], [`membership`] |
 //! | monitor a cluster | [`monitoring`], [`report`]; the crate `gristmill-admin` has a dashboard |
@@ -63,6 +68,10 @@
 //!
 //! Paths of earlier versions, such as `gristmill::PostgresStorage`, still work. `docs/semantics.md` in the repository
 //! specifies what is guaranteed when something fails.
+#![cfg_attr(
+    not(feature = "serde"),
+    allow(rustdoc::broken_intra_doc_links, reason = "they lead to items of the feature")
+)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // If two macros share a name, `macro_use` takes the last. So `#[async_trait]` is ractor's macro if its feature
@@ -180,8 +189,3 @@ pub use self::api::storage::{PostgresBuilder, PostgresStorage};
 #[cfg(feature = "redb")]
 #[doc(hidden)]
 pub use self::api::storage::{RedbBuilder, RedbStorage};
-
-/// Runs the code of the README.
-#[cfg(doctest)]
-#[doc = include_str!(concat!("../", env!("CARGO_PKG_README")))]
-struct Readme;

@@ -7,11 +7,70 @@ mod structure;
 use proc_macro::TokenStream;
 use syn::Item;
 
-/// Defines the interface of a grain kind from a trait, and generates a typed client for it.
+/// Defines a kind of grain, and generates a typed client for it.
+///
+/// On an `impl` block it defines a *struct grain*, which needs the feature `serde`. The struct is the state, and each
+/// method is a call. For the attribute on a trait, see [Trait grains](#trait-grains).
 ///
 #[doc = include_str!("example.md")]
 ///
+/// # State
+/// The state is a struct or an enum without generic parameters. It implements `Default`, `Clone`, `Serialize` and
+/// `Deserialize`, and is stored as JSON. A grain that has never been changed has the default state. The block stays as
+/// it is written, so a unit test can call the methods directly. Put helper functions into another `impl` block.
+///
+/// Declare each `Collection` and `Index` as a constant in the block. Host the grain with `Kind::of::<Account>()`.
+///
 /// # Methods
+/// | a method with | is a | it runs | optional context |
+/// | --- | --- | --- | --- |
+/// | `&mut self` | change | alone, as a transaction: an error or a panic undoes it | `&Turn<Self>` |
+/// | `&self` | read | concurrently with everything else, on a snapshot of the stored state | `&View<Self>` |
+///
+/// Methods may be `async`. Arguments and results are owned serde types. Any other parameter by reference is a service:
+/// it is not sent, but is the value that the host passes to `Kind::with`. All methods use the same type for it.
+///
+/// | return type | errors |
+/// | --- | --- |
+/// | `T` | none |
+/// | `Result<T, E>` | a refusal, which is final. `E` implements `Error`, `Serialize` and `Deserialize` |
+/// | `Result<T, CallError>` | a failure, which a retry may cure |
+/// | `Result<T, CallError<E>>` | either |
+///
+/// The names of the type, its methods and their parameters are stored and sent. `docs/guide/changing.md` in the
+/// repository has the rules for changing them.
+///
+/// | method attribute | effect |
+/// | --- | --- |
+/// | `#[call(name = "old")]` | sets the method's name on the wire, to keep it after a rename |
+/// | `#[call(prost = "pay")]` | serves the calls of a trait grain's `pay`. The method takes at most one prost message, returns one, and is not on the client |
+///
+/// # Options
+/// | option | default | effect |
+/// | --- | --- | --- |
+/// | `kind = "account"`, or `"account"` | the type's name in snake case | names the kind. It is stored, so set it before you rename the type |
+/// | `client = Teller` | `AccountClient` | names the client |
+/// | `name_type = Uuid` | `String` | sets the type of the grain's name: any serde type |
+/// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections or indexes |
+/// | `schema = 2` | 1 | sets the schema version to write. A stored version never decreases |
+/// | `reads_schema = 3` | `schema` | sets the highest schema version that this program loads |
+/// | `contract` | | enables `gristmill_testkit::assert_contract`. It needs the feature `contract`, and `schemars::JsonSchema` on all types |
+/// | `writes_prost = Balance` | | stores the state as a trait grain's message, and reads both forms. It needs `From` in both directions |
+/// | `reads_prost = Balance` | | stores JSON, and also reads that message |
+///
+/// # The client
+/// `AccountClient::new(&context, name)` takes a `ClusterContext`, a `Turn`, a `View` or a `GrainContext`. The client's
+/// other methods are yours, with the same visibility. That does not restrict the calls that a member accepts.
+///
+/// A change returns a `calls::Request`, which does nothing until it is awaited or passed to `Turn::send`. Its options
+/// are `once`, `deadline`, `idempotent` and `one_way`. A read returns a `calls::ReadRequest`, which has `deadline`.
+/// Awaiting either yields a `Result<T, CallError<E>>`. `client.as_ref()` is the `GrainRef`.
+///
+/// # Trait grains
+/// On a trait, the attribute defines the interface of a *trait grain*, which another type implements. Such a grain
+/// exchanges protobuf messages, runs all its methods one at a time, and has hooks for activation and deactivation.
+/// `gristmill::State` has an example. Of the options, it takes `kind` and `client`.
+///
 /// Each method is an `async fn` that takes at most one prost message and optionally a `&GrainContext`, or a `&Turn` to
 /// run as a transaction. It returns `Result<T, GrainError>`, where `T` is also a message. Numbers, `bool`, `String`,
 /// `Vec<u8>`, `Bytes` and `()` are messages too. To pass several values, use a struct that derives `prost::Message`.
@@ -27,7 +86,7 @@ use syn::Item;
 /// | `#[call(idempotent)]` | the call may run twice: it is retried until its deadline, even after an unknown outcome |
 /// | `#[call(one_way)]` | callers do not wait for a reply, and the method returns nothing |
 ///
-/// # Generated items
+/// It generates these items:
 /// - On the trait: `on_activate`, `on_deactivate` and `receive` as in `gristmill::Grain`, each with a default, and
 ///   `kind`, which creates the kind to register in the configuration. The kind's name is the trait's name in snake
 ///   case, unless you set it with `#[gristmill::grain(kind = "name")]` or `#[gristmill::grain("name")]`.
