@@ -6,6 +6,8 @@ use gristmill::{ClusterEvent, MemberId, OnEviction};
 use gristmill_testkit::{Probe, TestCluster, TestNode};
 use tokio::time::sleep;
 
+use crate::timing::slow_gossip;
+
 /// The number of connections with these peers that are open according to the node's events.
 fn open_connections(node: &TestNode, peers: &[MemberId]) -> usize {
     node.count(|event| matches!(event, ClusterEvent::PeerConnected { peer, .. } if peers.contains(peer)))
@@ -14,7 +16,7 @@ fn open_connections(node: &TestNode, peers: &[MemberId]) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_reports_the_connections_that_it_closes() {
-    let cluster = TestCluster::builder().members(2).kind(Probe::new().kind("test")).start().await;
+    let cluster = TestCluster::builder().members(2).timing(slow_gossip()).kind(Probe::new().kind("test")).start().await;
     cluster.settled().await;
     let (other, member) = (cluster.member(0), cluster.member(1));
     let old = member.id();
@@ -25,8 +27,8 @@ async fn a_drain_reports_the_connections_that_it_closes() {
 
 #[tokio::test(start_paused = true)]
 async fn an_eviction_reports_the_connections_that_it_closes() {
-    let cluster = TestCluster::builder().members(3).configure(|builder| builder.on_eviction(OnEviction::Rejoin));
-    let cluster = cluster.start().await;
+    let cluster = TestCluster::builder().members(3).timing(slow_gossip());
+    let cluster = cluster.configure(|builder| builder.on_eviction(OnEviction::Rejoin)).start().await;
     cluster.settled().await;
     let (other, member) = (cluster.member(0), cluster.member(2));
     let old = member.id();

@@ -12,6 +12,8 @@ use gristmill::{
 use gristmill_testkit::{Add, Fail, Forward, Panic, Probe, Said, Say, Stop, TestCluster, Total, Wait};
 use tokio::time::Instant;
 
+use crate::timing::slow_gossip;
+
 const LONG_DEADLINE: Duration = Duration::from_secs(30);
 
 // proves VA-3.1
@@ -123,7 +125,8 @@ async fn a_deadline_may_be_infinite() {
 async fn an_activation_may_take_as_long_as_its_caller_waits() {
     let probe = Probe::new();
     let kind = probe.held_kind("limited").activation_timeout(Duration::from_secs(10));
-    let cluster = TestCluster::builder().members(2).kind(probe.held_kind("test")).kind(kind).start().await;
+    let builder = TestCluster::builder().members(2).timing(slow_gossip());
+    let cluster = builder.kind(probe.held_kind("test")).kind(kind).start().await;
     for owner in [0, 1] {
         let call = |kind: &str| {
             let identity = cluster.owned_by(owner, kind).next().unwrap();

@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
+use crate::timing::slow_gossip;
 
 const OPENING: i64 = 1_000;
 
@@ -194,7 +195,8 @@ async fn history(seed: u64, defect: Defect) -> Result<(), String> {
         builder.storage(used.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
     };
     let kind = Ledger::kind(Ledger::default);
-    let mut cluster = TestCluster::builder().members(3).kind(kind).configure(configure).start().await;
+    let mut cluster =
+        TestCluster::builder().members(3).timing(slow_gossip()).kind(kind).configure(configure).start().await;
     let mut expected = HashMap::new();
     for account in 0..ACCOUNTS {
         let opening = if account == ACCOUNTS - 1 { 1_000_000 } else { OPENING };

@@ -27,6 +27,8 @@ mod schedule;
 mod scripted;
 mod state_size;
 mod stored;
+#[path = "../cluster/timing.rs"]
+mod timing;
 mod upkeep;
 mod waiting;
 
@@ -38,12 +40,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::bank::{Account as _, AccountClient, Ledger, Payment};
 use crate::faults::{Chaos, Defect};
+use crate::timing::slow_gossip;
 
 async fn start(members: usize) -> TestCluster {
-    TestCluster::builder().members(members).kind(Ledger::kind(Ledger::default)).start().await
+    TestCluster::builder().members(members).timing(slow_gossip()).kind(Ledger::kind(Ledger::default)).start().await
 }
 
-/// Starts members whose timers tick rarely. With `Timing::test`, gossip takes most of the CPU time of a long test.
+/// Starts members whose timers all tick rarely.
 async fn start_on(members: usize, storage: impl GrainStorage + Clone) -> TestCluster {
     let configure = move |builder: ClusterConfigBuilder| builder.storage(storage.clone());
     let builder = TestCluster::builder().members(members).timing(Timing::lan());

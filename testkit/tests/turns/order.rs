@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::faults::{Chaos, Defect, seeds};
+use crate::timing::slow_gossip;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Numbers {
@@ -169,7 +170,7 @@ async fn start(members: usize, storage: &Chaos, is_flaky: &Arc<AtomicBool>) -> T
     let configure = move |builder: ClusterConfigBuilder| {
         builder.storage(storage.clone()).downing(Downing::Off).on_eviction(OnEviction::Rejoin)
     };
-    let builder = TestCluster::builder().members(members).configure(configure);
+    let builder = TestCluster::builder().members(members).timing(slow_gossip()).configure(configure);
     kinds(is_flaky).into_iter().fold(builder, |builder, kind| builder.kind(kind)).start().await
 }
 
