@@ -35,7 +35,7 @@ use std::process::ExitStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use gristmill::{ClusterActor, ClusterConfig, ClusterContext, RequestError, Shutdown};
+use gristmill::{CallError, ClusterActor, ClusterConfig, ClusterContext, RequestError, Shutdown};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -131,14 +131,14 @@ struct Calls {
 async fn call(context: ClusterContext, caller: usize) -> Result<Calls, RequestError> {
     let mut calls = Calls::default();
     for account in 0.. {
-        let account = AccountClient::new(&context, format!("{caller}-{account}")).deadline(DEADLINE);
+        let account = AccountClient::new(&context, format!("{caller}-{account}"));
         let mut ran = 0;
         for _ in 0..10 {
             if STOP.load(Ordering::Relaxed) {
                 return Ok(calls);
             }
             let started = Instant::now();
-            let answer = account.deposit(1).await;
+            let answer = account.deposit(1).deadline(DEADLINE).await.map_err(|CallError::Failed(error)| error);
             assert!(started.elapsed() < DEADLINE + Duration::from_secs(1), "{answer:?} after {:?}", started.elapsed());
             match answer {
                 Ok(balance) => {

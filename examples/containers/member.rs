@@ -1,25 +1,21 @@
 use std::env;
 use std::time::Duration;
 
-use gristmill::{ClusterActor, ClusterConfig, GrainError, Shutdown};
+use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
-#[gristmill::grain]
-pub trait Account {
-    /// Adds to the balance and returns it.
-    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-}
-
-#[derive(Default)]
-struct Ledger {
+#[derive(Default, Clone)]
+pub struct Account {
     cents: i64,
 }
 
-impl Account for Ledger {
-    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
+#[gristmill::grain(memory)]
+impl Account {
+    /// Adds to the balance and returns it.
+    pub fn deposit(&mut self, cents: i64) -> i64 {
         self.cents += cents;
-        Ok(self.cents)
+        self.cents
     }
 }
 
@@ -42,7 +38,7 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         .seeds([variable("SEEDS", "")]) // without seeds, it forms its own cluster
         .secret(variable("SECRET", "")) // required for an address other than localhost
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
-        .kind(Ledger::kind(Ledger::default))
+        .kind(Kind::of::<Account>())
         .build()?;
     let (cluster, _context) = tokio::select! {
         started = ClusterActor::start_member(config) => started?,

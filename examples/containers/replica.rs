@@ -2,36 +2,22 @@ use std::env;
 use std::time::Duration;
 
 use gristmill::storage::PostgresStorage;
-use gristmill::{ClusterActor, ClusterConfig, GrainContext, GrainError, Shutdown, State};
+use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
+use serde::{Deserialize, Serialize};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
-#[gristmill::grain]
-pub trait Account {
-    /// Adds to the balance and returns it.
-    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError>;
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct Balance {
-    #[prost(int64, tag = "1")]
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub struct Account {
     cents: i64,
 }
 
-#[derive(Default)]
-struct Ledger {
-    balance: State<Balance>,
-}
-
-impl Account for Ledger {
-    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        self.balance = State::load(context).await?;
-        Ok(())
-    }
-
-    async fn deposit(&mut self, cents: i64) -> Result<i64, GrainError> {
-        self.balance.save(|balance| balance.cents += cents).await?;
-        Ok(self.balance.cents)
+#[gristmill::grain]
+impl Account {
+    /// Adds to the balance and returns it.
+    pub fn deposit(&mut self, cents: i64) -> i64 {
+        self.cents += cents;
+        self.cents
     }
 }
 
@@ -56,7 +42,7 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         .listen(variable("LISTEN", "127.0.0.1:0"))
         .secret(variable("SECRET", "")) // required for an address other than localhost
         .health_checks(variable("HEALTH", "")) // the address that serves /livez and /readyz
-        .kind(Ledger::kind(Ledger::default))
+        .kind(Kind::of::<Account>())
         .build()?;
     let (cluster, _context) = tokio::select! {
         started = ClusterActor::start_member(config) => started?,

@@ -115,7 +115,7 @@ async fn uuids_and_times_are_names_keys_and_values() {
 
     let other = OrderClient::from_grain(context.grain(("order", "7")));
     assert_eq!(Order::name_of(&other), None);
-    assert!(other.note().await.unwrap_err().to_string().contains("is not a uuid::Uuid"));
+    assert!(other.note().await.unwrap_err().to_string().contains("is not a valid `uuid::Uuid`"));
 }
 
 #[tokio::test(start_paused = true)]

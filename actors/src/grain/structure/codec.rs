@@ -62,7 +62,7 @@ impl<T> Codec<T> {
     }
 
     pub(super) fn json(&self, value: &T) -> Result<Bytes, String> {
-        let json = (self.to_json)(value).map_err(|error| format!("a {} has no JSON: {error}", type_name::<T>()))?;
+        let json = (self.to_json)(value).map_err(|error| format!("`{}` has no JSON: {error}", type_name::<T>()))?;
         Ok(json.into_boxed_slice().into())
     }
 
@@ -77,7 +77,9 @@ impl<T> Codec<T> {
         let decoded = self.decode(&stored).map_err(|error| format!("it would not load again: {error}"))?;
         if to_prost.is_some() && histogram(&self.json(&decoded)?) != histogram(&json) {
             let of = type_name::<T>();
-            return Err(format!("its prost message loses a part of this {of}: use new fields only with `reads_prost`"));
+            return Err(format!(
+                "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"
+            ));
         }
         Ok((stored, decoded))
     }
@@ -90,7 +92,7 @@ impl<T> Codec<T> {
                 format!("{error}{hint}")
             }),
         };
-        decoded.map_err(|error| format!("cannot decode a {}: {error}", type_name::<T>()))
+        decoded.map_err(|error| format!("cannot decode `{}`: {error}", type_name::<T>()))
     }
 }
 

@@ -28,7 +28,8 @@ impl<G: GrainState> View<G> {
     pub(super) fn new(context: &GrainContext, driver: &Arc<Driver>) -> Result<Self, GrainError> {
         let text = &context.identity.identity;
         let name = json::name_from_text::<G::Name>(text).ok_or_else(|| {
-            let problem = format!("the name {text:?} is not a {}: call through the client", type_name::<G::Name>());
+            let problem =
+                format!("the name {text:?} is not a valid `{}`: call through the client", type_name::<G::Name>());
             GrainError::new(ErrorCode::InvalidArgument, problem)
         })?;
         Ok(Self(Turn::new(Scope { context: context.for_turn(), driver: Arc::clone(driver) }, name)))
