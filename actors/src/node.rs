@@ -93,6 +93,9 @@ pub(crate) struct Node {
     pub(crate) peers: Peers,
     pub(crate) telemetry: Telemetry,
     pub(crate) in_flight: InFlight,
+    /// Runs the reads that are not `async`. Each activation bounds its own.
+    #[cfg(feature = "serde")]
+    pub(crate) reads: crate::runtime::work_queue::WorkQueue,
     /// The runtime on which the node was started and its grains run.
     pub(crate) runtime: Handle,
     /// The blocks of the members in the view's block list. Written only by the member list, before the view.
@@ -217,6 +220,8 @@ impl Node {
             runtime: Handle::current(),
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
+            #[cfg(feature = "serde")]
+            reads: Default::default(),
             is_restarting: AtomicBool::new(false),
             blocks: ArcSwap::default(),
             other_settings: ArcSwap::default(),

@@ -7,3 +7,5 @@ pub(crate) mod sharded;
 pub(crate) mod sync;
 pub(crate) mod tasks;
 pub(crate) mod timer;
+#[cfg(feature = "serde")]
+pub(crate) mod work_queue;

@@ -27,7 +27,6 @@ use crate::folder::Folder;
 use crate::postgres::Server;
 
 const GRAINS: usize = 1_000;
-const WAIT: Duration = Duration::from_millis(10);
 
 #[gristmill::grain]
 trait TraitCounter {
@@ -107,8 +106,8 @@ impl Counter {
         self.sum
     }
 
-    async fn wait(&self) -> u64 {
-        sleep(WAIT).await;
+    async fn wait(&self, milliseconds: u64) -> u64 {
+        sleep(Duration::from_millis(milliseconds)).await;
         self.sum
     }
 
@@ -175,15 +174,18 @@ async fn compare_forms(context: &ClusterContext) {
     }
 }
 
-/// The baseline only waits, which takes longer than 10 ms because Tokio rounds up to its next tick.
+/// The baseline only sleeps. Tokio rounds a sleep up to its next tick, so one of 9 ms waits for just over 10 ms.
 async fn waiting_reads(context: &ClusterContext) {
     for case in ["waiting", "waiting while a change hangs"] {
         let grain = CounterClient::new(context, case);
         if case.ends_with("hangs") {
             assert!(grain.hang().deadline(Duration::from_millis(300)).await.is_err());
         }
-        let reads = callers(1, |_| grain.clone(), async |it| it.wait().await.unwrap());
-        compare_calls(&[100], (case, reads), ("sleep", |_| || sleep(WAIT))).await;
+        for milliseconds in [9, 10] {
+            let reads = callers(1, |_| grain.clone(), move |it| it.wait(milliseconds).map(Result::unwrap));
+            let sleeps = |_| move || sleep(Duration::from_millis(milliseconds));
+            compare_calls(&[100], (&format!("{case}, sleep of {milliseconds} ms"), reads), ("sleep", sleeps)).await;
+        }
     }
 }
 

@@ -1,6 +1,8 @@
-//! The reads of an activation. They bypass the mailbox, and each runs in a task of its own, concurrently with the
-//! others and with changes. A read is dropped when its caller has gone, its deadline has passed or the activation has
-//! ended.
+//! The reads of an activation. They bypass the mailbox, and run concurrently with each other and with changes.
+//!
+//! A read that can run to its end at once is a job in the node's work queue. One that is `async`, or has to wait for
+//! the activation, the lease or a commit, gets a task. That task ends when the caller has gone, the deadline has passed
+//! or the activation has ended.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -52,7 +54,7 @@ impl<G: GrainState> Reads<G> {
     /// Starts a read, unless `limit` reads are in flight.
     pub(super) fn deliver(
         self: &Arc<Self>,
-        mut envelope: Envelope,
+        envelope: Envelope,
         method: &'static Method,
         limit: usize,
     ) -> Result<(), Refused> {
@@ -64,16 +66,14 @@ impl<G: GrainState> Reads<G> {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_used.store(true, Ordering::Relaxed);
-        self.context.cluster.node().runtime.spawn(async move {
-            let ended = match read.0.run_at_once(method, &envelope) {
-                Some(answer) => Ok(answer),
-                None => Box::pin(read.0.wait_and_run(method, &envelope)).await,
-            };
-            drop(read);
-            match ended {
-                Ok(answer) => envelope.reply.take().answer(answer),
-                Err(failure) => envelope.reply.take().fail(failure),
-            }
+        if method.is_async {
+            read.spawn(method, envelope);
+            return Ok(());
+        }
+        let node = self.context.cluster.instance();
+        node.reads.push(&node.runtime, move || match read.0.run_at_once(method, &envelope) {
+            Some(answer) => read.end(envelope, Ok(answer)),
+            None => read.spawn(method, envelope),
         });
         Ok(())
     }
@@ -100,9 +100,9 @@ impl<G: GrainState> Reads<G> {
         }
     }
 
-    /// Runs a read that is not `async`, unless it would have to wait. This keeps its future out of its task.
+    /// Runs a read that is not `async`, unless it would have to wait.
     fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
-        let (view, now) = (self.view.get().filter(|_| !method.is_async)?, Instant::now());
+        let (view, now) = (self.view.get()?, Instant::now());
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.is_discarded();
         let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
         self.run(view, &snapshot, method.id, envelope).now_or_never()
@@ -164,6 +164,24 @@ impl<G: GrainState> Reads<G> {
 }
 
 type Answer = Result<Reply, GrainError>;
+
+impl<G: GrainState> InFlight<G> {
+    fn spawn(self, method: &'static Method, envelope: Envelope) {
+        self.0.context.cluster.instance().runtime.clone().spawn(async move {
+            let ended = self.0.wait_and_run(method, &envelope).await;
+            self.end(envelope, ended);
+        });
+    }
+
+    fn end(self, mut envelope: Envelope, ended: Result<Answer, Failure>) {
+        // The caller's next read must find the capacity.
+        drop(self);
+        match ended {
+            Ok(answer) => envelope.reply.take().answer(answer),
+            Err(failure) => envelope.reply.take().fail(failure),
+        }
+    }
+}
 
 impl<G: GrainState> Drop for InFlight<G> {
     fn drop(&mut self) {
