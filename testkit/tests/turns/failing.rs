@@ -9,7 +9,7 @@ async fn falls_back_after_a_day(fixture: &Fixture) {
     sleep(10 * SECOND).await;
     fixture.cluster.jump(DAY - HOUR);
     sleep(10 * SECOND).await;
-    assert_eq!(fixture.numbers("fallback").await, [], "before a day has passed");
+    assert_eq!(fixture.numbers("fallback").await, [0_u64; 0], "before a day has passed");
     fixture.cluster.jump(HOUR);
     let numbers = poll(11 * MINUTE, async || fixture.numbers("fallback").await, |numbers| !numbers.is_empty()).await;
     assert_eq!(numbers, [0], "after a day");

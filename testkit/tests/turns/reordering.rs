@@ -44,7 +44,7 @@ async fn start_with_uneven_reads() -> Fixture {
     let fixture = Fixture::start().await;
     let mut latencies = [9, 2, 7, 1, 5].map(Duration::from_millis).into_iter().cycle();
     fixture.storage.delay_scans(move |_| latencies.next().unwrap());
-    assert_eq!(fixture.numbers("alice").await, []);
+    assert_eq!(fixture.numbers("alice").await, [0_u64; 0]);
     fixture
 }
 
