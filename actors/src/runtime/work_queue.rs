@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Handle;
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
 use super::sync::lock;
 
@@ -47,13 +48,22 @@ impl WorkQueue {
 
 impl Worker {
     async fn run(mut self) {
-        while let Some(job) = self.next() {
+        // Yielding once before it exits keeps a task that is faster than the producer from being spawned for each job.
+        while let Some(job) = self.next_or_exit() {
             job();
-            consume_budget().await;
+            while let Some(job) = self.next() {
+                job();
+                consume_budget().await;
+            }
+            yield_now().await;
         }
     }
 
-    fn next(&mut self) -> Option<Job> {
+    fn next(&self) -> Option<Job> {
+        lock(&self.queue).jobs.pop_front()
+    }
+
+    fn next_or_exit(&mut self) -> Option<Job> {
         let mut queue = lock(&self.queue);
         let job = queue.jobs.pop_front();
         if job.is_none() {

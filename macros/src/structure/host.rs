@@ -23,12 +23,13 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     let format = format(this, options);
     let table = methods.iter().enumerate().map(|(id, method)| {
         let Method { name, conditions, is_read, is_async, is_prost, .. } = method;
+        let has_context = method.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context(_)));
         let has_arguments = method.arguments().next().is_some();
         quote! {
             #(#conditions)*
             #support::Method {
                 id: #id, name: #name, is_read: #is_read, is_async: #is_async, is_prost: #is_prost,
-                has_arguments: #has_arguments,
+                has_context: #has_context, has_arguments: #has_arguments,
             }
         }
     });

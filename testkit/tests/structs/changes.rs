@@ -146,7 +146,10 @@ async fn payments_happen_once_although_members_crash() {
         account.deposit(100).await.unwrap();
     }
     // Crashes fall between commits and their responses.
-    cluster.storage().after(async |_| Ok(sleep(SECOND / 100).await));
+    cluster.storage().after(async |_| {
+        sleep(SECOND / 100).await;
+        Ok(())
+    });
     let payers = accounts.iter().cloned().enumerate().map(|(number, payer)| {
         tokio::spawn(async move {
             for payment in 0..40 {

@@ -33,7 +33,10 @@ async fn reads_pass_a_hanging_change_and_do_not_see_it() {
 #[tokio::test(start_paused = true)]
 async fn read_that_arrives_during_activation_passes_a_change() {
     let (cluster, alice, gate) = start().await;
-    cluster.storage().before(async |_| Ok(sleep(SECOND / 10).await));
+    cluster.storage().before(async |_| {
+        sleep(SECOND / 10).await;
+        Ok(())
+    });
     let change = spawn(alice.slow_deposit(5));
     sleep(SECOND / 100).await;
     assert_eq!(alice.balance().await, Ok(0));

@@ -38,20 +38,15 @@ impl<G: GrainState> Grain for Changes<G> {
             };
             return Box::pin(read).await;
         }
-        let snapshot = driver.begin_change();
+        // While a change waits, its open turn lets a draining grain accept reads.
+        let snapshot = driver.begin_change(method.has_context || method.is_async);
         let current = Current::<G>::of(snapshot.as_ref())?;
         let mut state = current.state.clone();
         let reply = state.__change(method.id, call, &view.0, services).await?;
         let (next, save) = current.change_to(state, &view.0.scope)?;
-        let needs_commit = driver.turn(|turn| {
-            turn.transaction.set_snapshot(next.into_snapshot());
-            if let Some((data, entries)) = save {
-                turn.transaction.save(data, entries);
-            }
-            !turn.transaction.is_empty()
-        });
+        let needs_commit = driver.end_change(next.into_snapshot(), save);
         // A failed commit would end the activation, and with it the state of a memory grain.
-        if needs_commit == Some(true) && context.cluster().instance().config.storage.is_none() {
+        if needs_commit && context.cluster().instance().config.storage.is_none() {
             return Err(StorageError::NoStorage.into());
         }
         Ok(reply)

@@ -100,6 +100,8 @@ pub struct Method {
     pub is_async: bool,
     /// It serves the calls of a trait grain.
     pub is_prost: bool,
+    /// It takes a turn or a view.
+    pub has_context: bool,
     /// Callers send arguments.
     pub has_arguments: bool,
 }

@@ -1,11 +1,12 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use gristmill_core::request::Failure;
-use gristmill_core::transaction::Snapshot;
+use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_messages::ClusterIdentity;
-use gristmill_storage::{Commit, GrainStorage, Order, Record, Sql, SqlRow, StorageError, StorageFuture};
+use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
 use tokio::sync::SetOnce;
 
 use super::{CommitWaiter, Driver, Input, StructGrain, WaiterKind};
@@ -47,11 +48,31 @@ impl Driver {
         inner.has_state = true;
     }
 
-    /// Begins a transactional turn, unless one is running, and returns the state from which it starts.
-    pub(crate) fn begin_change(&self) -> Option<Snapshot> {
+    /// Returns the state from which a change starts. Its transactional turn begins now if the method may use it, and
+    /// otherwise only if there is something to save.
+    pub(crate) fn begin_change(&self, needs_turn: bool) -> Option<Snapshot> {
         let mut inner = self.lock();
-        inner.turn.get_or_insert_default();
+        if needs_turn {
+            inner.turn.get_or_insert_default();
+        }
         inner.machine.snapshot().cloned()
+    }
+
+    /// Records the state of a change that has succeeded, and its new record with the changes of its index entries.
+    /// Returns `true` if the turn needs a commit.
+    pub(crate) fn end_change(&self, next: Snapshot, save: Option<(NewData, Vec<(Bytes, RowChange)>)>) -> bool {
+        let mut inner = self.lock();
+        if inner.turn.is_none() && save.is_none() {
+            inner.machine.set_snapshot(next);
+            inner.read = Weak::new();
+            return false;
+        }
+        let transaction = &mut inner.turn.get_or_insert_default().transaction;
+        transaction.set_snapshot(next);
+        if let Some((data, entries)) = save {
+            transaction.save(data, entries);
+        }
+        !transaction.is_empty()
     }
 
     /// Returns the state for a read, if it does not have to wait.

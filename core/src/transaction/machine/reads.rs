@@ -17,7 +17,8 @@ use crate::transaction::snapshot::Snapshot;
 const MAX_COMMITS: usize = 2;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
-    /// Sets the first snapshot, after the grain has loaded its state and before its first turn.
+    /// Sets the first snapshot, after the grain has loaded its state and before its first turn. Also sets that of a
+    /// successful turn that has no transaction, immediately before it ends.
     pub fn set_snapshot(&mut self, loaded: Snapshot) {
         self.snapshot = Some(loaded);
     }
