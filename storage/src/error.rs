@@ -56,7 +56,7 @@ pub enum StorageError {
     )]
     NoTurns,
     /// The backend does not support SQL. See [`GrainStorage::runs_sql`](crate::GrainStorage::runs_sql).
-    #[error("this storage backend does not support SQL: use SqliteStorage or PostgresStorage")]
+    #[error("this storage backend does not support SQL: use SqliteStorage, PostgresStorage, or `tables` in a test")]
     NoSql,
     /// One of your SQL statements violated a constraint or was rejected by a trigger. Nothing was saved. This converts
     /// to a rejection: a `GrainError` with `ErrorCode::FailedPrecondition` and the name in the detail `constraint`.
