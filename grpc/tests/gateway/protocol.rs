@@ -171,7 +171,9 @@ async fn each_code_of_a_grain_has_its_status_code() {
         ("UNAVAILABLE", "Unavailable no yes"),
         ("OK", "FailedPrecondition yes no"),
     ] {
-        assert_eq!(outcome(&setup.post("Fail", &[], framed(&code.to_owned())).await), expected, "{code}");
+        // No retry fits into this timeout. The last of many could fall on the deadline, which would then be the error.
+        let headers: &[_] = if code == "UNAVAILABLE" { &[("grpc-timeout", "2m")] } else { &[] };
+        assert_eq!(outcome(&setup.post("Fail", headers, framed(&code.to_owned())).await), expected, "{code}");
     }
 }
 
