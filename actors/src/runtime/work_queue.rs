@@ -15,8 +15,8 @@ const MAX_IDLE_CAPACITY: usize = 1_024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A queue that up to one task per thread of the runtime works on. A long job therefore delays the others only if it
-/// leaves no thread free. The tasks exist only while there are jobs. Its users bound its length.
+/// A queue that up to one task per thread of the runtime works on. A long job therefore occupies one of them, and
+/// does not stop the queue. The tasks exist only while there are jobs. Its users bound its length.
 #[derive(Default)]
 pub(crate) struct WorkQueue(Arc<Mutex<QueueState>>);
 

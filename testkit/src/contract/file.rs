@@ -18,7 +18,7 @@ const MAX_INLINE: usize = 90;
 pub(super) struct Record {
     #[serde(rename = "version")]
     pub(super) number: u32,
-    /// The incompatible changes that were accepted with this version. They are recorded only for reviewers.
+    /// The incompatible changes that were accepted with this version. They are recorded only for code review.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) accepted: Vec<String>,
     #[serde(flatten)]
