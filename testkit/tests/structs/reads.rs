@@ -133,7 +133,8 @@ async fn reads_have_their_own_bound() {
     for _ in 0..2 {
         let reads = spawn(join_all((0..3).map(|_| alice.slow_balance())));
         gate.holds(3).await;
-        assert_eq!(alice.balance().deadline(SECOND).await, Err(CallError::Failed(RequestError::Overloaded)));
+        // No retry fits into this timeout. One that fell on the deadline would report that instead.
+        assert_eq!(alice.balance().deadline(SECOND / 50).await, Err(CallError::Failed(RequestError::Overloaded)));
         assert_eq!(alice.deposit(0).await, Ok(1));
         gate.open_for(3);
         assert_eq!(reads.await.unwrap(), vec![Ok(1); 3]);
