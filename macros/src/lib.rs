@@ -34,7 +34,7 @@ use syn::Item;
 /// | --- | --- |
 /// | `T` | none |
 /// | `Result<T, E>` | a refusal, which is final. `E` implements `Error`, `Serialize` and `Deserialize` |
-/// | `Result<T, CallError>` | a failure, which a retry may cure |
+/// | `Result<T, CallError>` | a failure, which a retry may resolve |
 /// | `Result<T, CallError<E>>` | either |
 ///
 /// The names of the type, its methods and their parameters are stored and sent. `docs/guide/changing.md` in the

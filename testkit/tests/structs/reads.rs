@@ -326,3 +326,19 @@ async fn read_reports_an_activation_that_has_timed_out() {
     sleep(60 * SECOND).await;
     assert_eq!(alice.balance().await.unwrap_err().to_string(), change);
 }
+
+/// The client of a trait grain can send one while that grain is being migrated.
+#[tokio::test(start_paused = true)]
+async fn read_with_an_idempotency_key_waits_in_the_mailbox() {
+    let (_cluster, alice, gate) = start().await;
+    let _change = spawn(alice.slow_deposit(5));
+    gate.holds(1).await;
+    let keyed = alice.as_ref().clone().once("key");
+    let mut read = std::pin::pin!(keyed.request_encoded("balance", "{}".into()));
+    assert!(futures_util::FutureExt::now_or_never(&mut read).is_none());
+    assert_eq!(alice.balance().await, Ok(0));
+    gate.open_for(1);
+    assert_eq!(read.await.unwrap().data(), "5");
+    alice.deposit(1).await.unwrap();
+    assert_eq!(keyed.request_encoded("balance", "{}".into()).await.unwrap().data(), "5");
+}

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serializer};
 use serde_json::Error;
 
-/// Checks that `json`, which is that of `value`, has lost nothing. A type with its own `Deserialize` may restore such a
+/// Checks that `json`, the encoding of `value`, has lost nothing. A type with its own `Deserialize` may restore such a
 /// value, so the decoded one is compared.
 pub(super) fn check<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
     let has_null = json.contains(&b'n') && str::from_utf8(json).is_ok_and(|json| json.contains("null"));

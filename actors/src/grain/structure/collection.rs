@@ -50,7 +50,7 @@ use crate::node::index::key::{Key, bytes_of, span};
 /// Rows are committed with their [`Turn`], which sees them immediately. A [`View`] sees only committed rows, which may
 /// be newer than its snapshot of the state.
 pub struct Collection<K, V> {
-    name: &'static str,
+    pub(super) name: &'static str,
     codec: Codec<V>,
     key: PhantomData<fn(K) -> K>,
 }
@@ -199,14 +199,6 @@ impl<K: Key, V> Collection<K, V> {
             Ok((decode_key(&prefix, &key)?, self.codec.decode(&value).map_err(malformed)?))
         };
         rows?.into_iter().map(decode).collect()
-    }
-}
-
-impl<K, V> Collection<K, V> {
-    /// The name under which the rows are stored.
-    #[must_use]
-    pub const fn name(&self) -> &'static str {
-        self.name
     }
 }
 

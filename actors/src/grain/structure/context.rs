@@ -1,4 +1,4 @@
-//! The contexts of a struct grain's methods: [`View`], and what its [`Turn`] adds to that of a trait grain.
+//! The contexts of a struct grain's methods: [`View`], and the additional methods of its [`Turn`].
 
 use std::any::{Any, type_name};
 use std::fmt;

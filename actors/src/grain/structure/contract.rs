@@ -51,7 +51,7 @@ impl<T: JsonSchema + Serialize + DeserializeOwned> Described for T {}
 
 /// Passes a collection to `visitor`.
 pub fn collection<K: JsonSchema, V: Described>(visitor: &mut impl Visitor, collection: Collection<K, V>) {
-    visitor.collection::<K, V>(collection.name());
+    visitor.collection::<K, V>(collection.name);
 }
 
 /// Passes an index of the grain `G` to `visitor`.

@@ -173,7 +173,7 @@ pub fn no_method(id: usize) -> GrainError {
 }
 
 /// Detects an alias of `Result`, whose `Err` would otherwise be committed as a value. `Returns::<T>::RESULT` resolves
-/// to the inherent constant if `T` is a `Result`, and otherwise to that of [`NoResult`].
+/// to the inherent constant if `T` is a `Result`, and otherwise to [`NoResult::RESULT`].
 #[derive(Debug)]
 pub struct Returns<T>(PhantomData<T>);
 

@@ -17,8 +17,8 @@ use crate::transaction::snapshot::Snapshot;
 const MAX_COMMITS: usize = 2;
 
 impl<C, S, E: Clone> Machine<C, S, E> {
-    /// Sets the first snapshot, after the grain has loaded its state and before its first turn. Also sets that of a
-    /// successful turn that has no transaction, immediately before it ends.
+    /// Sets the first snapshot, after the grain has loaded its state and before its first turn. A successful turn
+    /// without a transaction also sets its snapshot here, immediately before it ends.
     pub fn set_snapshot(&mut self, loaded: Snapshot) {
         self.snapshot = Some(loaded);
     }
