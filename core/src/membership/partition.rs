@@ -36,9 +36,9 @@
 //! In a cluster of more than 64 members, or one with members of version 0.1.0, which send no confirmations, a new
 //! member settles after a timeout instead: all members must be reachable at its start and at its end.
 //!
-//! A member that was unreachable before it died, or that dies while this node cannot reach a majority, keeps counting
-//! as unreachable until all others are reachable some time later. It may have stopped because it was cut off itself,
-//! and may count itself toward a majority of cut-off members.
+//! A member that was unreachable before it died, or that dies while this node cannot reach a majority and misses other
+//! members too, keeps counting as unreachable until all others are reachable some time later. It may have stopped
+//! because it was cut off itself, and may count itself toward a majority of cut-off members.
 //!
 //! # Source
 //! Keep-majority of Pekko's `SplitBrainResolver` (`cluster/sbr/DowningStrategy.scala`), where the minority also waits
@@ -231,10 +231,17 @@ impl Partition {
         self.minority.is_some()
     }
 
-    /// Whether this node has lacked a majority for a probe timeout, which is long enough to detect that a process has
-    /// exited.
+    /// Whether this node has lacked a majority for a probe timeout, and not only because of the member that was just
+    /// removed. That one alone can cost the majority while a new member has not settled, and detecting its exit takes a
+    /// probe timeout if the dying process has reset a connection instead of refusing it.
     fn has_lost_others(&self, cx: &Context) -> bool {
+        let has_answered = |member: &MemberId| {
+            let is_up = cx.table.get(*member).is_some_and(|record| record.status() == MemberStatus::Up);
+            // The latest poll may be in flight.
+            *member == cx.me() || is_up && self.unanswered.get(member).is_none_or(|polls| *polls <= 1)
+        };
         self.minority.as_ref().is_some_and(|fence| cx.now.since(fence.since) >= cx.config.probe_timeout)
+            && !(self.members.len() > 1 && self.members.keys().all(has_answered))
     }
 
     /// The members that count toward the majority. Includes this node only if it has settled.

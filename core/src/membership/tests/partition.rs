@@ -136,6 +136,23 @@ fn deaths_do_not_turn_a_minority_into_a_majority() {
 }
 
 #[test]
+fn kill_of_the_oldest_just_after_a_join_is_survived() {
+    let (oldest, timeout) = (MemberId::new(0), u64::try_from(Config::lan().probe_timeout.as_millis()).unwrap());
+    let is_fenced = |answering: &[MemberId]| {
+        let mut node = Node::with(Config::lan()).among([up(oldest)]);
+        node.gossip(10, C, vec![up(C)]);
+        node.gossip(50, C, vec![suspect(oldest, C)]);
+        node.run_with(50, 100 + timeout, answering);
+        node.gossip(100 + timeout, C, vec![dead(oldest, C)]);
+        node.run_with(150 + timeout, 2_000 + timeout, answering);
+        node.run_with(2_050 + timeout, 10_000, &[C]);
+        node.membership.phase() == Phase::Stopped
+    };
+    assert!(!is_fenced(&[C]), "the new member has answered all the time");
+    assert!(is_fenced(&[]), "the oldest may have stopped because this node was cut off");
+}
+
+#[test]
 fn indirectly_reachable_member_counts_as_reachable() {
     let mut node = settled(3);
     // B does not answer this node, but C reaches it.
