@@ -1,17 +1,19 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: requests, message names, grain identities, and the reasons for which a call was not delivered.
+/// Details of calls: requests, streams, message names, grain identities, and the reasons for which a call was not delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
 pub mod calls {
     #[cfg(feature = "serde")]
     pub use crate::call::call_error::{Never, Refusal};
+    pub use crate::call::metadata::MetadataValue;
     pub use crate::call::request_error::{NotRunning, Undelivered};
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::{AsCluster, ReadRequest, Request};
+    pub use crate::grain::structure::{AsCluster, ReadRequest, ReplyStream, Request, StreamRequest};
+    pub use crate::request::stream::EncodedStream;
     #[doc(inline)]
     pub use gristmill_core::KindName;
     #[doc(inline)]
@@ -30,20 +32,23 @@ pub mod discovery {
     };
 }
 
-/// Durable calls (a transactional outbox), scheduled calls and dead letters.
+/// Durable calls (a transactional outbox), scheduled calls, the steps of jobs, and dead letters.
 ///
 /// A grain sends them through its [`Turn`](crate::Turn).
 /// [`ClusterContext::durable_calls`](crate::ClusterContext::durable_calls) lists those that are pending.
 pub mod durable {
     pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
     pub use crate::grain::durable::turn::{Later, Sent};
+    #[cfg(feature = "serde")]
+    pub use crate::grain::structure::{Attempt, JobCall, StepError};
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;
 }
 
-/// The trait of struct grains, the life cycle of activations, and hosting an existing ractor actor as a grain.
+/// The trait of struct grains, interceptors, the life cycle of activations, and hosting an existing ractor actor as a grain.
 pub mod hosting {
+    pub use crate::grain::intercept::IncomingCall;
     #[cfg(feature = "serde")]
     pub use crate::grain::structure::GrainState;
     pub use crate::grain::{Answer, DeactivationReason, HostedCall, OnPanic};
@@ -101,15 +106,7 @@ pub mod network {
     };
 }
 
-/// Publish and subscribe.
-///
-/// Start at [`ClusterContext::publish`](crate::ClusterContext::publish) and
-/// [`subscribe`](crate::ClusterContext::subscribe).
-pub mod pubsub {
-    pub use crate::system::topic::Subscription;
-    #[doc(inline)]
-    pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};
-}
+pub mod pubsub;
 
 /// Secondary indexes, queries and pagination.
 ///

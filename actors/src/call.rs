@@ -6,6 +6,7 @@ pub(crate) mod call_error;
 mod error;
 #[cfg(feature = "serde")]
 pub(crate) mod json;
+pub(crate) mod metadata;
 pub(crate) mod outcome;
 pub(crate) mod request_error;
 pub(crate) mod reserved;
@@ -25,6 +26,7 @@ pub(crate) use self::activation::{
     ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, Unanswered,
 };
 pub use self::error::{ErrorCode, GrainError};
+use self::metadata::{Metadata, MetadataValue};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
 pub(crate) use self::running::{Deadline, EarlierCommits, Origin, Running};
 use self::trace::w3c;
@@ -109,6 +111,12 @@ impl<'a> Call<'a> {
     #[cfg(feature = "serde")]
     pub(crate) const fn envelope(&self) -> &'a Envelope {
         self.0
+    }
+
+    /// Returns a value of the call's [`Metadata`]. `None` if it is missing or has another type.
+    #[must_use]
+    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+        self.0.origin.metadata.get(key)
     }
 
     /// Returns the caller's W3C `traceparent` as it was sent, or `None` if the call starts a trace, as a scheduled call

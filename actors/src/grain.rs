@@ -20,10 +20,12 @@ pub(crate) mod durable;
 #[doc(hidden)]
 pub mod generated;
 mod hosted;
+pub(crate) mod intercept;
 mod kind;
 mod reminder;
 pub(crate) mod service;
 mod settings;
+mod stream;
 #[cfg(feature = "serde")]
 pub(crate) mod structure;
 #[cfg(test)]
@@ -45,10 +47,11 @@ use tokio::time::Instant;
 pub use self::hosted::{Answer, HostedCall};
 pub use self::kind::Kind;
 pub use self::settings::OnPanic;
+use crate::call::metadata::{Metadata, MetadataValue};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::read_error;
 use crate::call::trace::{CallSpan, Relation, Side};
-use crate::call::{Call, Envelope, GrainError, Reply};
+use crate::call::{Call, Envelope, GrainError, Reply, Running};
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::runtime::clock::since_1970;
@@ -119,6 +122,8 @@ const ACTIVE: u8 = 2;
 #[derive(Debug, Default)]
 struct SpawnedTasks {
     tasks: Option<Box<JoinSet<()>>>,
+    /// The streams that some of the tasks serve.
+    streams: Option<Arc<stream::Streams>>,
     ended: bool,
 }
 
@@ -181,6 +186,13 @@ impl GrainContext {
         SystemTime::UNIX_EPOCH + since_1970()
     }
 
+    /// Returns a value of the [`Metadata`] of the call that is being handled. `None` if it is missing or has another
+    /// type, and in a spawned task. A hosted actor uses [`Call::metadata`].
+    #[must_use]
+    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+        Running::metadata().get(key)
+    }
+
     /// The cluster context, for calling other grains.
     ///
     /// Grains are not reentrant. A call that leads back to a grain that is waiting for it fails immediately with
@@ -228,7 +240,7 @@ impl GrainContext {
     /// }
     /// ```
     ///
-    /// Calls from the task do not inherit a deadline or trace context. The returned handle can
+    /// Calls from the task inherit no deadline, metadata or trace context. The returned handle can
     /// [abort](AbortHandle::abort) the task.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         let (mut background, runtime) = (lock(&self.background), &self.cluster.node().runtime);

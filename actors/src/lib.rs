@@ -57,6 +57,9 @@
 //! | change state and call other grains exactly once | [`Turn`]; [`durable`] for pending calls and dead letters |
 //! | use your own SQL tables | [`Turn::execute`], [`Turn::query`] and [`View::query`] |
 //! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
+//! | stream a reply, or watch a grain | [`calls::ReplyStream`], [`View::changes`] |
+//! | run long work in recorded steps | [`Job`] |
+//! | pass a tenant along, and check rights | [`Metadata`], [`Kind::intercept`] |
 //! | find grains by their state | [`query`] |
 //! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
 //! | use protobuf messages or activation hooks | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |
@@ -119,6 +122,7 @@ pub use self::api::{
 };
 #[cfg(feature = "serde")]
 pub use self::call::call_error::CallError;
+pub use self::call::metadata::Metadata;
 pub use self::call::request_error::RequestError;
 pub use self::call::{Call, ErrorCode, GrainError, Reply};
 pub use self::cluster::config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
@@ -131,7 +135,7 @@ pub use self::grain::durable::turn::Turn;
 #[doc(hidden)]
 pub use self::grain::generated;
 #[cfg(feature = "serde")]
-pub use self::grain::structure::{Collection, View};
+pub use self::grain::structure::{Collection, Job, View};
 pub use self::grain::{Grain, GrainContext, Kind};
 pub use self::node::context::ClusterContext;
 pub use self::node::settings::Timing;

@@ -37,6 +37,8 @@ pub(crate) use self::message::{
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 pub(crate) use self::tables::in_flight::Entered;
 use self::tables::in_flight::InFlight;
+pub(crate) use self::tables::jobs::JobPhase;
+use self::tables::jobs::JobSupervisors;
 pub(crate) use self::tables::lease::Lease;
 pub(crate) use self::tables::locations::{CachedPid, Pid, PidCache};
 pub(crate) use self::tables::send_queue::{
@@ -47,6 +49,7 @@ use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
 use crate::node::peers::Peers;
 use crate::node::settings::Settings;
+use crate::runtime::counts::Counts;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
 use crate::telemetry::statistics::Statistics;
@@ -93,6 +96,9 @@ pub(crate) struct Node {
     pub(crate) peers: Peers,
     pub(crate) telemetry: Telemetry,
     pub(crate) in_flight: InFlight,
+    /// The streams that this node reads from each member, and those that it serves under its own id.
+    pub(crate) streams: Counts<MemberId>,
+    pub(crate) jobs: JobSupervisors,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
     pub(crate) reads: crate::runtime::work_queue::WorkQueue,
@@ -220,6 +226,8 @@ impl Node {
             runtime: Handle::current(),
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
+            streams: Counts::default(),
+            jobs: JobSupervisors::default(),
             #[cfg(feature = "serde")]
             reads: Default::default(),
             is_restarting: AtomicBool::new(false),
@@ -288,6 +296,7 @@ impl Node {
     }
 
     fn halt(self: &Arc<Self>) {
+        self.jobs.advance(JobPhase::Stopped);
         if let Some(parts) = self.parts() {
             parts.directory.halt(self);
         }

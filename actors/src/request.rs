@@ -13,6 +13,7 @@ mod redeliver;
 mod resolve;
 mod retry;
 mod send_queue;
+pub(crate) mod stream;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,9 +32,9 @@ use tokio::sync::watch;
 
 use self::attempt::Expect;
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
-use self::message::Encoded;
-pub(crate) use self::message::{Outgoing, Typed};
+pub(crate) use self::message::{Encoded, Outgoing, Typed};
 pub(crate) use self::redeliver::serve_backlog;
+use crate::call::metadata::{Metadata, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::trace::w3c;
@@ -98,8 +99,8 @@ pub trait GrainClient: Sized {
 ///
 /// The reference caches the grain's location, and looks it up again after a failed attempt.
 ///
-/// Within [`Grain::receive`](crate::Grain::receive), a call inherits the deadline and trace context of the message
-/// being handled, unless they are set on the reference. Spawned tasks and ractor actors inherit nothing.
+/// Within [`Grain::receive`](crate::Grain::receive), a call inherits the deadline, metadata and trace context of the
+/// message being handled, unless they are set on the reference. Spawned tasks and ractor actors inherit nothing.
 #[derive(Debug)]
 pub struct GrainRef {
     cluster: ClusterContext,
@@ -116,6 +117,8 @@ pub struct GrainRef {
     key: Option<SmolStr>,
     /// The [trace context](w3c). If empty, it is inherited.
     trace: SmolStr,
+    /// It takes precedence over the inherited metadata.
+    metadata: Values,
     /// The last known activation. `None` in a reference for a single call.
     cached_pid: Option<ArcSwapOption<CachedPid>>,
 }
@@ -129,6 +132,7 @@ impl Clone for GrainRef {
             slot: AtomicUsize::new(self.slot.load(Ordering::Relaxed)),
             key: self.key.clone(),
             trace: self.trace.clone(),
+            metadata: self.metadata.clone(),
             cached_pid: self.cached_pid.as_ref().map(|cached_pid| ArcSwapOption::new(cached_pid.load_full())),
             ..*self
         }
@@ -158,6 +162,7 @@ impl GrainRef {
             idempotent: false,
             key: None,
             trace: SmolStr::default(),
+            metadata: Values::default(),
             cluster,
             cached_pid: None,
         }
@@ -189,6 +194,14 @@ impl GrainRef {
     #[must_use]
     pub fn once(mut self, key: impl AsRef<str>) -> Self {
         self.key = Some(SmolStr::new(key));
+        self
+    }
+
+    /// Sets a value of the [`Metadata`] of each call, in place of an inherited one.
+    #[must_use]
+    #[expect(clippy::needless_pass_by_value, reason = "as for the arguments of a call")]
+    pub fn with<T: MetadataValue>(mut self, key: Metadata<T>, value: T) -> Self {
+        self.metadata.set(key, &value);
         self
     }
 
@@ -294,6 +307,17 @@ impl GrainRef {
         self.key.is_some()
     }
 
+    pub(crate) const fn metadata(&self) -> &Values {
+        &self.metadata
+    }
+
+    /// Marks the calls as those of the grain to itself.
+    #[cfg(feature = "serde")]
+    pub(crate) fn own(mut self) -> Self {
+        self.metadata.set_own();
+        self
+    }
+
     pub(crate) fn without_key(&self) -> Self {
         Self { key: None, ..self.clone() }
     }
@@ -330,14 +354,15 @@ impl GrainRef {
         let cached_pid = self.cached_pid.as_ref().map(ArcSwapOption::load);
         let cached = cached_pid.as_ref().and_then(|cached_pid| cached_pid.as_deref());
         let is_next = || node.backlog.is_empty() && !node.send_queues.has(self.hash, &self.identity);
-        let may = || is_next() && self.key.is_none() && Running::earlier().is_none();
+        let is_plain = || self.key.is_none() && self.metadata.is_none() && Running::metadata().is_none();
+        let may = || is_next() && is_plain() && Running::earlier().is_none();
         let Some(cached) = cached.filter(|cached| cached.is_known() && may()) else { return false };
         let (message, data) = (outgoing.owned_name(), outgoing.encode());
         let context =
             Running::context_for(self.cluster.id(), &self.identity, false, false, &self.trace).unwrap_or_default();
         let is_sent = match &cached.pid {
             Pid::Local { handle, .. } => {
-                let origin = Origin { deadline: None, context };
+                let origin = Origin::new(None, context);
                 handle.deliver(Envelope { message, data, origin, reply: ReplyTo::default() }).is_ok()
             }
             Pid::Remote { endpoint, activation } => {

@@ -21,6 +21,8 @@ pub mod ownership;
 pub mod placement;
 pub mod request;
 pub mod session;
+#[doc(hidden)]
+pub mod stream;
 pub mod time;
 pub mod topic;
 pub mod topology;

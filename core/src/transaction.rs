@@ -25,15 +25,17 @@
 //! | machine | one per | decides |
 //! | --- | --- | --- |
 //! | [`Machine`] | activation with persistent data | commits, replies, idempotency keys, retries, deletion |
+//! | [`job::Jobs`] | activation with jobs | which activation runs a job, its steps and retries; it writes to turns |
 //! | [`Sweeper`] | slot | which grains to wake, because a wake was lost or a scheduled call is due |
 //! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, gauges |
 //!
-//! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs all three in its simulator.
+//! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs them all in its simulator.
 
 mod batch;
 mod changes;
 mod delivery;
 mod interface;
+pub mod job;
 mod machine;
 mod outcome;
 mod retry;
@@ -57,6 +59,6 @@ pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
 pub use self::stored::commit::{Appended, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
-pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredTrace};
+pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredJob, StoredTrace};
 pub use self::stored::index_scan::IndexScan;
 pub use self::stored::keys;

@@ -6,6 +6,7 @@ mod contract;
 mod host;
 mod method;
 mod options;
+mod output;
 mod rejected;
 #[cfg(test)]
 mod tests;

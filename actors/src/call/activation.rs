@@ -13,7 +13,8 @@ use smol_str::SmolStr;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::call::reserved::{RESERVED_PREFIX, TICKET, WAKE};
+use crate::call::metadata::Values;
+use crate::call::reserved::{RESERVED_PREFIX, TICKET, WAKE, WITH};
 use crate::call::{GrainError, Origin, Reply};
 
 /// A handle to a local activation. The activation notifies placement when it becomes active and when it ends.
@@ -99,6 +100,30 @@ impl Envelope {
     pub(crate) fn ticket() -> Self {
         let (data, origin) = (Payload::default(), Origin::default());
         Self { message: SmolStr::new_static(TICKET), data, origin, reply: ReplyTo::default() }
+    }
+
+    /// Moves the metadata of an arriving call into its origin. A malformed call stays as it is, and is rejected.
+    #[inline(always)]
+    pub(crate) fn unwrap_metadata(&mut self) {
+        #[cold]
+        fn unwrap(this: &mut Envelope) {
+            if let Some((metadata, method, message)) =
+                (this.message == WITH).then(|| Values::unwrap(&this.data)).flatten()
+            {
+                (this.origin.metadata, this.message, this.data) = (metadata, method.into(), message.into());
+            }
+        }
+        if self.is_reserved() {
+            unwrap(self);
+        }
+    }
+
+    /// The name and the data with which the message is forwarded to another member.
+    pub(crate) fn wrapped(&self) -> (SmolStr, Payload) {
+        match self.origin.metadata.is_none() {
+            true => (self.message.clone(), self.data.clone()),
+            false => (SmolStr::new_static(WITH), self.origin.metadata.wrap(&self.message, &self.data)),
+        }
     }
 
     /// Whether no caller waits for a reply. A call keeps its [`ReplyTo`] until its turn begins.

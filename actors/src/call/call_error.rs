@@ -80,9 +80,12 @@ impl<E> CallError<E> {
     /// HTTP server would answer 4xx.
     #[must_use]
     pub const fn is_final(&self) -> bool {
-        use RequestError::{InvalidArguments, InvalidIdentity, Rejected, TooLarge};
+        use RequestError::{InvalidArguments, InvalidIdentity, MetadataTooLarge, Rejected, TooLarge};
         match self {
-            Self::Refused(_) | Self::Failed(InvalidIdentity(_) | InvalidArguments { .. } | TooLarge { .. }) => true,
+            Self::Refused(_)
+            | Self::Failed(InvalidIdentity(_) | InvalidArguments { .. } | TooLarge { .. } | MetadataTooLarge { .. }) => {
+                true
+            }
             Self::Failed(Rejected(error)) => error.is_final(),
             Self::Failed(_) => false,
         }

@@ -114,6 +114,13 @@ impl GrainError {
         Self::new(ErrorCode::Internal, cause.to_string())
     }
 
+    /// Creates the error with which an [interceptor](crate::Kind::intercept) denies a call. Its code is
+    /// [`ErrorCode::Other`] with `PERMISSION_DENIED`, which the gateways map to their own status.
+    #[must_use]
+    pub fn permission_denied(message: impl Into<String>) -> Self {
+        Self::new(ErrorCode::Other("PERMISSION_DENIED".into()), message)
+    }
+
     pub(crate) fn unknown_call(grain: &ClusterIdentity, member: &str, method: &str) -> Self {
         let text = format!("the grains `{}` on {member} do not know the call `{method}`{LACKS_METHOD}", grain.kind);
         Self::new(ErrorCode::Unimplemented, text).with(LACKED_BY, grain.to_string())

@@ -91,6 +91,23 @@ pub enum RequestError {
         /// A description, which names the argument.
         problem: String,
     },
+    /// The [metadata](crate::Metadata) of the call, with what it inherits, is too large. Nothing was sent.
+    #[error("the metadata has {bytes} bytes, but the limit is {limit}")]
+    #[non_exhaustive]
+    MetadataTooLarge {
+        /// The size of its names and values.
+        bytes: usize,
+        /// The maximum size in bytes.
+        limit: usize,
+    },
+    /// A stream has ended before it was complete, because its grain has moved or cannot be reached, or this node is
+    /// shutting down. Call its method again.
+    #[error("the stream was interrupted, open it again: {detail}")]
+    #[non_exhaustive]
+    StreamInterrupted {
+        /// A description of the cause.
+        detail: String,
+    },
 }
 
 /// The error returned when this node has not started or has shut down.
@@ -117,7 +134,10 @@ impl RequestError {
             Self::Rejected(error) => !error.is_unknown_call(),
             _ => matches!(
                 self,
-                Self::UnknownOutcome { .. } | Self::DeadlineExceeded { .. } | Self::UnexpectedReply { .. }
+                Self::UnknownOutcome { .. }
+                    | Self::DeadlineExceeded { .. }
+                    | Self::UnexpectedReply { .. }
+                    | Self::StreamInterrupted { .. }
             ),
         }
     }

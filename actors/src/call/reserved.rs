@@ -8,6 +8,16 @@ use prost::Message;
 
 /// A [`KeyedCall`].
 pub(crate) const KEYED: &str = "+once";
+/// A call with [metadata](crate::Metadata). It may contain a [`KeyedCall`], and is unwrapped when it arrives.
+pub(crate) const WITH: &str = "+with";
+/// Pulls a batch of a stream, or renews the stream.
+pub(crate) const PULL: &str = "+pull";
+/// Ends a stream.
+pub(crate) const CLOSE: &str = "+close";
+/// The name of the reply that opens a stream.
+pub(crate) const STREAM: &str = "+stream";
+/// A message of a job to its grain, or the wake-up of the grain's jobs.
+pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
 /// Prompts the grain to scan for durable calls.
 pub(crate) const WAKE: &str = "+wake";
 /// Gives a turn to durable calls that have already been read.

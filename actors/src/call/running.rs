@@ -1,6 +1,8 @@
 //! The context of the grain whose code runs on the current thread. Calls and storage operations inherit from it.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use gristmill_messages::remote::RequestContext;
@@ -9,6 +11,7 @@ use gristmill_storage::internal::{Caller, Priority};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::metadata::Values;
 use super::trace::CallSpan;
 
 /// The deadline and context of a message. Calls that the grain makes while handling the message inherit them.
@@ -17,13 +20,20 @@ pub(crate) struct Origin {
     /// None for a one-way message.
     pub(crate) deadline: Option<Deadline>,
     pub(crate) context: Option<Arc<RequestContext>>,
+    pub(crate) metadata: Values,
 }
 
 impl Origin {
+    /// An origin without metadata.
+    #[inline]
+    pub(crate) fn new(deadline: Option<Deadline>, context: Option<Arc<RequestContext>>) -> Self {
+        Self { deadline, context, metadata: Values::default() }
+    }
+
     /// The origin of a message for which no caller waits. The [trace context](super::trace::w3c) may be empty.
     pub(crate) fn traced(trace: &str) -> Self {
         let context = || Arc::new(RequestContext { traceparent: trace.into(), callers: Vec::new() });
-        Self { deadline: None, context: (!trace.is_empty()).then(context) }
+        Self::new(None, (!trace.is_empty()).then(context))
     }
 
     /// The [trace context](super::trace::w3c); may be empty.
@@ -55,7 +65,7 @@ pub(crate) struct Running {
     pub(crate) member: MemberId,
     /// Set during activation. If the activation fails, its callers retry.
     pub(crate) activates: bool,
-    /// Set during a read, which does not block its grain.
+    /// Set during a read, a stream or a job, which does not block its grain.
     pub(crate) is_read: bool,
     /// The message of the last panic. Operators can see it, but callers cannot.
     pub(crate) panic: String,
@@ -118,6 +128,13 @@ impl Running {
         result
     }
 
+    /// Runs work that is concurrent with the grain's turns in this context. `work` must catch its own panics.
+    pub(crate) async fn scope<F: Future>(mut self: Box<Self>, mut work: Pin<&mut F>) -> F::Output {
+        self.is_read = true;
+        let mut running = Some(self);
+        poll_fn(|cx| Self::run(&mut running, || work.as_mut().poll(cx))).await
+    }
+
     #[inline]
     pub(crate) fn is_grain() -> bool {
         RUNNING.with_borrow(Option::is_some)
@@ -127,6 +144,20 @@ impl Running {
     #[inline]
     pub(crate) fn deadline() -> Option<Instant> {
         RUNNING.with_borrow(|running| Some(running.as_ref()?.origin.deadline?.end))
+    }
+
+    /// The metadata of the message that the running grain is handling.
+    #[inline]
+    pub(crate) fn metadata() -> Values {
+        RUNNING
+            .with_borrow(|running| running.as_ref().map(|running| running.origin.metadata.clone()))
+            .unwrap_or_default()
+    }
+
+    /// Passes the span of the running grain's work to `inspect`.
+    #[cfg(feature = "serde")]
+    pub(crate) fn with_span(inspect: impl FnOnce(Option<&CallSpan>)) {
+        RUNNING.with_borrow(|running| inspect(running.as_ref().and_then(|running| running.span.as_deref())));
     }
 
     /// The context of a storage operation of the running grain.

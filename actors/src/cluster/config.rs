@@ -14,9 +14,11 @@ use gristmill_storage::GrainStorage;
 use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
 
 pub(crate) use self::host::reachable;
+use crate::call::GrainError;
 use crate::call::reserved::{DRAINED, INDEXES, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
 use crate::call::trace::Propagator;
 use crate::grain::Kind;
+use crate::grain::intercept::{IncomingCall, Interceptor};
 use crate::node::index::AnyIndex;
 use crate::node::settings::{OnEviction, Settings, Timing};
 use crate::node::store::Store;
@@ -86,6 +88,7 @@ impl ClusterConfig {
                 health_checks: None,
             },
             seeds: Vec::new(),
+            interceptors: Interceptors::default(),
             blank_secret: false,
             short_secret: false,
             insecure: false,
@@ -136,11 +139,21 @@ pub struct ClusterConfigBuilder {
     config: ClusterConfig,
     /// The addresses passed to [`seeds`](Self::seeds), kept for validation.
     seeds: Vec<Address>,
+    interceptors: Interceptors,
     blank_secret: bool,
     short_secret: bool,
     insecure: bool,
     custom_network: bool,
     event_buffer: usize,
+}
+
+#[derive(Clone, Default)]
+struct Interceptors(Vec<Interceptor>);
+
+impl fmt::Debug for Interceptors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.len().fmt(f)
+    }
 }
 
 impl ClusterConfigBuilder {
@@ -184,6 +197,16 @@ impl ClusterConfigBuilder {
     /// Hosts a kind of grain on this member.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.config.kinds.push(kind);
+        self
+    }
+
+    /// Adds an interceptor to all kinds that this member hosts. See [`Kind::intercept`]. Topics and queries are not
+    /// intercepted.
+    pub fn intercept(
+        mut self,
+        interceptor: impl Fn(&IncomingCall<'_>) -> Result<(), GrainError> + Send + Sync + 'static,
+    ) -> Self {
+        self.interceptors.0.push(Arc::new(interceptor));
         self
     }
 
@@ -358,7 +381,16 @@ impl ClusterConfigBuilder {
     /// # Errors
     /// Returns the first invalid field.
     pub fn build(self) -> Result<ClusterConfig, ConfigError> {
-        let Self { mut config, seeds, blank_secret, short_secret, insecure, custom_network, event_buffer } = self;
+        let Self {
+            mut config,
+            seeds,
+            interceptors,
+            blank_secret,
+            short_secret,
+            insecure,
+            custom_network,
+            event_buffer,
+        } = self;
         let Settings { name, timing, request_timeout, .. } = &config.settings;
         check("name", name, is_name(name), NAME_RULE)?;
         let version = &config.settings.version;
@@ -432,6 +464,7 @@ impl ClusterConfigBuilder {
         validated("timing.gossip", timing.gossip.validate())?;
         validated("timing.retry", timing.retry.validate())?;
         validated("transport", config.transport.validate())?;
+        config.kinds.iter_mut().for_each(|kind| kind.intercept_first(&interceptors.0));
         config.kinds.push(topic::kind());
         if config.settings.storage.is_some() {
             config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));

@@ -18,7 +18,7 @@ use crate::cluster::task_monitor::{TaskFailure, TaskMonitor};
 use crate::cluster::{ClusterMessage, Internal, NodeSignal, ShutdownError, StartError};
 use crate::node::peers::Peers;
 use crate::node::{
-    self, DeliveryMessage, GossipMessage, Inbox, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
+    self, DeliveryMessage, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
 };
 use crate::request::flush_connections;
 use crate::runtime::keep_awake::keep_awake;
@@ -40,6 +40,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a shutdown checks whether all messages have been forwarded and all calls have completed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The end of the grace period that is reserved for handing over jobs whose steps are still running.
+const JOB_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node remembers for one to two of these intervals that it has sent one-way messages to an activation that is no
 /// longer in its PID cache. Default timeouts let a member hold such a message for 15 s.
@@ -263,6 +266,13 @@ impl Instance {
         node.is_draining.store(true, Ordering::SeqCst);
         node.set_stopping();
         let Some(parts) = node.parts() else { return Ok(()) };
+        node.jobs.advance(JobPhase::Finishing);
+        // Once this member has left, no activation could record the steps of these kinds.
+        let is_last_host = |kind: &String| {
+            let view = node.view.load();
+            !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(&**kind))
+        };
+        let grace = grace.saturating_sub(await_jobs(&node, is_last_host, deadline).await);
         parts.member_list.send(MemberListMessage::Leave);
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);
@@ -282,6 +292,8 @@ impl Instance {
         drop(timeout(STOP_TIMEOUT.min(grace), forwarded).await);
         let reminders = self.stop_part("reminders", ReminderMessage::Finish).await;
         self.send_to_storage(StorageMessage::StopHosting);
+        await_jobs(&node, |kind| !is_last_host(kind), deadline).await;
+        node.jobs.advance(JobPhase::Stopped);
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
         // the application's.
         if !node.is_restarting.load(Ordering::SeqCst) {
@@ -324,6 +336,7 @@ impl Instance {
     /// Stops everything except remoting.
     pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
         self.node.set_stopping();
+        self.node.jobs.advance(JobPhase::Stopped);
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -355,6 +368,7 @@ impl Instance {
 impl Drop for Instance {
     fn drop(&mut self) {
         self.node.set_stopping();
+        self.node.jobs.advance(JobPhase::Stopped);
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -371,6 +385,20 @@ impl Drop for Instance {
         // Breaks the reference cycle between the node and its grains.
         self.node.activations.clear();
     }
+}
+
+/// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the deadline,
+/// it aborts the steps. Returns the time that it has waited.
+async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: Instant) -> Duration {
+    let begun = Instant::now();
+    let margin = JOB_HANDOVER_TIMEOUT.min(deadline.saturating_duration_since(begun) / 2);
+    while node.jobs.running.any(&of_kind) && Instant::now() < deadline {
+        if Instant::now() + margin >= deadline {
+            node.jobs.advance(JobPhase::Aborting);
+        }
+        sleep(DRAIN_POLL_INTERVAL).await;
+    }
+    begun.elapsed()
 }
 
 async fn run_telemetry(node: Arc<Node>) {

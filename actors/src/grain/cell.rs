@@ -151,7 +151,10 @@ impl<G: Grain> Cell<G> {
     }
 
     /// Enqueues a message unless the mailbox has reached the limit.
-    fn enqueue(&self, envelope: Envelope, limit: usize) -> Result<(), Refused> {
+    fn enqueue(&self, mut envelope: Envelope, limit: usize) -> Result<(), Refused> {
+        if envelope.is_reserved() && self.context.serve_stream(&mut envelope) {
+            return Ok(());
+        }
         let mut inner = self.lock();
         if inner.drain.is_some() || self.stopped.load(Ordering::Relaxed) {
             drop(inner);

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use futures_util::Stream;
 use gristmill_core::transaction::encode_canonical;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use prost::Message;
@@ -16,6 +17,7 @@ use crate::call::{Call, GrainError, Reply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{GrainCall, try_capture};
 use crate::grain::durable::turn::Turn;
+use crate::grain::stream::Outlet;
 use crate::node::context::ClusterContext;
 use crate::request::{GrainRef, Typed};
 
@@ -64,6 +66,20 @@ pub fn message<M: GrainMessage>(call: &Call<'_>) -> Result<M, GrainError> {
 #[inline]
 pub fn reply<M: GrainMessage>(message: &M) -> Result<Reply, GrainError> {
     Ok(Reply { message: SmolStr::default(), data: Payload::encode(message) })
+}
+
+/// Opens a stream, which runs concurrently with the grain's turns, and returns the reply to its call.
+///
+/// # Errors
+/// The member has too many streams.
+pub fn reply_stream<M: GrainMessage>(
+    context: &GrainContext,
+    stream: impl Stream<Item = Result<M, GrainError>> + Send + 'static,
+) -> Result<Reply, GrainError> {
+    let outlet = Outlet::new(context)?;
+    let opening = outlet.opening();
+    let encode = |item: Result<M, GrainError>, to: &mut Vec<u8>| item?.encode(to).map_err(GrainError::internal);
+    Ok(opening.start(context, Box::pin(outlet.serve(stream, encode))))
 }
 
 /// The error for a call to a method that the grain does not have.
@@ -123,7 +139,7 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     message: &M,
     idempotent: bool,
 ) -> Result<R, RequestError> {
-    if try_capture(grain.identity(), method, message) {
+    if try_capture(grain, method, message) {
         return pending().await;
     }
     let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
@@ -139,7 +155,7 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
 /// # Errors
 /// The message was not sent; see [`RequestError`].
 pub async fn notify<M: GrainMessage>(grain: &GrainRef, method: &'static str, message: &M) -> Result<(), RequestError> {
-    if try_capture(grain.identity(), method, message) {
+    if try_capture(grain, method, message) {
         return pending().await;
     }
     match grain.canonical(method, || encode_canonical(message)) {

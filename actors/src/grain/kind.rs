@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use gristmill_core::KindName;
 
-use crate::call::ActivationHandle;
+use crate::call::{ActivationHandle, GrainError};
 use crate::grain::cell::{Cell, GrainFactory};
 use crate::grain::hosted::{HostedCall, HostedHandle};
+use crate::grain::intercept::{IncomingCall, Intercepted, Interceptor};
 use crate::grain::settings::{KindSettings, OnPanic};
 use crate::grain::{Grain, GrainContext};
 use crate::node::index::key::Key;
@@ -23,6 +24,7 @@ pub struct Kind {
     name: KindName,
     settings: Arc<KindSettings>,
     open: Arc<HandleFactory>,
+    interceptors: Arc<[Interceptor]>,
     pub(crate) indexes: Vec<AnyIndex>,
     /// For a struct grain, the number of indexes that its block declares. It can have no others.
     pub(crate) declared_indexes: Option<usize>,
@@ -87,6 +89,7 @@ impl Kind {
         };
         Self {
             name,
+            interceptors: Arc::default(),
             indexes: Vec::new(),
             declared_indexes: None,
             needs_storage: false,
@@ -151,6 +154,30 @@ impl Kind {
         self
     }
 
+    /// Adds an interceptor, which checks each direct call and one-way message to a grain of this kind. If it returns an
+    /// error, such as [`GrainError::permission_denied`], the caller receives that and the method does not run.
+    ///
+    /// It runs on the grain's member, before the mailbox and before the stored reply for an idempotency key is looked
+    /// up, so a denial is never stored. It must not block. Interceptors run in the order in which they were added,
+    /// after [those of the node](crate::ClusterConfigBuilder::intercept).
+    ///
+    /// It does not run for durable calls, which a new rule would otherwise reject while they wait, nor for calls of a
+    /// grain through its own `me()`. A stream is checked when it is opened.
+    #[doc(alias("middleware", "authorization", "filter"))]
+    #[must_use]
+    pub fn intercept(
+        mut self,
+        interceptor: impl Fn(&IncomingCall<'_>) -> Result<(), GrainError> + Send + Sync + 'static,
+    ) -> Self {
+        self.interceptors = self.interceptors.iter().cloned().chain([Arc::new(interceptor) as Interceptor]).collect();
+        self
+    }
+
+    /// Adds the interceptors of the node before those of the kind.
+    pub(crate) fn intercept_first(&mut self, first: &[Interceptor]) {
+        self.interceptors = first.iter().chain(&*self.interceptors).cloned().collect();
+    }
+
     /// Adds an index, by which the grains of this kind can be [queried](crate::ClusterContext::find). A new index is
     /// built from the stored states as soon as all members that host the kind declare it.
     ///
@@ -182,7 +209,11 @@ impl Kind {
 
     /// Creates the handle of a new activation, which has yet to [begin](ActivationHandle::begin).
     pub(crate) fn open(&self, context: GrainContext) -> Arc<dyn ActivationHandle> {
-        (self.open)(self.settings(), context)
+        if self.interceptors.is_empty() {
+            return (self.open)(self.settings(), context);
+        }
+        let (cluster, interceptors) = (context.cluster.clone(), Arc::clone(&self.interceptors));
+        Arc::new(Intercepted { inner: (self.open)(self.settings(), context), interceptors, cluster })
     }
 }
 

@@ -7,7 +7,11 @@
 //! ```
 //!
 //! Changes run in the same cell and on the same transaction machine as the turns of trait grains. The machine holds the
-//! state as a snapshot, and decides when a read may see it and when it is rolled back.
+//! state as a snapshot, and decides when a read may see it and when it is rolled back. A stream begins as a read.
+//!
+//! The snapshot also has the grain's [jobs](gristmill_core::transaction::job). A [`supervisor`] watches the stored
+//! snapshots, and starts a [`runner`] for each attempt. The [`job`] function shares a [`run`] with its runner, which
+//! records each step by calling the grain; [`job_turns`] handles those calls.
 
 mod changes;
 mod codec;
@@ -17,12 +21,20 @@ mod context;
 pub mod contract;
 mod definition;
 mod handle;
+mod job;
+mod job_turns;
 mod reads;
 mod request;
+mod run;
+mod runner;
 mod state;
+mod stream;
+mod supervisor;
 pub mod support;
 mod testing;
 
 pub use self::collection::{Collection, CollectionReader};
-pub use self::definition::{GrainState, View};
+pub use self::definition::{GrainState, Job, View};
+pub use self::job::{Attempt, JobCall, StepError};
 pub use self::request::{AsCluster, ReadRequest, Request};
+pub use self::stream::{ReplyStream, StreamRequest};

@@ -181,6 +181,12 @@ impl ClusterContext {
         CallSpan::new(self.node.config.propagator.as_deref()?, side, grain, method, relation, Running::trace)
     }
 
+    /// Whether a member is in the topology, if only while it leaves.
+    pub(crate) fn is_alive(&self, member: MemberId) -> bool {
+        let topology = self.topology();
+        topology.member(member).is_some() || topology.leaving().iter().any(|leaving| leaving.id == member)
+    }
+
     /// The configured storage backend.
     pub(crate) fn storage(&self) -> Option<Store> {
         self.node.config.storage.clone()

@@ -2,6 +2,7 @@
 
 pub(super) mod backlog;
 pub(super) mod in_flight;
+pub(super) mod jobs;
 pub(super) mod lease;
 pub(super) mod locations;
 pub(super) mod send_queue;

@@ -19,7 +19,7 @@ use gristmill_core::transaction::{
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
-use tokio::sync::{SetOnce, oneshot, watch};
+use tokio::sync::{Notify, SetOnce, oneshot, watch};
 use tokio::time::Instant;
 
 use self::io::Io;
@@ -56,6 +56,12 @@ struct StructGrain {
     canonical: fn(&[u8]) -> Vec<u8>,
     /// The failure of the reads that are in flight when the activation ends.
     ended: SetOnce<Failure>,
+    /// The activation may be stale, so no read and no step of a job may begin.
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only struct grains have reads"))]
+    is_discarded: AtomicBool,
+    /// Notified after each turn, once a stream or a job has waited for it.
+    changed: Notify,
+    is_watched: AtomicBool,
 }
 
 struct DriverState {
@@ -202,6 +208,7 @@ impl Driver {
         drop(structure.ended.set(failure));
         let state = self.lock().machine.take_snapshot();
         drop(state);
+        structure.changed.notify_waiters();
     }
 
     /// The failure of a read whose activation is ending. The read may have begun, but can safely be repeated.
@@ -236,10 +243,7 @@ impl Driver {
 
     /// Feeds an input to the machine, and performs its effects after releasing the lock.
     fn handle(self: &Arc<Self>, mut inner: MutexGuard<'_, DriverState>, input: Input) -> Continuation {
-        let is_alive = |id| {
-            let topology = self.cluster.topology();
-            topology.member(id).is_some() || topology.leaving().iter().any(|member| member.id == id)
-        };
+        let is_alive = |id| self.cluster.is_alive(id);
         let mut out = transaction::Out::new();
         let environment =
             Environment { now: wall_clock(), is_alive: &is_alive, horizon: &|| self.storage.append_horizon() };

@@ -15,6 +15,8 @@ use super::GrainRef;
 use super::error::AttemptError;
 use super::message::Outgoing;
 use super::redeliver::serve_backlog;
+use crate::call::metadata::Values;
+use crate::call::reserved::WITH;
 use crate::call::{
     ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
 };
@@ -27,6 +29,7 @@ pub(super) struct Attempts<'a> {
     pub(super) message: &'a dyn Outgoing,
     pub(super) expect: Expect,
     pub(super) context: Option<Arc<RequestContext>>,
+    pub(super) metadata: Values,
     pub(super) idempotent: bool,
     pub(super) timeout: Duration,
     pub(super) deadline: Instant,
@@ -110,8 +113,9 @@ impl Attempts<'_> {
             }
             Expect::Nothing => (None, ReplyTo::default(), Dispatched::OneWay),
         };
-        let origin = Origin { deadline, context: self.context.clone() };
-        let envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
+        let origin = Origin::new(deadline, self.context.clone());
+        let mut envelope = Envelope { message: self.name(), data: self.encode(), origin, reply };
+        envelope.unwrap_metadata();
         let node = self.grain.cluster.node();
         if node.backlog.has(&self.grain.identity) {
             // After an early answer the first message would start the activation, but this one is delayed.
@@ -126,14 +130,24 @@ impl Attempts<'_> {
     }
 
     pub(super) fn name(&self) -> SmolStr {
-        if self.grain.key.is_some() { SmolStr::new_static(KEYED) } else { self.message.owned_name() }
+        match (self.metadata.is_none(), &self.grain.key) {
+            (true, None) => self.message.owned_name(),
+            (true, Some(_)) => SmolStr::new_static(KEYED),
+            (false, _) => SmolStr::new_static(WITH),
+        }
     }
 
-    /// Encodes the message. A call with an idempotency key is wrapped in a [`KeyedCall`].
+    /// Encodes the message. A call with an idempotency key is wrapped in a [`KeyedCall`], and then with its metadata.
     pub(super) fn encode(&self) -> Payload {
-        let Some(key) = self.grain.key.as_deref() else { return self.message.encode() };
-        let (method, message) = (self.message.name().into(), (&self.message.encode()).into());
-        Payload::encode(&KeyedCall { key: key.into(), method, message })
+        if self.metadata.is_none() && self.grain.key.is_none() {
+            return self.message.encode();
+        }
+        let (mut name, mut data) = (self.message.name(), self.message.encode());
+        if let Some(key) = self.grain.key.as_deref() {
+            data = Payload::encode(&KeyedCall { key: key.into(), method: name.into(), message: (&data).into() });
+            name = KEYED;
+        }
+        if self.metadata.is_none() { data } else { self.metadata.wrap(name, &data) }
     }
 }
 

@@ -19,6 +19,7 @@ use super::observed::Observed;
 use super::retry::Attempt;
 use super::send_queue::QueueReason;
 use super::{GrainRef, RequestError};
+use crate::call::metadata::{MAX_METADATA_BYTES, Values};
 use crate::call::{Answered, EarlierCommits, Reply, Running};
 use crate::node::{Dispatched, Entered};
 use crate::runtime::timer::deadline_after;
@@ -54,13 +55,22 @@ impl GrainRef {
         let timeout = self.timeout.or_else(inherited).unwrap_or(node.config.request_timeout);
         let (deadline, idempotent) =
             (deadline_after(now, timeout), idempotent || self.idempotent || self.key.is_some());
-        let mut attempts =
-            Attempts { grain: self, message, expect, context: None, idempotent, timeout, deadline, tried: None };
+        let mut attempts = Attempts {
+            grain: self,
+            message,
+            expect,
+            context: None,
+            metadata: Values::default(),
+            idempotent,
+            timeout,
+            deadline,
+            tried: None,
+        };
         let trace = observed.span.as_ref().map_or(&*self.trace, |span| &span.context);
         let state = if in_flight.is_none() {
             CallProgress::failed(RequestError::NotRunning)
-        } else if let Err(cycle) = attempts.inherit(trace) {
-            CallProgress::failed(cycle)
+        } else if let Err(error) = attempts.inherit(trace) {
+            CallProgress::failed(error)
         } else if let Some(earlier) = Running::earlier().filter(|earlier| *earlier.borrow() != EarlierCommits::Stored) {
             let queued = Attempt::Queued(attempts.enqueue(QueueReason::Commits(earlier), now));
             CallProgress::boxed(attempts.clone().complete(queued, now))
@@ -127,11 +137,19 @@ impl Attempts<'_> {
     /// Inherits the context of the calling grain, if there is one.
     #[inline]
     fn inherit(&mut self, trace: &str) -> Result<(), RequestError> {
-        if Running::is_grain() || !trace.is_empty() {
+        if Running::is_grain() || !trace.is_empty() || !self.grain.metadata.is_none() {
             let (grain, waits) = (self.grain, matches!(self.expect, Expect::Reply));
             let context =
                 Running::context_for(grain.cluster.id(), &grain.identity, waits, self.message.is_read(), trace);
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
+            let inherited = Running::metadata();
+            if !inherited.is_none() || !grain.metadata.is_none() {
+                self.metadata = grain.metadata.inheriting(&inherited);
+                let (bytes, limit) = (self.metadata.size(), MAX_METADATA_BYTES);
+                if bytes > limit {
+                    return Err(RequestError::MetadataTooLarge { bytes, limit });
+                }
+            }
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ pub(crate) trait Outgoing: Sync {
 pub(crate) struct Typed<'a, M>(pub(crate) &'static str, pub(crate) &'a M);
 
 /// A name, and the bytes of a message.
-pub(super) struct Encoded(pub(super) SmolStr, pub(super) Payload);
+pub(crate) struct Encoded(pub(crate) SmolStr, pub(crate) Payload);
 
 impl<M: Message> Outgoing for Typed<'_, M> {
     fn name(&self) -> &str {

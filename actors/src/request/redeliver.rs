@@ -134,12 +134,9 @@ impl Redelivery {
     /// Sends a one-way message to another member.
     async fn forward(&self, pid: &Pid, message: Envelope, deadline: Instant) -> Result<(), (Envelope, AttemptError)> {
         let Pid::Remote { endpoint, activation } = pid else { return Ok(()) };
-        let request = gristmill_transport::Request {
-            target: Target::Activation(*activation),
-            message: message.message.clone(),
-            data: message.data.clone(),
-            context: message.origin.context.clone(),
-        };
+        let ((name, data), context) = (message.wrapped(), message.origin.context.clone());
+        let request =
+            gristmill_transport::Request { target: Target::Activation(*activation), message: name, data, context };
         let sent = async {
             let connection = endpoint.connection(Lane::Data, deadline).await.map_err(unreachable_failure)?;
             connection.tell(request, self.grain.name(), deadline).await?;

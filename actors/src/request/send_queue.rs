@@ -23,6 +23,7 @@ use super::message::Encoded;
 use super::resolve::Lookup;
 use super::{GrainRef, RequestError, flush, stored};
 use crate::call::EarlierCommits;
+use crate::call::metadata::Values;
 use crate::node::{Dequeued, Dispatched, Front, Node, Pid, Position, QueueKey, Queued, Retries, Unsent};
 
 /// The longest time for which a retry blocks its queue if its future is not polled again.
@@ -271,6 +272,8 @@ impl QueueSender {
             message: encoded,
             expect: if message.is_call { Expect::Reply } else { Expect::Nothing },
             context: message.context.clone(),
+            // The message is already wrapped.
+            metadata: Values::default(),
             // Only used to create `Retries`, which a queued message already has.
             idempotent: false,
             timeout: message.timeout,

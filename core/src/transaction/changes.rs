@@ -117,6 +117,9 @@ impl Entry {
     pub fn discard(&self) -> Vec<(Bytes, RowChange)> {
         let mut changes = Changes::default();
         changes.remove(self);
+        for index in 0..self.call.job.as_ref().map_or(0, |job| job.steps) {
+            changes.put(keys::step(&self.call.target(), &self.call.id, index), RowChange::Clear);
+        }
         changes.take_rows()
     }
 
@@ -125,8 +128,8 @@ impl Entry {
     pub fn retry(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let (mut changes, call) = (Changes::default(), self.call.clone());
         if Table::DeadLetters.has(&self.key) {
-            let StoredCall { kind, name, method, message, id, traceparent, trace, sender, .. } = call;
-            let call = StoredCall { kind, name, method, message, id, sender, ..StoredCall::default() };
+            let StoredCall { kind, name, method, message, id, traceparent, trace, sender, metadata, job, .. } = call;
+            let call = StoredCall { kind, name, method, message, id, sender, metadata, job, ..StoredCall::default() };
             changes.remove(self);
             changes.send(&StoredCall { sent: now, traceparent, trace, ..call });
         } else if call.paused_until > 0 {
@@ -192,9 +195,9 @@ impl Changes {
         self.change_schedule(key, ScheduleChange { stored, new: Some(call), cancels: None });
     }
 
-    pub(super) fn cancel(&mut self, key: Bytes, what: String) {
+    pub(super) fn cancel(&mut self, key: Bytes, what: Option<String>) {
         self.bytes += key.len();
-        self.change_schedule(key, ScheduleChange { stored: Stored::Unknown, new: None, cancels: Some(what) });
+        self.change_schedule(key, ScheduleChange { stored: Stored::Unknown, new: None, cancels: what });
     }
 
     /// Removes a call. The commit fails if the call has changed since it was read.

@@ -2,6 +2,8 @@
 
 use alloc::string::String;
 
+use bytes::Bytes;
+
 use super::changes::{Changes, Entry, Stored};
 use super::outcome::CallEvent;
 use super::stored::commit::RowChange;
@@ -17,7 +19,7 @@ const FIRST_BACKOFF: u64 = 1_000;
 const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
 
 /// How long a call with a fallback is tried.
-const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
+pub(super) const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;
 
 /// The length to which the stored error of a retried call is truncated.
 const MAX_ERROR_BYTES: usize = 1_000;
@@ -52,13 +54,29 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
 /// Replaces a call by its fallback, or else by a dead letter.
 pub(super) fn reject(changes: &mut Changes, entry: &Entry, error: String, now: u64) -> CallEvent {
     changes.remove(entry);
-    let (mut call, target, method) = (entry.call.clone(), entry.call.target(), entry.call.method.clone());
+    let (replacement, event) = replace(entry.call.clone(), error, now);
+    match replacement {
+        Replacement::Fallback(call) => changes.send(&call),
+        Replacement::DeadLetter(key, row) => changes.put(key, row),
+    }
+    event
+}
+
+/// What is stored in place of a rejected call.
+#[expect(clippy::large_enum_variant, reason = "it is consumed at once")]
+pub(super) enum Replacement {
+    Fallback(StoredCall),
+    DeadLetter(Bytes, RowChange),
+}
+
+pub(super) fn replace(mut call: StoredCall, error: String, now: u64) -> (Replacement, CallEvent) {
+    let (target, method) = (call.target(), call.method.clone());
     if let Some(or) = call.or.take() {
         let StoredCall { traceparent, trace, sender, .. } = call;
-        changes.send(&StoredCall { sent: now, traceparent, trace, sender, ..*or });
-        return CallEvent::FellBack { target, method, error };
+        let fallback = StoredCall { sent: now, traceparent, trace, sender, ..*or };
+        return (Replacement::Fallback(fallback), CallEvent::FellBack { target, method, error });
     }
     (call.refusal, call.refused, call.running_on) = (error.clone(), now, Default::default());
-    changes.put(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
-    CallEvent::DeadLettered { target, sender: call.sender, method, error }
+    let row = Replacement::DeadLetter(Table::DeadLetters.key(&target, &[&call.id]), RowChange::Set(encoded(&call)));
+    (row, CallEvent::DeadLettered { target, sender: call.sender, method, error })
 }

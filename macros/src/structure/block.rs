@@ -6,7 +6,7 @@ use quote::format_ident;
 use syn::ext::IdentExt as _;
 use syn::{Attribute, Error, Ident, ImplItem, ImplItemConst, ItemImpl, Type};
 
-use super::method::{Method, Parameter};
+use super::method::{Method, Parameter, Shape, takes_job};
 use super::options::Options;
 use super::rejected::Rejected;
 use super::types::{arguments_of, split, text};
@@ -75,7 +75,9 @@ impl Block {
         for (method, item) in parsed {
             match method.and_then(|method| block.add(method)) {
                 Ok(()) => {}
-                Err(error) if item.sig.receiver().is_none() || item.sig.ident == "new" => errors.push(error),
+                Err(error) if item.sig.receiver().is_none() && !takes_job(&item.sig) || item.sig.ident == "new" => {
+                    errors.push(error)
+                }
                 Err(error) => block.rejected.push(Rejected::new(item, &error, &block.this)),
             }
         }
@@ -83,6 +85,10 @@ impl Block {
     }
 
     fn add(&mut self, method: Method) -> syn::Result<()> {
+        if self.options.memory && method.shape == Shape::Job {
+            let problem = format!("`{}` stores nothing, so it cannot have a job: remove `memory`", text(&self.this));
+            return Err(Error::new_spanned(method.ident, problem));
+        }
         for parameter in &method.parameters {
             let Parameter::Services(own) = parameter else { continue };
             let (first, other) = (text(self.services.get_or_insert_with(|| own.clone())), text(own));

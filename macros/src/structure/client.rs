@@ -7,7 +7,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 use super::block::Block;
-use super::method::{Argument, Method};
+use super::method::{Argument, Method, Shape};
 use super::types::text;
 
 pub(super) fn expand(Block { this, kind, client, options, methods, rejected, .. }: &Block) -> TokenStream {
@@ -69,15 +69,19 @@ fn request(method: &Method, this: &str) -> TokenStream {
     let parameters = method.arguments().map(|Argument { ident, of, .. }| quote!(#ident: #of));
     let signature = method.signature();
     let values = method.arguments().rfold(quote!(()), |rest, Argument { ident, .. }| quote!((#ident, #rest)));
-    let (request, build) =
-        if method.is_read { (quote!(ReadRequest), quote!(read)) } else { (quote!(Request), quote!(change)) };
+    let (request, build) = match method.shape {
+        Shape::Change => (quote!(calls::Request<#value, #refusal>), quote!(change)),
+        Shape::Read => (quote!(calls::ReadRequest<#value, #refusal>), quote!(read)),
+        Shape::Stream => (quote!(calls::StreamRequest<#value, #refusal>), quote!(stream)),
+        Shape::Job => (quote!(durable::JobCall), quote!(job)),
+    };
     let summary = format!("Calls `{this}::{ident}`.");
     let summary = docs.iter().all(|it| !it.path().is_ident("doc")).then(|| quote!(#[doc = #summary]));
     quote! {
         #(#conditions)*
         #summary
         #(#docs)*
-        #visibility fn #ident(&self #(, #parameters)*) -> ::gristmill::calls::#request<#value, #refusal> {
+        #visibility fn #ident(&self #(, #parameters)*) -> ::gristmill::#request {
             self.0.#build(#name, &#signature, &#values)
         }
     }

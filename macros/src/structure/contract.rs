@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::Error;
 
 use super::block::{Block, Constant};
-use super::method::{Argument, Method};
+use super::method::{Argument, Method, Shape};
 use super::options::Options;
 use super::types::arguments_of;
 
@@ -45,7 +45,8 @@ fn constant(Constant { ident, conditions }: &Constant, function: &TokenStream) -
 }
 
 fn method(method: &Method) -> TokenStream {
-    let Method { name, conditions, is_read, value, refusal, .. } = method;
+    let Method { name, conditions, value, refusal, .. } = method;
+    let is_read = matches!(method.shape, Shape::Read | Shape::Stream);
     let arguments = method.arguments().map(|Argument { key, of, .. }| quote!(__visitor.argument::<#of>(#name, #key);));
     // `Never` is not a serde type.
     let refusal = arguments_of(refusal, "Never").is_none().then(|| quote!(__visitor.refusal::<#refusal>(#name);));

@@ -6,8 +6,9 @@ use syn::Type;
 use syn::spanned::Spanned as _;
 
 use super::block::{Block, Constant};
-use super::method::{Method, Parameter, Returns, alias_problem};
+use super::method::{Argument, Method, Parameter, Shape};
 use super::options::Options;
+use super::output::{Returns, alias_problem};
 use super::types::bare;
 
 pub(super) fn expand(block: &Block) -> TokenStream {
@@ -22,13 +23,20 @@ pub(super) fn expand(block: &Block) -> TokenStream {
     };
     let format = format(this, options);
     let table = methods.iter().enumerate().map(|(id, method)| {
-        let Method { name, conditions, is_read, is_async, is_prost, .. } = method;
+        let Method { name, conditions, is_self_only, is_async, is_prost, .. } = method;
+        let shape = match method.shape {
+            Shape::Change => quote!(Change),
+            Shape::Read => quote!(Read),
+            Shape::Stream => quote!(Stream),
+            Shape::Job => quote!(Job),
+        };
         let has_context = method.parameters.iter().any(|parameter| matches!(parameter, Parameter::Context(_)));
         let has_arguments = method.arguments().next().is_some();
         quote! {
             #(#conditions)*
             #support::Method {
-                id: #id, name: #name, is_read: #is_read, is_async: #is_async, is_prost: #is_prost,
+                id: #id, name: #name, shape: #support::Shape::#shape, is_self_only: #is_self_only,
+                is_async: #is_async, is_prost: #is_prost,
                 has_context: #has_context, has_arguments: #has_arguments,
             }
         }
@@ -37,11 +45,48 @@ pub(super) fn expand(block: &Block) -> TokenStream {
         let index = quote_spanned!(ident.span()=> Self::#ident);
         quote!(#(#conditions)* #support::DeclaredIndex::new::<Self, _>(#index))
     });
-    let [changes, reads] =
-        [false, true].map(|is_read| methods.iter().enumerate().filter(move |(_, it)| it.is_read == is_read).map(arm));
-    let aliases = methods.iter().filter(|method| method.returns == Returns::Value).map(reject_alias);
+    let [changes, reads, streams, jobs] = [Shape::Change, Shape::Read, Shape::Stream, Shape::Job]
+        .map(|shape| methods.iter().enumerate().filter(|(_, it)| it.shape == shape).map(arm).collect::<Vec<_>>());
+    let streams = (!streams.is_empty()).then(|| {
+        quote! {
+            async fn __stream(
+                &self,
+                __method: usize,
+                __call: ::gristmill::Call<'_>,
+                __context: &::gristmill::View<Self>,
+                __services: &Self::Services,
+                __outlet: #support::Outlet,
+            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
+                let __turn = #support::turn_of(__context);
+                match __method {
+                    #(#streams)*
+                    _ => ::core::result::Result::Err(#support::no_method(__method)),
+                }
+            }
+        }
+    });
+    let jobs = (!jobs.is_empty()).then(|| {
+        quote! {
+            async fn __job(
+                __method: usize,
+                __call: ::gristmill::Call<'_>,
+                __context: &::gristmill::Job<Self>,
+                __services: &Self::Services,
+            ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
+                let __turn = #support::turn_of_job(__context);
+                match __method {
+                    #(#jobs)*
+                    _ => ::core::result::Result::Err(#support::no_method(__method)),
+                }
+            }
+        }
+    });
+    let has_plain_value = |it: &&Method| Returns::Value == if it.shape == Shape::Stream { it.item } else { it.returns };
+    let aliases = methods.iter().filter(has_plain_value).map(reject_alias);
+    let subscribers = methods.iter().filter(|method| method.is_subscriber).map(|method| subscriber(method, this));
     quote! {
         #(#aliases)*
+        #(#subscribers)*
 
         #[automatically_derived]
         #[allow(deprecated, unreachable_code, clippy::all, clippy::pedantic)]
@@ -84,6 +129,9 @@ pub(super) fn expand(block: &Block) -> TokenStream {
                     _ => ::core::result::Result::Err(#support::no_method(__method)),
                 }
             }
+
+            #streams
+            #jobs
         }
     }
 }
@@ -140,16 +188,12 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
         Parameter::Services(_) => quote!(__services),
         Parameter::Argument(_) => next.next().into_token_stream(),
     });
-    let passed = quote!(self #(, #passed)*);
+    let passed = if method.shape == Shape::Job { quote!(#(#passed),*) } else { quote!(self #(, #passed)*) };
     let mut called = quote_spanned!(ident.span()=> Self::#ident(#passed));
     if method.is_async {
         called = quote_spanned!(ident.span()=> ::gristmill::generated::structure::method_future(#called).await);
     }
-    let result = match method.returns {
-        Returns::Value => quote!(::core::result::Result::Ok(#called)),
-        Returns::Refusal => quote!(#called.map_err(::gristmill::CallError::Refused)),
-        Returns::CallError => called,
-    };
+    let result = as_result(method.returns, &called);
     let body = if method.is_prost {
         let message = method.arguments().map(|argument| &argument.of);
         quote! {
@@ -159,12 +203,47 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
     } else {
         let signature = method.signature();
         let pattern = variables.iter().rfold(quote!(()), |rest, variable| quote!((#variable, #rest)));
+        let reply = if method.shape == Shape::Stream {
+            let item = as_result(method.item, &quote!(__item));
+            // The other refusals follow from the types of the method.
+            let [opening, items] =
+                [method.returns, method.item].map(|it| if it == Returns::Value { quote!(#refusal) } else { quote!(_) });
+            quote! {
+                let __serve = #support::stream::<_, #value, #opening, #items>(#result, |__item| #item, __outlet)?;
+                __serve.await;
+                ::gristmill::Reply::empty()
+            }
+        } else {
+            quote!(#support::reply::<#value, #refusal>(#result))
+        };
         quote! {
             let #pattern = #support::arguments(&__call, &#signature, __turn)?;
-            #support::reply::<#value, #refusal>(#result)
+            #reply
         }
     };
     quote!(#(#conditions)* #id => { #body })
+}
+
+/// Converts an expression to a `Result<T, CallError<E>>`.
+fn as_result(returns: Returns, value: &TokenStream) -> TokenStream {
+    match returns {
+        Returns::Value => quote!(::core::result::Result::Ok(#value)),
+        Returns::Refusal => quote!(#value.map_err(::gristmill::CallError::Refused)),
+        Returns::CallError => value.clone(),
+    }
+}
+
+/// Declares the method that handles the messages of a type.
+fn subscriber(method: &Method, this: &Type) -> TokenStream {
+    let Method { name, conditions, .. } = method;
+    let Some(Argument { key, of, .. }) = method.arguments().next() else { return TokenStream::new() };
+    quote_spanned! {of.span()=>
+        #(#conditions)*
+        impl ::gristmill::generated::structure::Handles<#of> for #this {
+            const METHOD: &'static str = #name;
+            const ARGUMENT: &'static str = #key;
+        }
+    }
 }
 
 /// The `Err` of an alias of `Result` would be a value, and its change would be committed.

@@ -4,10 +4,12 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt as _;
 use syn::{
-    Attribute, Error, FnArg, Ident, ImplItemFn, LitStr, Pat, PatType, ReceiverKind, Result, ReturnType, Signature,
-    Type, TypeReference, Visibility, parse_quote,
+    Attribute, Error, FnArg, Ident, ImplItemFn, Pat, PatType, ReceiverKind, Result, ReturnType, Signature, Type,
+    TypeReference, Visibility,
 };
 
+use super::options::CallOptions;
+use super::output::{Output, Returns};
 use super::types::{arguments_of, bare, contains, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
@@ -30,20 +32,32 @@ pub(super) struct Method {
     pub(super) conditions: Vec<Attribute>,
     /// The attributes that the client's method gets: documentation and deprecation.
     pub(super) docs: Vec<Attribute>,
-    pub(super) is_read: bool,
+    pub(super) shape: Shape,
+    pub(super) is_self_only: bool,
+    pub(super) is_subscriber: bool,
     pub(super) is_async: bool,
     /// It serves the calls of a trait grain, and is not on the client.
     pub(super) is_prost: bool,
     /// The parameters after `self`.
     pub(super) parameters: Vec<Parameter>,
-    /// The type of a successful result.
+    /// The type of a successful result, or of an item of a stream.
     pub(super) value: Type,
     pub(super) refusal: Type,
     pub(super) returns: Returns,
+    /// The form of a stream's items.
+    pub(super) item: Returns,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Change,
+    Read,
+    Stream,
+    Job,
 }
 
 pub(super) enum Parameter {
-    /// The turn or the view, with the span of its type.
+    /// The turn, the view or the job, with the span of its type.
     Context(Span),
     /// A reference to this type.
     Services(Type),
@@ -57,26 +71,19 @@ pub(super) struct Argument {
     pub(super) of: Type,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Returns {
-    /// `T`
-    Value,
-    /// `Result<T, E>`
-    Refusal,
-    /// `Result<T, CallError<E>>`
-    CallError,
-}
-
 impl Method {
     /// Removes the `call` attributes from the item, also if it has an error.
     pub(super) fn parse(item: &mut ImplItemFn, this: &Type) -> Result<Self> {
         let options: Vec<_> = item.attrs.extract_if(.., |attribute| attribute.path().is_ident("call")).collect();
         let (signature, ident) = (&item.sig, &item.sig.ident);
-        let (name, is_prost) = wire_name(&options)?.unwrap_or_else(|| (ident.unraw().to_string(), false));
-        let is_read = match signature.receiver().map(|receiver| &receiver.kind) {
-            Some(ReceiverKind::Reference(_, _, mutability)) => mutability.is_none(),
+        let CallOptions { name, is_prost, is_self_only, is_subscriber } = CallOptions::parse(&options)?;
+        let shape = match signature.receiver().map(|receiver| &receiver.kind) {
+            Some(ReceiverKind::Reference(_, _, Some(_))) => Shape::Change,
+            Some(ReceiverKind::Reference(..)) => Shape::Read,
+            None if takes_job(signature) => Shape::Job,
             _ => {
-                let problem = format!("`{ident}` must take `&mut self` (a change) or `&self` (a read): {HELPERS}");
+                let problem =
+                    format!("`{ident}` must take `&mut self` (a change), `&self` (a read) or `&Job<Self>`: {HELPERS}");
                 return Err(Error::new_spanned(ident, problem));
             }
         };
@@ -92,28 +99,45 @@ impl Method {
             Visibility::Inherited if !is_context(of) => Error::new_spanned(of, format!("{error}, or {HELPERS}")),
             _ => error,
         };
-        let parse = |input| Parameter::parse(input, is_read, this).map_err(|error| with_advice(error, &input.ty));
+        let parse = |input| Parameter::parse(input, shape, this).map_err(|error| with_advice(error, &input.ty));
         let parameters = typed_inputs(signature).map(parse).collect::<Result<_>>()?;
-        let (value, refusal, returns) = match &signature.output {
-            ReturnType::Default => (parse_quote!(()), never(), Returns::Value),
-            ReturnType::Type(_, written) => result(written, this).map_err(|error| with_advice(error, written))?,
+        let Output { value, refusal, returns, item: items } = match &signature.output {
+            ReturnType::Default => Output::nothing(),
+            ReturnType::Type(_, written) => {
+                Output::parse(written, this).map_err(|error| with_advice(error, written))?
+            }
         };
+        let problem = match (shape, items) {
+            (Shape::Change, Some(_)) => "a stream runs concurrently with changes, so its method takes `&self`",
+            (Shape::Job, _) if items.is_some() || text(&value) != "()" => {
+                "a job returns `()` or `Result<(), E>`, because no caller waits: store its result with `job.update`"
+            }
+            (Shape::Job, _) if signature.asyncness.is_none() => "a job is an `async fn`",
+            (Shape::Job, _) | (_, Some(_)) if is_prost => "a stream or a job cannot have `#[call(prost)]`",
+            _ => "",
+        };
+        if !problem.is_empty() {
+            return Err(Error::new_spanned(ident, format!("`{ident}`: {problem}")));
+        }
         let attributes = |names: &[&str]| {
             item.attrs.iter().filter(|it| names.iter().any(|name| it.path().is_ident(name))).cloned().collect()
         };
         let method = Self {
             ident: ident.clone(),
-            name,
+            name: name.unwrap_or_else(|| ident.unraw().to_string()),
             visibility: item.vis.clone(),
             conditions: attributes(&["cfg"]),
             docs: attributes(&["doc", "deprecated"]),
-            is_read,
+            shape: if items.is_some() { Shape::Stream } else { shape },
+            is_self_only,
+            is_subscriber,
             is_async: signature.asyncness.is_some(),
             is_prost,
             parameters,
             value,
             refusal,
             returns,
+            item: items.unwrap_or(Returns::Value),
         };
         method.check_arguments().map(|()| method)
     }
@@ -137,6 +161,10 @@ impl Method {
     }
 
     fn check_arguments(&self) -> Result<()> {
+        if self.is_subscriber && (self.shape != Shape::Change || self.arguments().count() != 1) {
+            let problem = "a subscriber takes `&mut self` and one argument, the message of the topic";
+            return Err(Error::new_spanned(&self.ident, problem));
+        }
         for (index, Argument { ident, key, .. }) in self.arguments().enumerate() {
             if self.is_prost && index > 0 {
                 return Err(Error::new_spanned(ident, "a method with `#[call(prost)]` takes at most one message"));
@@ -150,23 +178,29 @@ impl Method {
 }
 
 impl Parameter {
-    pub(super) fn parse(input: &PatType, is_read: bool, this: &Type) -> Result<Self> {
+    pub(super) fn parse(input: &PatType, shape: Shape, this: &Type) -> Result<Self> {
         let reference = if let Type::Reference(reference) = bare(&input.ty) { Some(reference) } else { None };
         let error = |problem: String| Err(Error::new_spanned(&input.ty, problem));
-        let (own, receiver) = if is_read { ("View", "&self") } else { ("Turn", "&mut self") };
+        let (own, receiver) = match shape {
+            Shape::Change => ("Turn", "with `&mut self`"),
+            Shape::Read | Shape::Stream => ("View", "with `&self`"),
+            Shape::Job => ("Job", "without `self`"),
+        };
         match (split(reference.map_or(&input.ty, |reference| &reference.elem)), reference) {
             (Some((name, grain)), Some(to)) if name == own && grain.len() == 1 && to.mutability.is_none() => {
                 return Ok(Self::Context(name.span()));
             }
             (Some((name, _)), _) if is_context(&input.ty) => {
                 let (this, of) = (text(this), text(&input.ty));
-                let or = match (&*name.to_string(), is_read) {
-                    ("Turn", true) => ", or `&mut self` to change the state or send calls",
-                    ("View", false) => ", or `&self` if the method only reads",
+                let or = match (&*name.to_string(), shape) {
+                    ("Job", _) => ", or remove `self` to make it a job",
+                    ("Turn", Shape::Job) => ", whose `update` has a turn",
+                    ("Turn", Shape::Read) => ", or `&mut self` to change the state or send calls",
+                    ("View", Shape::Change) => ", or `&self` if the method only reads",
                     _ => "",
                 };
                 return error(format!(
-                    "a method of `{this}` with `{receiver}` cannot take a `{of}`: write `&{own}<Self>`{or}"
+                    "a method of `{this}` {receiver} cannot take a `{of}`: write `&{own}<Self>`{or}"
                 ));
             }
             _ => {}
@@ -198,6 +232,15 @@ pub(super) fn is_context(of: &Type) -> bool {
     // A type of the user may have the name of a context, but then it is passed by value and has no parameter.
     split(of).is_some_and(|(name, grain)| {
         CONTEXTS.iter().any(|context| name == context) && (is_reference || !grain.is_empty())
+            || name == "Job" && is_reference && !grain.is_empty()
+    })
+}
+
+/// Returns `true` if a parameter is a `&Job<…>`.
+pub(super) fn takes_job(signature: &Signature) -> bool {
+    typed_inputs(signature).any(|input| {
+        let of = if let Type::Reference(to) = bare(&input.ty) { &*to.elem } else { &input.ty };
+        is_context(&input.ty) && arguments_of(of, "Job").is_some()
     })
 }
 
@@ -214,62 +257,4 @@ fn services(reference: &TypeReference) -> std::result::Result<&Type, String> {
     } else {
         Ok(of)
     }
-}
-
-/// Returns the name that `#[call]` sets, and whether it is that of a trait grain's method.
-fn wire_name(options: &[Attribute]) -> Result<Option<(String, bool)>> {
-    let mut found = None;
-    for option in options {
-        option.parse_nested_meta(|meta| {
-            let key = meta.path.to_token_stream().to_string();
-            if ["idempotent", "one_way"].contains(&&*key) {
-                return Err(meta.error(format!("this is an option of the caller: write `client.method().{key}()`")));
-            }
-            if !["name", "prost"].contains(&&*key) || found.is_some() {
-                return Err(meta.error("expected either `name = \"method\"` or `prost = \"method\"`"));
-            }
-            let name: LitStr = meta.value()?.parse()?;
-            if !name.value().starts_with(|first: char| first.is_alphabetic() || first == '_') {
-                return Err(Error::new(name.span(), "the name of a method begins with a letter"));
-            }
-            found = Some((name.value(), key == "prost"));
-            Ok(())
-        })?;
-    }
-    Ok(found)
-}
-
-/// Returns the types of the value and the refusal.
-fn result(written: &Type, this: &Type) -> Result<(Type, Type, Returns)> {
-    if contains(written, "&") || contains(written, "impl") {
-        let advice = match bare(written) {
-            Type::Reference(to) if !contains(&to.elem, "&") => format!("return an owned `{}`", owned(&to.elem)),
-            _ => "return a concrete type that owns its data".into(),
-        };
-        let problem = format!("`{}` cannot be sent to a caller: {advice}", text(written));
-        return Err(Error::new_spanned(written, problem));
-    }
-    let output = without_self(written, this);
-    match arguments_of(&output, "Result").as_deref() {
-        // Without parameters it may be a type of the user. If it is an alias, the generated code rejects it.
-        None | Some([]) => Ok((output.clone(), never(), Returns::Value)),
-        Some(&[value, error]) => Ok(match arguments_of(error, "CallError") {
-            Some(refusal) => {
-                (value.clone(), refusal.first().map_or_else(never, |it| (*it).clone()), Returns::CallError)
-            }
-            None => (value.clone(), error.clone(), Returns::Refusal),
-        }),
-        Some(_) => Err(Error::new_spanned(written, alias_problem(written))),
-    }
-}
-
-fn never() -> Type {
-    parse_quote!(::gristmill::calls::Never)
-}
-
-pub(super) fn alias_problem(alias: &Type) -> String {
-    format!(
-        "`{}` hides the error type: write `Result<T, E>` with your own refusal `E`, or `Result<T, CallError>`",
-        text(alias)
-    )
 }

@@ -1,8 +1,9 @@
-//! Parses the arguments of `#[grain(…)]` on an `impl` block.
+//! Parses the arguments of `#[grain(…)]` on an `impl` block, and of `#[call(…)]` on its methods.
 
 use proc_macro2::Span;
+use quote::ToTokens as _;
 use syn::parse::{Parse, ParseStream};
-use syn::{Error, Ident, LitInt, LitStr, Result, Token, Type};
+use syn::{Attribute, Error, Ident, LitInt, LitStr, Result, Token, Type};
 
 const KNOWN: &str = "#[grain] takes `kind = \"name\"`, `client = Name`, `name_type = Type`, `memory`, `schema = 1`, \
                      `reads_schema = 2`, `contract`, `writes_prost = Message` and `reads_prost = Message`";
@@ -67,6 +68,55 @@ impl Parse for Options {
             }
             reads => reads.map_or(options.schema, |(reads, _)| reads),
         };
+        Ok(options)
+    }
+}
+
+/// The options of a method.
+#[derive(Default)]
+pub(super) struct CallOptions {
+    /// Its name on the wire.
+    pub(super) name: Option<String>,
+    /// The name is that of a trait grain's method.
+    pub(super) is_prost: bool,
+    pub(super) is_self_only: bool,
+    pub(super) is_subscriber: bool,
+}
+
+impl CallOptions {
+    pub(super) fn parse(attributes: &[Attribute]) -> Result<Self> {
+        let mut options = Self::default();
+        for attribute in attributes {
+            attribute.parse_nested_meta(|meta| {
+                match &*meta.path.to_token_stream().to_string() {
+                    key @ ("idempotent" | "one_way") => {
+                        return Err(
+                            meta.error(format!("this is an option of the caller: write `client.method().{key}()`"))
+                        );
+                    }
+                    key @ ("name" | "prost") if options.name.is_none() => {
+                        let name: LitStr = meta.value()?.parse()?;
+                        if !name.value().starts_with(|first: char| first.is_alphabetic() || first == '_') {
+                            return Err(Error::new(name.span(), "the name of a method begins with a letter"));
+                        }
+                        (options.name, options.is_prost) = (Some(name.value()), key == "prost");
+                    }
+                    "self_only" => options.is_self_only = true,
+                    "subscriber" => options.is_subscriber = true,
+                    _ => {
+                        return Err(meta.error(
+                            "expected either `name = \"method\"` or `prost = \"method\"`, `self_only` or `subscriber`",
+                        ));
+                    }
+                }
+                if options.is_subscriber && (options.is_self_only || options.is_prost) {
+                    return Err(
+                        meta.error("a `subscriber` is called by its topic, so it cannot be `self_only` or `prost`")
+                    );
+                }
+                Ok(())
+            })?;
+        }
         Ok(options)
     }
 }

@@ -6,7 +6,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Error, FnArg, Ident, ImplItemFn, PathArguments, Type, parse_quote};
 
-use super::method::{Parameter, is_context, typed_inputs};
+use super::method::{Parameter, Shape, is_context, typed_inputs};
 
 /// A method with an error.
 pub(super) struct Rejected {
@@ -21,7 +21,7 @@ impl Rejected {
     pub(super) fn new(item: &mut ImplItemFn, error: &Error, this: &Type) -> Self {
         let (mut arguments, mut services) = (Vec::new(), None);
         for input in typed_inputs(&item.sig).filter(|input| !is_context(&input.ty)) {
-            match Parameter::parse(input, false, this) {
+            match Parameter::parse(input, Shape::Change, this) {
                 Ok(Parameter::Services(of)) => services = Some(of),
                 _ => arguments.push(quote!(_: impl ::core::marker::Sized)),
             }

@@ -7,12 +7,15 @@ mod changes;
 mod compiler;
 mod conversions;
 mod defaults;
+mod jobs;
 mod lifecycle;
 #[path = "../cluster/log.rs"]
 #[allow(dead_code)] // other tests use more of it
 mod log;
+mod metadata;
 mod migration;
 mod reads;
+mod streams;
 mod tables;
 mod threads;
 mod values;
@@ -21,7 +24,7 @@ mod versions;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use gristmill::storage::GrainStorage as _;
+use gristmill::storage::{GrainStorage as _, Order};
 use gristmill::{CallError, ErrorCode, GrainError, Kind, RequestError, Timing};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep};
@@ -68,4 +71,10 @@ fn failure<T: Debug, E: Debug>(result: Result<T, CallError<E>>, code: ErrorCode)
 async fn stored(cluster: &TestCluster, kind: &str, name: &str) -> Option<String> {
     let record = cluster.storage().load(&(kind, name).into()).await.unwrap()?;
     Some(String::from_utf8_lossy(&record.data).into())
+}
+
+/// Returns the values of the rows whose keys begin with this letter.
+async fn rows(cluster: &TestCluster, letter: u8) -> Vec<bytes::Bytes> {
+    let rows = cluster.storage().scan(&[letter][..]..&[letter + 1][..], Order::Ascending, 100_000).await;
+    rows.unwrap().into_iter().map(|(_, value)| value).collect()
 }

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
+use crate::call::reserved::JOB;
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -38,6 +39,11 @@ impl<G: Grain> Cell<G> {
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done
+            }
+            JOB => {
+                let Envelope { message, data, origin, .. } = message;
+                let (message, data, origin) = (message.clone(), data.clone(), origin.clone());
+                InternalStep::Call(Box::new(Envelope { message, data, origin, reply: ReplyTo::default() }), false)
             }
             DELETE => {
                 driver.begin_deletion();

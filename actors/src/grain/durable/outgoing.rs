@@ -7,11 +7,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use gristmill_core::transaction::{StoredCall, encode_canonical};
-use gristmill_messages::ClusterIdentity;
 use pin_project_lite::pin_project;
 use prost::Message;
 
-use crate::call::{ErrorCode, GrainError};
+use crate::call::metadata::{MAX_METADATA_BYTES, size_of_entries};
+use crate::call::{ErrorCode, GrainError, Running};
+use crate::request::GrainRef;
 
 /// The maximum size of the message of a durable call.
 pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
@@ -22,7 +23,7 @@ pub(crate) const MAX_CALL_BYTES: usize = 64 * 1024;
     message = "a turn cannot send `{Self}`",
     label = "not a call that changes a grain",
     note = "pass the call without awaiting it, as in `turn.send(account.deposit(cents))`",
-    note = "a read (`&self`) cannot be a durable call, because nothing would receive its result: await it instead"
+    note = "a read or a stream (`&self`) cannot be a durable call, because nothing would receive its result: await it instead"
 )]
 pub trait OutgoingCall {
     #[doc(hidden)]
@@ -97,16 +98,28 @@ impl Captured {
                 call.message.len()
             )));
         }
+        let bytes = size_of_entries(&call.metadata);
+        if bytes > MAX_METADATA_BYTES {
+            return Err(invalid(format!(
+                "a durable call has {bytes} bytes of metadata; the limit is {MAX_METADATA_BYTES}"
+            )));
+        }
         Ok((call, self.hash))
     }
 }
 
 /// Captures the call if a turn is asking for it. If this returns `true`, the call must not be sent.
 #[inline]
-pub(crate) fn try_capture<M: Message + Default>(grain: &ClusterIdentity, method: &str, message: &M) -> bool {
+pub(crate) fn try_capture<M: Message + Default>(grain: &GrainRef, method: &str, message: &M) -> bool {
     CAPTURE.with_borrow_mut(|capture| {
         let Some(slot) = capture else { return false };
-        *slot = Some(StoredCall::new(grain, method, Bytes::from(encode_canonical(message)), rand::random()));
+        *slot = Some(stored_call(grain, method, Bytes::from(encode_canonical(message))));
         true
     })
+}
+
+/// Creates a durable call with the metadata of the reference, and that of the running grain.
+pub(crate) fn stored_call(grain: &GrainRef, method: &str, message: Bytes) -> StoredCall {
+    let metadata = grain.metadata().inheriting(&Running::metadata()).entries();
+    StoredCall { metadata, ..StoredCall::new(grain.identity(), method, message, rand::random()) }
 }

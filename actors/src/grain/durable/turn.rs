@@ -19,7 +19,7 @@ use crate::persistence::{Driver, OpenTurn};
 use crate::runtime::clock::{milliseconds, since_1970, wall_clock};
 
 /// The latest due time of a scheduled call, since the Unix epoch.
-const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
+pub(crate) const MAX_DUE: Duration = Duration::from_secs(10_000 * 365 * 24 * 60 * 60);
 
 /// The maximum number of consecutive durable calls in one trace. It bounds the trace of grains that call each other
 /// forever.
@@ -140,19 +140,20 @@ impl<G> Turn<G> {
         self.at(SystemTime::UNIX_EPOCH + since_1970().saturating_add(delay).min(MAX_DUE))
     }
 
-    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name. If no such call is pending, the
-    /// miss is logged and counted in the metric `missed_cancellations`.
+    /// Cancels an equal call that this grain has [scheduled](Self::at) without a name, and its equal jobs. If there is
+    /// none, the miss is logged and counted in the metric `missed_cancellations`.
     pub fn cancel<C: OutgoingCall>(&self, call: C) {
         self.scope.add(call.__capture().checked().map(|(call, hash)| Outgoing::Cancel(hash(&call), call.method)));
     }
 
-    /// Like [`cancel`](Self::cancel), for the call that this grain has scheduled with this [name](Later::named).
+    /// Like [`cancel`](Self::cancel), for the scheduled call and the jobs of this grain that have this
+    /// [name](Later::named).
     pub fn cancel_named(&self, name: &str) {
         self.scope.add(Ok(Outgoing::Cancel(StoredCall::hash_of_name(name), name.into())));
     }
 
     /// Deletes this grain in this turn's commit: its state, rows and index entries, the stored replies for its
-    /// idempotency keys, the calls that it has scheduled, and the pending, failing and dead-lettered calls to it. The
+    /// idempotency keys, its jobs, the calls that it has scheduled, and the pending, failing and dead-lettered calls to it. The
     /// activation then ends without `on_deactivate`.
     ///
     /// - Its reminders are removed just before the commit, and restored if a statement is rejected. After a crash or a
@@ -265,8 +266,11 @@ impl<'a> Later<'a> {
         let due = self.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // Rounded up so that the call is never early. Zero means that a call is not scheduled.
         let due = milliseconds(due.saturating_add(Duration::from_nanos(999_999))).max(1);
-        let schedule = |(call, hash): (StoredCall, Hash)| {
-            Outgoing::Schedule(self.id.unwrap_or_else(|| hash(&call)), self.turn.sent(StoredCall { due, ..call }))
+        let schedule = |(mut call, hash): (StoredCall, Hash)| {
+            let id = self.id.unwrap_or_else(|| hash(&call));
+            // A job can still be cancelled by this id once it has begun.
+            call.job.iter_mut().for_each(|job| job.label = id.to_vec().into());
+            Outgoing::Schedule(id, self.turn.sent(StoredCall { due, ..call }))
         };
         self.turn.add(call.__capture().checked().map(schedule))
     }

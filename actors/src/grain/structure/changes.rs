@@ -2,48 +2,83 @@
 
 use std::sync::Arc;
 
+use gristmill_core::transaction::StoredCall;
 use gristmill_storage::StorageError;
 
-use super::definition::{GrainState, Method, View};
+use super::definition::{GrainState, Method, Shape, View};
 use super::reads::Reads;
 use super::state::Current;
-use crate::call::{Call, GrainError, Reply};
+use super::supervisor::JobHost;
+use crate::call::reserved::JOB;
+use crate::call::{Call, ErrorCode, GrainError, Reply};
 use crate::grain::{Grain, GrainContext};
 use crate::persistence::Driver;
 
-pub(super) struct Changes<G: GrainState>(pub(super) Arc<Reads<G>>);
+pub(super) struct Changes<G: GrainState> {
+    reads: Arc<Reads<G>>,
+    /// `None` if the kind has no jobs.
+    jobs: Option<Arc<JobHost<G>>>,
+}
+
+impl<G: GrainState> Changes<G> {
+    pub(super) fn new(reads: Arc<Reads<G>>) -> Self {
+        Self { jobs: const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&reads))), reads }
+    }
+}
 
 impl<G: GrainState> Grain for Changes<G> {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
-        let Reads { driver, view, .. } = &*self.0;
+        let Reads { driver, view, .. } = &*self.reads;
         // A struct grain is never reloaded, so this is the only attempt.
         drop(view.set(activate(context, driver).await?));
+        if let Some(host) = &self.jobs {
+            Current::<G>::of(driver.latest_snapshot().as_ref())?.jobs.iter().for_each(|jobs| host.changed(jobs));
+        }
         Ok(())
     }
 
     async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
-        let Reads { driver, services, view, .. } = &*self.0;
-        let (Some(method), Some(view)) = (Method::find::<G>(call.envelope()), view.get()) else {
-            return Err(GrainError::unknown_call(
-                context.identity(),
-                context.cluster().address().as_str(),
-                call.name(),
-            ));
+        let Reads { driver, services, view, .. } = &*self.reads;
+        let (method, view) = match (Method::find::<G>(call.envelope()), view.get(), &self.jobs) {
+            (Some(method), Some(view), _) => (method, view),
+            (None, Some(view), Some(jobs)) if call.name() == JOB => return jobs.handle(&call, view),
+            _ => {
+                return Err(GrainError::unknown_call(
+                    context.identity(),
+                    context.cluster().address().as_str(),
+                    call.name(),
+                ));
+            }
         };
-        if method.is_read {
+        // A member of version 0.1.1 drops the sender when it rewrites a durable call.
+        let is_own = |sent: &StoredCall| sent.sender.as_ref().is_none_or(|sender| sender == context.identity());
+        method.check_caller(|| driver.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own()))?;
+        match (method.shape, &self.jobs) {
+            (Shape::Change, _) => {}
+            (Shape::Job, Some(jobs)) => return jobs.start(method.name),
             // A trait grain's client can send a read as a durable call, one-way, or with an idempotency key.
-            let read = async {
-                let snapshot = driver.await_snapshot().await;
-                Current::<G>::of(snapshot.as_ref())?.state.__read(method.id, call, view, services).await
-            };
-            return Box::pin(read).await;
+            (Shape::Read, _) => {
+                let read = async {
+                    let snapshot = driver.await_snapshot().await;
+                    Current::<G>::of(snapshot.as_ref())?.state.__read(method.id, call, view, services).await
+                };
+                return Box::pin(read).await;
+            }
+            (Shape::Stream | Shape::Job, _) => {
+                let problem =
+                    format!("`{}` returns a stream: call it directly, without an idempotency key", method.name);
+                return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
+            }
         }
         // While a change waits, its open turn lets a draining grain accept reads.
-        let snapshot = driver.begin_change(method.has_context || method.is_async);
+        let snapshot = driver.begin_change(method.has_context || method.is_async || self.jobs.is_some());
         let current = Current::<G>::of(snapshot.as_ref())?;
-        let mut state = current.state.clone();
+        let mut state = G::clone(&current.state);
         let reply = state.__change(method.id, call, &view.0, services).await?;
         let (next, save) = current.change_to(state, &view.0.scope)?;
+        if let Some(jobs) = &self.jobs {
+            return jobs.end_change(next, save).map(|()| reply);
+        }
         let needs_commit = driver.end_change(next.into_snapshot(), save);
         // A failed commit would end the activation, and with it the state of a memory grain.
         if needs_commit && context.cluster().instance().config.storage.is_none() {

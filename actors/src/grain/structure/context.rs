@@ -6,16 +6,22 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::Stream;
+use futures_util::stream::unfold;
+use gristmill_core::transaction::Snapshot;
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Sql, SqlRow};
 use tokio::time::{Instant, sleep_until};
 
 use super::definition::{GrainState, View};
+use super::state::Current;
 use crate::call::call_error::CallError;
+use crate::call::metadata::{Metadata, MetadataValue};
 use crate::call::storage_error::changed_nothing;
 use crate::call::{ErrorCode, GrainError, Running, json};
 use crate::grain::GrainContext;
 use crate::grain::durable::turn::{Named, Scope, Turn};
+use crate::grain::intercept::IncomingCall;
 use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::request::GrainClient;
@@ -53,6 +59,33 @@ impl<G: GrainState> View<G> {
         self.0.now()
     }
 
+    /// Returns a stream of the grain's state: first the current one, and then each later one once it is committed. A
+    /// reader that is slow skips to the newest. A change that leaves the state equal yields it too.
+    ///
+    /// The stream never ends, but a method's stream is interrupted when the activation ends. Fields with
+    /// `#[serde(skip)]` need no commit of their own, and are lost with the activation.
+    #[doc(alias("watch", "subscribe"))]
+    pub fn changes(&self) -> impl Stream<Item = Arc<G>> + Send + Unpin + use<G> {
+        let next = |(driver, mut last): (Arc<Driver>, Option<Snapshot>)| async move {
+            loop {
+                let snapshot = match &last {
+                    None => Box::pin(driver.readable_snapshot()).await,
+                    Some(last) => driver.snapshot_after(last).await,
+                };
+                // Ending would tell the reader that the stream is complete.
+                let Ok(Current { state, .. }) = Current::<G>::of(snapshot.as_ref()) else { return pending().await };
+                // The turns of jobs may leave the state untouched.
+                let is_new = Current::<G>::of(last.as_ref()).map_or(true, |last| !Arc::ptr_eq(&last.state, state));
+                let state = Arc::clone(state);
+                if is_new {
+                    return Some((state, (driver, snapshot)));
+                }
+                last = snapshot;
+            }
+        };
+        Box::pin(unfold((Arc::clone(&self.0.scope.driver), None), next))
+    }
+
     /// Runs a read-only SQL query on your own tables.
     ///
     /// # Errors
@@ -74,6 +107,20 @@ impl<G> View<G> {
     pub fn cluster(&self) -> &ClusterContext {
         self.0.cluster()
     }
+
+    /// Returns a value of the [`Metadata`] of the call. `None` if it is missing or has another type.
+    #[must_use]
+    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+        self.0.metadata(key)
+    }
+}
+
+impl IncomingCall<'_> {
+    /// The typed name of the called grain. `None` if that is not a `G`, or the name is not valid for it.
+    #[must_use]
+    pub fn name<G: GrainState>(&self) -> Option<G::Name> {
+        json::name_from_text(&self.identity().identity).filter(|_| self.identity().kind == G::Client::KIND)
+    }
 }
 
 impl<G> fmt::Debug for View<G> {
@@ -87,7 +134,7 @@ impl<G: GrainState> Turn<G> {
     /// Awaiting one of its changes would deadlock, and fails with a [call cycle](crate::RequestError::CallCycle).
     #[must_use]
     pub fn me(&self) -> G::Client {
-        G::Client::from_grain(self.cluster().grain(self.identity().clone()))
+        G::Client::from_grain(self.cluster().grain(self.identity().clone()).own())
     }
 
     /// The current time, by the clock of scheduled calls. Prefer it to [`SystemTime::now`]: in tests it follows Tokio's

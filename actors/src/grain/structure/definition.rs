@@ -1,13 +1,17 @@
 //! What the macro declares about a struct grain.
 
+use std::future::ready;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use gristmill_storage::Reminder;
 
 use super::codec::Codec;
+use super::run::Run;
 use crate::call::json::{self, Value};
 use crate::call::{Call, Envelope, GrainError, Reply};
 use crate::grain::durable::turn::Turn;
+use crate::grain::stream::Outlet;
 use crate::node::index::key::Key;
 use crate::node::index::{AnyIndex, Index};
 use crate::request::GrainClient;
@@ -74,6 +78,41 @@ where
     ) -> impl Future<Output = Result<Reply, GrainError>> + Send
     where
         Self: Default + Clone + Send + Sync;
+
+    /// Runs a method that returns a stream, and serves its items.
+    #[doc(hidden)]
+    fn __stream(
+        &self,
+        method: usize,
+        _: Call<'_>,
+        _: &View<Self>,
+        _: &Self::Services,
+        _: Outlet,
+    ) -> impl Future<Output = Result<Reply, GrainError>> + Send
+    where
+        Self: Default + Clone + Send + Sync,
+    {
+        ready(Err(no_method(method)))
+    }
+
+    #[doc(hidden)]
+    fn __job(
+        method: usize,
+        _: Call<'_>,
+        _: &Job<Self>,
+        _: &Self::Services,
+    ) -> impl Future<Output = Result<Reply, GrainError>> + Send
+    where
+        Self: Default + Clone + Send + Sync,
+    {
+        ready(Err(no_method(method)))
+    }
+}
+
+/// The error for a method id that the generated table does not have.
+#[must_use]
+pub fn no_method(id: usize) -> GrainError {
+    GrainError::internal(format_args!("the grain has no method number {id}"))
 }
 
 /// How a state is stored.
@@ -94,8 +133,10 @@ pub struct Method {
     pub id: usize,
     /// Its name on the wire.
     pub name: &'static str,
-    /// It takes `&self`.
-    pub is_read: bool,
+    /// How it runs.
+    pub shape: Shape,
+    /// Only the grain itself may call it.
+    pub is_self_only: bool,
     /// It is an `async fn`.
     pub is_async: bool,
     /// It serves the calls of a trait grain.
@@ -106,7 +147,40 @@ pub struct Method {
     pub has_arguments: bool,
 }
 
+/// How a method runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    /// It takes `&mut self`.
+    Change,
+    /// It takes `&self`.
+    Read,
+    /// It takes `&self`, and returns a stream.
+    Stream,
+    /// It takes a [`Job`].
+    Job,
+}
+
 impl Method {
+    /// Whether the grain has a job. Call it in a `const` block.
+    pub(super) const fn has_jobs<G: GrainState>() -> bool {
+        let mut methods = G::__METHODS;
+        while let [method, rest @ ..] = methods {
+            if matches!(method.shape, Shape::Job) {
+                return true;
+            }
+            methods = rest;
+        }
+        false
+    }
+
+    /// Denies the call of another caller if only the grain itself may call this method.
+    pub(super) fn check_caller(&self, is_own: impl FnOnce() -> bool) -> Result<(), GrainError> {
+        if !self.is_self_only || is_own() {
+            return Ok(());
+        }
+        Err(GrainError::permission_denied(format!("only the grain itself may call `{}`, through `me()`", self.name)))
+    }
+
     /// Returns the method that handles a message.
     pub(super) fn find<G: GrainState>(envelope: &Envelope) -> Option<&'static Self> {
         let named = || G::__METHODS.iter().filter(|method| method.name == &*envelope.message);
@@ -141,3 +215,45 @@ impl DeclaredIndex {
 /// A read runs on a snapshot of the state that is stored and never changes. The rows and tables that it reads through
 /// its view are committed, and may be newer than the snapshot.
 pub struct View<G>(pub(super) Turn<G>);
+
+/// The context of a job: long work that runs concurrently with the calls of its grain, and survives crashes and moves.
+///
+/// A job is an `async fn` in the `#[grain]` block that takes a `&Job<Self>` instead of `self`. A turn starts it with
+/// [`send`](Turn::send), and aborts it with [`cancel`](Turn::cancel) or [`cancel_named`](Turn::cancel_named).
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use gristmill::{Job, Turn};
+///
+/// # async fn charge(key: &str, cents: u64) -> std::io::Result<String> { Ok(String::new()) }
+/// #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+/// pub struct Order {
+///     receipt: Option<String>,
+/// }
+///
+/// #[gristmill::grain]
+/// impl Order {
+///     pub fn place(&mut self, turn: &Turn<Self>, cents: u64) {
+///         turn.send(turn.me().pay(cents));
+///     }
+///
+///     async fn pay(job: &Job<Self>, cents: u64) {
+///         job.sleep("grace period", Duration::from_secs(600)).await;
+///         let receipt = job.step("charge", |attempt| async move { Ok(charge(&attempt.key, cents).await?) }).await;
+///         job.update("paid", move |order, _| order.receipt = Some(receipt)).await;
+///     }
+/// }
+/// ```
+///
+/// After a failure, a move or a crash, the function runs from its start, and each recorded step returns its result at
+/// once. So the code between steps may depend only on the arguments and on the results of steps, and must have no
+/// effects: I/O, awaited calls, clocks, `select!` and timeouts belong inside a [`step`](Self::step).
+///
+/// Steps are matched by name, and a name that is used again is numbered. Steps may run concurrently, as with `join!`,
+/// if each branch has its own names. A job records at most 10,000 steps and 8 MiB.
+#[doc(alias("workflow", "durable execution", "saga"))]
+pub struct Job<G> {
+    pub(super) view: View<G>,
+    pub(super) run: Arc<Run<G>>,
+}

@@ -11,8 +11,9 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use super::definition::{GrainState, Method};
+use super::definition::{GrainState, Method, Shape};
 use super::reads::Reads;
+use super::state::Current;
 use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::GrainContext;
 use crate::grain::cell::Cell;
@@ -79,13 +80,17 @@ impl<G: GrainState> StructHandle<G> {
         let driver = Arc::clone(create_driver(&context));
         let reads = Arc::new(Reads::new(context.for_turn(), driver, services));
         let (shared, max_reads) = (Arc::clone(&reads), settings.mailbox);
-        let cell = Cell::new(settings, context, Arc::new(move || Changes(Arc::clone(&shared))));
+        let cell = Cell::new(settings, context, Arc::new(move || Changes::new(Arc::clone(&shared))));
         Arc::new(Self { cell, reads, max_reads, is_draining: AtomicBool::new(false) })
     }
 
-    /// Returns the method of a message, if it is a read whose caller waits.
+    /// Returns the method of a message, if it is a read or a stream whose caller waits.
     fn read_method(envelope: &Envelope) -> Option<&'static Method> {
-        envelope.origin.deadline.and_then(|_| Method::find::<G>(envelope)).filter(|method| method.is_read)
+        envelope
+            .origin
+            .deadline
+            .and_then(|_| Method::find::<G>(envelope))
+            .filter(|method| matches!(method.shape, Shape::Read | Shape::Stream))
     }
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
@@ -135,12 +140,17 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
     }
 
     fn discard(&self) {
-        self.reads.discard();
+        self.reads.driver.discard();
         self.cell.discard();
     }
 
     fn sweep(&self, interval: Duration) -> bool {
-        if self.reads.take_was_used() {
+        let has_running_job = || {
+            let snapshot = self.reads.driver.latest_snapshot();
+            Current::<G>::of(snapshot.as_ref())
+                .is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
+        };
+        if self.reads.take_was_used() || const { Method::has_jobs::<G>() } && has_running_job() {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)

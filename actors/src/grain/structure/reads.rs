@@ -1,6 +1,6 @@
 //! The reads of an activation. They bypass the mailbox, and run concurrently with each other and with changes.
 //!
-//! A read that can run to its end at once is a job in the node's work queue. One that is `async`, or has to wait for
+//! A read that can run to its end at once goes to the node's work queue. One that is `async`, or has to wait for
 //! the activation, the lease or a commit, gets a task. That task ends when the caller has gone, the deadline has passed
 //! or the activation has ended.
 
@@ -11,19 +11,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Poll, ready};
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::select;
 use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::Snapshot;
+use gristmill_storage::StorageError;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::context::abandoned;
-use super::definition::{GrainState, Method, View};
+use super::definition::{GrainState, Method, Shape, View};
 use super::state::Current;
 use crate::call::outcome::Outcome;
 use crate::call::trace::{Relation, Side};
-use crate::call::{Call, Envelope, ErrorCode, GrainError, Refused, Reply, Running};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Refused, Reply, ReplyTo, Running};
+use crate::grain::stream::Outlet;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
 use crate::telemetry::warn_throttled;
@@ -35,8 +38,6 @@ pub(super) struct Reads<G: GrainState> {
     pub(super) services: Arc<G::Services>,
     /// Set when the state is loaded.
     pub(super) view: SetOnce<View<G>>,
-    /// The activation may be stale, so no read may begin.
-    is_discarded: AtomicBool,
     /// A read has arrived since the last sweep.
     was_used: AtomicBool,
     in_flight: AtomicUsize,
@@ -47,8 +48,8 @@ struct InFlight<G: GrainState>(Arc<Reads<G>>);
 
 impl<G: GrainState> Reads<G> {
     pub(super) fn new(context: GrainContext, driver: Arc<Driver>, services: Arc<G::Services>) -> Self {
-        let (is_discarded, was_used, in_flight) = Default::default();
-        Self { context, driver, services, view: SetOnce::new(), is_discarded, was_used, in_flight }
+        let (was_used, in_flight) = Default::default();
+        Self { context, driver, services, view: SetOnce::new(), was_used, in_flight }
     }
 
     /// Starts a read, unless `limit` reads are in flight.
@@ -58,7 +59,7 @@ impl<G: GrainState> Reads<G> {
         method: &'static Method,
         limit: usize,
     ) -> Result<(), Refused> {
-        if self.driver.is_closed() || self.is_discarded() {
+        if self.driver.is_closed() || self.driver.is_discarded() {
             return Err((NotDeliveredReason::Stopping, Box::new(envelope)));
         }
         let (others, read) = (self.in_flight.fetch_add(1, Ordering::Relaxed), InFlight(Arc::clone(self)));
@@ -66,7 +67,7 @@ impl<G: GrainState> Reads<G> {
             return Err((NotDeliveredReason::Overloaded, Box::new(envelope)));
         }
         self.was_used.store(true, Ordering::Relaxed);
-        if method.is_async {
+        if method.is_async || method.shape == Shape::Stream {
             read.spawn(method, envelope);
             return Ok(());
         }
@@ -76,11 +77,6 @@ impl<G: GrainState> Reads<G> {
             None => read.spawn(method, envelope),
         });
         Ok(())
-    }
-
-    /// Lets no further read begin.
-    pub(super) fn discard(&self) {
-        self.is_discarded.store(true, Ordering::SeqCst);
     }
 
     /// Returns `true` if a read is in flight, or has arrived since the last call of this method.
@@ -103,17 +99,21 @@ impl<G: GrainState> Reads<G> {
     /// Runs a read that is not `async`, unless it would have to wait.
     fn run_at_once(&self, method: &Method, envelope: &Envelope) -> Option<Answer> {
         let (view, now) = (self.view.get()?, Instant::now());
-        let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.is_discarded();
+        let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
-        self.run(view, &snapshot, method.id, envelope).now_or_never()
+        self.run(method, envelope, self.read(view, &snapshot, method, envelope)).now_or_never()
     }
 
     /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
-    async fn wait_and_run(&self, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
+    async fn wait_and_run(self: &Arc<Self>, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
         let mut read = pin!(async {
-            let (view, snapshot) = (self.view.wait().await, self.driver.await_snapshot().await?);
-            self.context.cluster.lease().held().await;
-            if self.is_discarded() { None } else { Some(self.run(view, &snapshot, method.id, envelope).await) }
+            let (view, snapshot) = (self.view.wait().await, self.driver.readable_snapshot().await?);
+            Some(match method.shape {
+                Shape::Stream => {
+                    self.run(method, envelope, Box::pin(self.open_stream(snapshot, method, envelope))).await
+                }
+                _ => self.run(method, envelope, self.read(view, &snapshot, method, envelope)).await,
+            })
         });
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
         let (ended, gone) =
@@ -132,21 +132,44 @@ impl<G: GrainState> Reads<G> {
         .await
     }
 
-    /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
-    fn is_discarded(&self) -> bool {
-        self.is_discarded.load(Ordering::SeqCst)
+    async fn read(&self, view: &View<G>, snapshot: &Snapshot, method: &Method, envelope: &Envelope) -> Answer {
+        Current::<G>::of(Some(snapshot))?.state.__read(method.id, Call::new(envelope), view, &self.services).await
     }
 
-    /// Runs the method, and catches its panics.
-    async fn run(&self, view: &View<G>, snapshot: &Snapshot, method: usize, envelope: &Envelope) -> Answer {
+    /// Runs the method until it has returned its stream. The future that owns what the stream borrows then moves to a
+    /// task of the activation.
+    async fn open_stream(self: &Arc<Self>, snapshot: Snapshot, method: &Method, envelope: &Envelope) -> Answer {
+        let (state, outlet) = (Arc::clone(&Current::<G>::of(Some(&snapshot))?.state), Outlet::new(&self.context)?);
+        let (opening, this, id) = (outlet.opening(), Arc::clone(self), method.id);
+        // A copy, which does not keep the buffer of the connection alive.
+        let (message, data) = (envelope.message.clone(), Bytes::copy_from_slice(&envelope.data).into());
+        let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
+        let mut serve = Box::pin(async move {
+            let view = this.view.get().ok_or(StorageError::StaleWriter)?;
+            tokio::select! {
+                biased;
+                // A cold cell that is stopped does not cancel its tasks.
+                () = this.driver.reads_ended() => Err(StorageError::StaleWriter.into()),
+                served = state.__stream(id, Call::new(&envelope), view, &this.services, outlet) => served,
+            }
+        });
+        poll_fn(|cx| match serve.as_mut().poll(cx) {
+            Poll::Pending if opening.has_begun() => Poll::Ready(Ok(())),
+            other => other.map_ok(drop),
+        })
+        .await?;
+        Ok(opening.start(&self.context, serve))
+    }
+
+    /// Runs the code of a method in the context of its call, and catches its panics.
+    async fn run(&self, method: &Method, envelope: &Envelope, code: impl Future<Output = Answer>) -> Answer {
+        method.check_caller(|| envelope.origin.metadata.is_own())?;
         let (GrainContext { cluster, identity, .. }, name) = (&self.context, &*envelope.message);
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
         let origin = envelope.origin.clone();
         let mut running =
             Some(Box::new(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }));
-        let state = &Current::<G>::of(Some(snapshot))?.state;
-        let mut code =
-            pin!(AssertUnwindSafe(state.__read(method, Call::new(envelope), view, &self.services)).catch_unwind());
+        let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, || code.as_mut().poll(cx))).await;
         let span = running.and_then(|running| running.span);
         match ended {

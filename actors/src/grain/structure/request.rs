@@ -16,18 +16,20 @@ use super::definition::View;
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::arguments::{self, Arguments, Names};
 use crate::call::json::{self, Value};
+use crate::call::metadata::{Metadata, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply};
 use crate::grain::GrainContext;
-use crate::grain::durable::outgoing::{Captured, OutgoingCall};
+use crate::grain::durable::outgoing::{Captured, OutgoingCall, stored_call};
 use crate::node::context::ClusterContext;
+use crate::request::stream::EncodedStream;
 use crate::request::{GrainRef, Outgoing};
 
 /// A value from which the client of a struct grain can be created: a [`ClusterContext`], the context of a method, or
 /// anything that dereferences to one of them.
 #[diagnostic::on_unimplemented(
     message = "a client cannot be created from `{Self}`",
-    label = "pass a `&ClusterContext`, or the method's `&Turn<Self>` or `&View<Self>`"
+    label = "pass a `&ClusterContext`, or the method's `&Turn<Self>`, `&View<Self>` or `&Job<Self>`"
 )]
 pub trait AsCluster {
     /// Returns the cluster context.
@@ -103,6 +105,10 @@ impl<T, E> Request<T, E> {
         Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
     }
 
+    pub(super) fn without_refusal(self) -> Request<T> {
+        Request { message: self.message, grain: self.grain, progress: self.progress, types: PhantomData }
+    }
+
     pub(super) fn into_read(mut self) -> ReadRequest<T, E> {
         self.message.is_read = true;
         ReadRequest(if self.grain.has_key() { self.with_options(|grain| grain.without_key()) } else { self })
@@ -129,6 +135,11 @@ impl<T, E> Request<T, E> {
     /// Declares that the change is safe to run twice. After an unknown outcome, it is then retried until its deadline.
     pub fn idempotent(self) -> Self {
         self.with_options(GrainRef::idempotent)
+    }
+
+    /// Sets a value of the call's [`Metadata`], in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+        self.with_options(|grain| grain.with(key, value))
     }
 
     /// Sends the call as a one-way message, which may be lost. See [`ClusterContext::notify`].
@@ -197,7 +208,7 @@ impl<T, E> OutgoingCall for Request<T, E> {
             Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
                 "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
             ))),
-            Ok(()) => Ok(StoredCall::new(self.grain.identity(), method, arguments.into(), rand::random())),
+            Ok(()) => Ok(stored_call(&self.grain, method, arguments.into())),
         };
         let hash =
             |call: &StoredCall| StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash();
@@ -210,6 +221,20 @@ impl<T, E> ReadRequest<T, E> {
     #[doc(alias = "timeout")]
     pub fn deadline(self, timeout: Duration) -> Self {
         Self(self.0.deadline(timeout))
+    }
+
+    /// Sets a value of the read's [`Metadata`], in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+        Self(self.0.with(key, value))
+    }
+
+    /// Sends the read as the call that opens a stream.
+    pub(super) async fn open_stream(self) -> Result<EncodedStream, RequestError> {
+        let Request { message, grain, progress, .. } = self.0;
+        match progress {
+            Progress::Invalid(problem) => Err(message.invalid(problem)),
+            _ => grain.open_stream(&message).await,
+        }
     }
 }
 

@@ -5,12 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use gristmill_core::transaction::job::Jobs;
 use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_storage::internal::{has_state, state_too_large};
 use gristmill_storage::{RowChange, StorageError};
 
 use super::codec::Codec;
-use super::definition::{Format, GrainState};
+use super::definition::{Format, GrainState, Method};
 use crate::call::GrainError;
 use crate::call::json::Members;
 use crate::call::storage_error::changed_nothing;
@@ -30,7 +31,11 @@ impl<G> Drop for Contained<G> {
 
 /// A state, and what is known about its record.
 pub(super) struct Current<G> {
-    pub(super) state: G,
+    pub(super) state: Arc<G>,
+    /// The number of changes in this activation.
+    pub(super) revision: u64,
+    /// `None` if the kind has no jobs.
+    pub(super) jobs: Option<Arc<Jobs>>,
     /// `None` for a memory grain.
     stored: Option<Arc<Stored>>,
 }
@@ -63,9 +68,25 @@ impl<G: GrainState> Current<G> {
         Snapshot::new(Contained(Some(self)))
     }
 
+    /// The successor after a turn that does not touch the state.
+    pub(super) fn unchanged(&self) -> Self {
+        Self { state: Arc::clone(&self.state), jobs: self.jobs.clone(), stored: self.stored.clone(), ..*self }
+    }
+
     pub(super) async fn load(scope: &Scope) -> Result<Self, GrainError> {
+        let (state, stored) = Self::load_state(scope).await?;
+        let mut jobs = None;
+        if const { Method::has_jobs::<G>() } {
+            let (grain, (range, limit)) = (scope.driver.grain(), Jobs::rows(scope.driver.grain()));
+            let rows = scope.driver.storage().first_rows(range, limit).await.map_err(changed_nothing)?;
+            jobs = Some(Arc::new(Jobs::load(grain, rows).map_err(GrainError::internal)?));
+        }
+        Ok(Self { state: Arc::new(state), revision: 0, jobs, stored })
+    }
+
+    async fn load_state(scope: &Scope) -> Result<(G, Option<Arc<Stored>>), GrainError> {
         let Some(Format { codec, schema, reads_schema }) = G::__FORMAT else {
-            return Ok(Self { state: G::default(), stored: None });
+            return Ok((G::default(), None));
         };
         let (node, driver) = (scope.context.cluster.instance(), &scope.driver);
         outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
@@ -77,7 +98,7 @@ impl<G: GrainState> Current<G> {
             // A unit struct has nothing to store, and a later version with fields could not load `null`. A raised
             // schema has to be stored all the same, because it protects the rows.
             stored.json = codec.json(&state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
-            return Ok(Self { state, stored: Some(Arc::new(stored)) });
+            return Ok((state, Some(Arc::new(stored))));
         };
         if record.schema > reads_schema {
             let (stored, kind) = (record.schema, &driver.grain().kind);
@@ -99,18 +120,24 @@ impl<G: GrainState> Current<G> {
         }
         stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
         (stored.schema, stored.limit) = (schema.max(record.schema), limit.max(record.data.len()).max(complete.len()));
-        Ok(Self { state, stored: Some(Arc::new(stored)) })
+        Ok((state, Some(Arc::new(stored))))
     }
 
     /// Returns the successor with a changed state, and what to save for it, if anything.
     pub(super) fn change_to(&self, state: G, scope: &Scope) -> Result<(Self, Option<Save>), GrainError> {
+        let next = |state, stored| Self {
+            state: Arc::new(state),
+            revision: self.revision + 1,
+            jobs: self.jobs.clone(),
+            stored,
+        };
         let (Some(Format { codec, .. }), Some(old)) = (G::__FORMAT, &self.stored) else {
-            return Ok((Self { state, stored: None }, None));
+            return Ok((next(state, None), None));
         };
         let not_saved = |error| GrainError::internal(format!("the state was not saved: {error}"));
         let json = codec.json(&state).map_err(not_saved)?;
         if json == old.json {
-            return Ok((Self { state, stored: Some(Arc::clone(old)) }, None));
+            return Ok((next(state, Some(Arc::clone(old))), None));
         }
         let complete = with_unknown_fields(&json, &old.unknown);
         let (data, decoded) = codec.encode(&state, complete, old.may_be_prost).map_err(not_saved)?;
@@ -123,7 +150,7 @@ impl<G: GrainState> Current<G> {
         let rows = index::changes(grain, &old.entries, &entries);
         let (unknown, may_be_prost) = (Arc::clone(&old.unknown), codec.is_prost(&data));
         let stored = Some(Arc::new(Stored { json, unknown, may_be_prost, entries, ..**old }));
-        Ok((Self { state, stored }, Some((NewData::Saved { schema: old.schema, data }, rows))))
+        Ok((next(state, stored), Some((NewData::Saved { schema: old.schema, data }, rows))))
     }
 }
 

@@ -3,14 +3,17 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use futures_util::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
 
 pub use super::codec::Codec;
-pub use super::definition::{DeclaredIndex, Format, Method};
-use super::definition::{GrainState, View};
+pub use super::definition::{DeclaredIndex, Format, Method, Shape, no_method};
+use super::definition::{GrainState, Job, View};
+use super::job::JobCall;
 use super::request::{AsCluster, ReadRequest, Request};
+use super::stream::StreamRequest;
 pub use super::testing::{has_sent, name_text, test_view};
 use crate::call::call_error::CallError;
 pub use crate::call::call_error::Refusal;
@@ -19,6 +22,7 @@ pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
 use crate::call::{Call, GrainError, Reply, json};
 use crate::grain::durable::turn::Turn;
+pub use crate::grain::stream::Outlet;
 use crate::request::GrainRef;
 
 /// The contents of a generated client. Its requests share it, and with it the cached location of the grain.
@@ -56,6 +60,21 @@ impl Address {
     /// Creates the request for a read.
     pub fn read<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> ReadRequest<T, E> {
         self.change(method, signature, values).into_read()
+    }
+
+    /// Creates the request for a stream.
+    pub fn stream<A, T, E>(
+        &self,
+        method: &'static str,
+        signature: &Signature<A, T, E>,
+        values: &A,
+    ) -> StreamRequest<T, E> {
+        StreamRequest::new(self.read(method, signature, values))
+    }
+
+    /// Creates the call that starts a job.
+    pub fn job<A, E>(&self, method: &'static str, signature: &Signature<A, (), E>, values: &A) -> JobCall {
+        JobCall::new(self.change(method, signature, values).without_refusal())
     }
 }
 
@@ -124,6 +143,43 @@ pub const fn turn_of<G>(view: &View<G>) -> &Turn<G> {
     &view.0
 }
 
+/// The turn inside a job, for `arguments`.
+#[must_use]
+pub const fn turn_of_job<G>(job: &Job<G>) -> &Turn<G> {
+    &job.view.0
+}
+
+/// Serves the stream that a method has returned, with items that `result` converts.
+///
+/// # Errors
+/// The method has refused or failed.
+pub fn stream<S, T: Value, E: Refusal, F: Refusal>(
+    returned: Result<S, CallError<E>>,
+    result: impl Fn(S::Item) -> Result<T, CallError<F>> + Send + Sync,
+    outlet: Outlet,
+) -> Result<impl Future<Output = ()>, GrainError>
+where
+    S: Stream,
+    S: Send, // A stream is polled in a task of its own.
+{
+    Ok(outlet.serve(returned.map_err(CallError::into_wire)?, move |item, to| {
+        let value = result(item).map_err(CallError::into_wire)?;
+        json::write(&value, to).map_err(|error| GrainError::internal(format_args!("an item has no JSON: {error}")))
+    }))
+}
+
+/// A grain with a `#[call(subscriber)]` method for messages of type `M`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no method for the messages of this topic",
+    note = "add `#[call(subscriber)] fn handle(&mut self, message: {M})` to its `#[grain]` block"
+)]
+pub trait Handles<M> {
+    /// The name of the method on the wire.
+    const METHOD: &'static str;
+    /// The key of its argument.
+    const ARGUMENT: &'static str;
+}
+
 /// Encodes the result of a method.
 ///
 /// # Errors
@@ -164,12 +220,6 @@ impl ProstRefusal for GrainError {
             CallError::Failed(error) => error.into(),
         }
     }
-}
-
-/// The error for a method id that the generated table does not have.
-#[must_use]
-pub fn no_method(id: usize) -> GrainError {
-    GrainError::internal(format_args!("the grain has no method number {id}"))
 }
 
 /// Detects an alias of `Result`, whose `Err` would otherwise be committed as a value. `Returns::<T>::RESULT` resolves

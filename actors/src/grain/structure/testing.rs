@@ -32,7 +32,7 @@ pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
     let Ok((call, hash)) = call.__capture().checked() else { return false };
     let is_equal = |outgoing: &Outgoing| match outgoing {
         Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
-        Outgoing::Cancel(..) => false,
+        Outgoing::Cancel(..) | Outgoing::Unschedule(_) => false,
     };
     turn.scope.driver.turn(|turn| turn.transaction.calls().iter().any(is_equal)).unwrap_or(false)
 }

@@ -1,13 +1,16 @@
 //! The methods that only struct grains use. Their state is a [`Snapshot`] that the machine holds.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::request::Failure;
-use gristmill_core::transaction::{NewData, Snapshot};
+use gristmill_core::transaction::{NewData, Snapshot, StoredCall};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, RowChange, Sql, SqlRow, StorageError, StorageFuture};
 use tokio::sync::SetOnce;
+use tokio::time::sleep;
 
 use super::{CommitWaiter, Driver, Input, StructGrain, WaiterKind};
 use crate::call::json;
@@ -26,7 +29,56 @@ impl Driver {
 
     /// Lets the driver serve reads, and compare the messages of calls with an idempotency key as JSON.
     pub(crate) fn for_struct_grain(self) -> Self {
-        Self { structure: Some(Box::new(StructGrain { canonical: json::canonical, ended: SetOnce::new() })), ..self }
+        let (ended, is_discarded, changed, is_watched) = Default::default();
+        let structure = StructGrain { canonical: json::canonical, ended, is_discarded, changed, is_watched };
+        Self { structure: Some(Box::new(structure)), ..self }
+    }
+
+    /// Lets no further read begin.
+    pub(crate) fn discard(&self) {
+        self.structure.iter().for_each(|structure| structure.is_discarded.store(true, Ordering::SeqCst));
+    }
+
+    /// Call it after checking the lease: an activation that may be stale is discarded before the lease is renewed.
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.structure.as_ref().is_some_and(|structure| structure.is_discarded.load(Ordering::SeqCst))
+    }
+
+    /// Inspects the durable call of the running turn. `None` if the turn has another cause.
+    pub(crate) fn running_call<T>(&self, inspect: impl FnOnce(&StoredCall) -> T) -> Option<T> {
+        self.lock().machine.running_call().map(inspect)
+    }
+
+    /// The state after the last successful turn, which may not be stored yet.
+    pub(crate) fn latest_snapshot(&self) -> Option<Snapshot> {
+        self.lock().machine.snapshot().cloned()
+    }
+
+    /// Like [`await_snapshot`](Self::await_snapshot), and then waits until the member holds its lease.
+    pub(crate) async fn readable_snapshot(self: &Arc<Self>) -> Option<Snapshot> {
+        let snapshot = self.await_snapshot().await?;
+        self.cluster.lease().held().await;
+        (!self.is_discarded()).then_some(snapshot)
+    }
+
+    /// Waits for a [readable](Self::readable_snapshot) snapshot other than `last`.
+    pub(crate) async fn snapshot_after(self: &Arc<Self>, last: &Snapshot) -> Option<Snapshot> {
+        let structure = self.structure.as_ref()?;
+        // The lock orders this before the end of any turn that the check below misses.
+        structure.is_watched.store(true, Ordering::Relaxed);
+        loop {
+            let changed = structure.changed.notified();
+            if self.lock().machine.snapshot() == Some(last) {
+                changed.await;
+                continue;
+            }
+            // Boxed, so that an idle stream stays small.
+            match Box::pin(self.readable_snapshot()).await {
+                // The read has passed the later turn, which needs more commits.
+                Some(snapshot) if snapshot == *last => Box::pin(sleep(Duration::from_millis(1))).await,
+                other => return other,
+            }
+        }
     }
 
     /// The failure of the remaining reads, once the activation has ended.

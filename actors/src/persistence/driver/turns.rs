@@ -1,6 +1,7 @@
 //! The methods that a grain's cell calls before, during and after a turn.
 
 use std::mem::take;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{CommitWaiter, Continuation, Driver, Input, WaiterKind};
+use crate::call::metadata::Values;
 use crate::call::storage_error::read_error;
 use crate::call::trace::w3c;
 use crate::call::{Envelope, ErrorCode, GrainError, KeyedCall, Origin, Reply, ReplyTo, Running};
@@ -100,10 +102,11 @@ impl Driver {
         let StoredTrace { tracestate, is_link, depth } = call.trace.map(|trace| *trace).unwrap_or_default();
         let trace = w3c::join(call.traceparent, &tracestate);
         // Version 0.1.1 does not set `is_link`.
-        let (origin, trace_link, trace_depth) = match is_link || call.due != 0 {
+        let (mut origin, trace_link, trace_depth) = match is_link || call.due != 0 {
             true => (Origin::default(), Some(trace.into()), 1),
             false => (Origin::traced(&trace), None, depth.saturating_add(1)),
         };
+        origin.metadata = Values::stored(call.metadata);
         let turn = OpenTurn { id, due: call.due, trace_link, trace_depth, ..OpenTurn::default() };
         self.lock().turn = Some(Box::new(turn));
         let (message, data) = (SmolStr::new(&call.method), Payload::from(call.message));
@@ -238,6 +241,7 @@ impl Driver {
         };
         if is_done {
             drop(inner);
+            self.turn_ended();
             reply.answer(answer);
             return TurnEnd::default();
         }
@@ -258,7 +262,15 @@ impl Driver {
             inner,
             Input::TurnEnded(CommitWaiter { deadline, kind: WaiterKind::Call(reply, answer) }, outcome, transaction),
         );
+        self.turn_ended();
         TurnEnd { is_pending: true, must_reload: has_failed && self.lock().must_reload }
+    }
+
+    #[inline]
+    fn turn_ended(&self) {
+        if let Some(structure) = self.structure.as_ref().filter(|it| it.is_watched.load(Ordering::Relaxed)) {
+            structure.changed.notify_waiters();
+        }
     }
 
     /// Returns `true` if the grain must be recreated because it holds changes in memory that were rolled back. Call it

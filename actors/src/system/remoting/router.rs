@@ -165,7 +165,9 @@ fn envelope(request: IncomingRequest) -> Envelope {
     let IncomingRequest { message, data, context, received, timeout, responder, .. } = request;
     let deadline = timeout.map(|timeout| Deadline { begin: received, end: received + timeout });
     let reply = if timeout.is_some() { ReplyTo::remote(responder) } else { ReplyTo::default() };
-    Envelope { message, data, origin: Origin { deadline, context }, reply }
+    let mut envelope = Envelope { message, data, origin: Origin::new(deadline, context), reply };
+    envelope.unwrap_metadata();
+    envelope
 }
 
 /// Delivers a message to a grain. A refused call is reported to its caller. A one-way message for a grain that is

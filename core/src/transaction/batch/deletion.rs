@@ -27,6 +27,7 @@ impl Deletion {
     pub(crate) fn new(grain: &ClusterIdentity) -> Self {
         // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
         let mut ranges = vec![keys::collections(grain), Table::Due.of_slot(keys::slot(grain))];
+        ranges.push(keys::prefixed(keys::jobs(grain, &[])));
         let tables = [Table::Answers, Table::Inbox, Table::DeadLetters, Table::Schedule];
         ranges.extend(tables.map(|table| table.of_grain(grain)));
         Self { ranges }

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::pipeline::MAX_BYTES;
+use crate::transaction::outcome::CallEvent;
 use crate::transaction::snapshot::Snapshot;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::StoredCall;
@@ -27,6 +28,8 @@ pub struct Transaction<S> {
     pub(crate) rows: BTreeMap<Bytes, RowChange>,
     pub(crate) statements: Vec<S>,
     pub(crate) calls: Vec<Outgoing>,
+    /// What happens to jobs if the turn commits.
+    pub(crate) events: Vec<CallEvent>,
     /// The index entries of the stored state, if the turn deletes its grain.
     pub(crate) deletes: Option<Vec<Bytes>>,
     /// The memory of the grain may have changed.
@@ -43,8 +46,10 @@ pub enum Outgoing {
     Send(StoredCall),
     /// Schedules it under an id for its time `due`, in place of an earlier call with that id.
     Schedule([u8; 16], StoredCall),
-    /// Cancels the scheduled call with an id. The text names it in a report.
+    /// Cancels the scheduled call with an id. The text names it in the report of a miss.
     Cancel([u8; 16], String),
+    /// Like `Cancel`, but a miss is expected.
+    Unschedule([u8; 16]),
 }
 
 /// A turn has exceeded a limit. It must fail.
@@ -67,6 +72,7 @@ impl<S> Default for Transaction<S> {
             rows,
             statements,
             calls,
+            events: Vec::new(),
             deletes: None,
             is_dirty: false,
             changes: 0,

@@ -39,6 +39,12 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         self.running = Some(Box::new(Cause::Durable(Box::new(entry))));
     }
 
+    /// The durable call of the running turn, if it has one.
+    #[must_use]
+    pub fn running_call(&self) -> Option<&StoredCall> {
+        if let Some(Cause::Durable(entry)) = self.running.as_deref() { Some(&entry.call) } else { None }
+    }
+
     /// Whether only the backend can tell if the key has an answer.
     pub(super) fn may_be_stored(&self, key: &IdempotencyKey) -> bool {
         let is_new =
@@ -195,9 +201,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
 
     /// Adds a transaction to the last batch.
     fn record_transaction(&mut self, transaction: Transaction<S>) {
-        let Transaction { state, mut rows, statements, mut calls, deletes, changes, .. } = transaction;
+        let Transaction { state, mut rows, statements, mut calls, events, deletes, changes, .. } = transaction;
         let Some(batch) = self.pipeline.last() else { return };
         batch.statements = statements;
+        batch.events.extend(events);
         if let Some(index_entries) = deletes {
             (batch.state, batch.deletion) = (Some(NewData::Cleared), Some(Box::new(Deletion::new(&self.grain))));
             rows = index_entries.into_iter().map(|entry| (entry, RowChange::Clear)).collect();
@@ -213,16 +220,20 @@ impl<C, S, E: Clone> Machine<C, S, E> {
                     batch.changes.send(call);
                     continue;
                 }
-                Outgoing::Schedule(id, _) | Outgoing::Cancel(id, _) => Table::Schedule.key(&self.grain, &[id]),
+                Outgoing::Schedule(id, _) | Outgoing::Cancel(id, _) | Outgoing::Unschedule(id) => {
+                    Table::Schedule.key(&self.grain, &[id])
+                }
             };
             if let Some(calls) = &mut self.calls {
                 calls.schedule.forget(&key);
             }
-            if let Outgoing::Schedule(_, call) = call {
-                let call = StoredCall { next: call.due, sequence: Some(next(&mut self.sequence)), ..call };
-                batch.changes.schedule(key, Stored::Unknown, call);
-            } else if let Outgoing::Cancel(_, what) = call {
-                batch.changes.cancel(key, what);
+            match call {
+                Outgoing::Schedule(_, call) => {
+                    let call = StoredCall { next: call.due, sequence: Some(next(&mut self.sequence)), ..call };
+                    batch.changes.schedule(key, Stored::Unknown, call);
+                }
+                Outgoing::Cancel(_, what) => batch.changes.cancel(key, Some(what)),
+                Outgoing::Unschedule(_) | Outgoing::Send(_) => batch.changes.cancel(key, None),
             }
         }
     }

@@ -54,7 +54,10 @@ pub struct StoredCall {
     /// The W3C `traceparent` of the sender; may be empty.
     #[prost(string, tag = "14")]
     pub traceparent: String,
-    /// The sending grain. It and the fields below are absent in rows that version 0.1.1 wrote or rewrote.
+    /// The metadata. It and the fields below are absent in rows that version 0.1.1 wrote or rewrote.
+    #[prost(btree_map = "string, string", tag = "15")]
+    pub metadata: BTreeMap<String, String>,
+    /// The sending grain.
     #[prost(message, optional, tag = "16")]
     pub sender: Option<ClusterIdentity>,
     /// The error of the last attempt.
@@ -72,6 +75,20 @@ pub struct StoredCall {
     /// The rest of the trace context. None without a `traceparent`.
     #[prost(message, optional, boxed, tag = "21")]
     pub trace: Option<Box<StoredTrace>>,
+    /// Set if the method is a job.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub job: Option<Box<StoredJob>>,
+}
+
+/// The part of a [`StoredCall`] that only a job has.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoredJob {
+    /// The id by which a turn cancels it: the [hash](StoredCall::hash) of the call or of its name.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub label: Bytes,
+    /// The number of steps that it had recorded when it became a dead letter. Their rows stay until that is discarded.
+    #[prost(uint32, tag = "2")]
+    pub steps: u32,
 }
 
 /// The trace context of a [`StoredCall`], apart from its `traceparent`.

@@ -9,6 +9,9 @@
 //! | `A` slot, grain, method, idempotency key | [`StoredAnswer`](crate::transaction::StoredAnswer) |
 //! | `R` slot, grain, id of the call | [`StoredCall`](crate::transaction::StoredCall): a dead letter |
 //! | `C`, grain, name of the collection, key | a message in a collection of the grain |
+//! | `J`, grain, `C`, id of the call | [`StoredCall`](crate::transaction::StoredCall): a job that has not ended |
+//! | `J`, grain, `P`, id of the call | its progress |
+//! | `J`, grain, `S`, id of the call, index of 4 bytes | [`Step`](crate::transaction::job::Step): a recorded step |
 //! | `I` … | an index entry |
 //! | a `Q` or `S` key, then 1 | empty: an attempt marker, which only version 0.1.1 writes |
 //!
@@ -89,6 +92,18 @@ pub fn collection(grain: &ClusterIdentity, name: &str) -> Bytes {
 #[must_use]
 pub fn collections(grain: &ClusterIdentity) -> Range<Bytes> {
     prefixed(with_grain(b"C", grain, &[]))
+}
+
+/// The rows of a grain's jobs that begin with these bytes.
+#[must_use]
+pub fn jobs(grain: &ClusterIdentity, rest: &[&[u8]]) -> Bytes {
+    with_grain(b"J", grain, rest)
+}
+
+/// The key of a job's recorded step.
+#[must_use]
+pub fn step(grain: &ClusterIdentity, job: &[u8], index: u32) -> Bytes {
+    jobs(grain, &[b"S", job, &index.to_be_bytes()])
 }
 
 /// The `D` key that lists an `S` key at a time.

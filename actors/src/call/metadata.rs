@@ -1,0 +1,226 @@
+//! Typed values that accompany a call, and that the calls which it causes inherit.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use gristmill_messages::Payload;
+use prost::Message;
+
+/// The total size of the names and values of a call.
+pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
+
+/// The key of a value that accompanies calls, such as the caller's tenant.
+///
+#[cfg_attr(feature = "serde", doc = "```")]
+#[cfg_attr(not(feature = "serde"), doc = "```ignore")]
+/// use gristmill::{CallError, Metadata, Turn};
+///
+/// const USER: Metadata<String> = Metadata::new("user");
+///
+/// #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+/// pub struct Page {
+///     editor: Option<String>,
+/// }
+///
+/// #[gristmill::grain]
+/// impl Page {
+///     pub fn edit(&mut self, turn: &Turn<Self>) {
+///         self.editor = turn.metadata(USER);
+///     }
+/// }
+///
+/// async fn edit(page: &PageClient) -> Result<(), CallError> {
+///     page.edit().with(USER, "alice".into()).await
+/// }
+/// ```
+///
+/// The direct calls, durable calls and jobs that a method sends inherit its metadata. A call has at most 4 KiB of it.
+/// Any node can set any value, so metadata is as trustworthy as the nodes of the cluster.
+pub struct Metadata<T> {
+    name: &'static str,
+    value: PhantomData<fn(T) -> T>,
+}
+
+/// The type of a [`Metadata`] value: any serde type, or only `String` without the feature `serde`. It is sent as its
+/// JSON, without quotes if that is a string. This trait is sealed.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the value of metadata",
+    label = "needs `#[derive(Serialize, Deserialize)]`, and the feature `serde` of gristmill"
+)]
+pub trait MetadataValue: Text {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Text> MetadataValue for T {}
+
+/// The conversions of a [`MetadataValue`]. Other crates cannot name this trait.
+pub trait Text: Sized {
+    #[doc(hidden)]
+    fn __to_text(&self) -> String;
+    #[doc(hidden)]
+    fn __from_text(text: &str) -> Option<Self>;
+}
+
+#[cfg(feature = "serde")]
+impl<T: super::json::Value> Text for T {
+    fn __to_text(&self) -> String {
+        super::json::name_to_text(self)
+    }
+
+    fn __from_text(text: &str) -> Option<Self> {
+        // Unlike a name, a value may come from a version whose type has other fields.
+        let quoted = serde_json::to_string(text).ok()?;
+        super::json::name_from_text(text)
+            .or_else(|| serde_json::from_str(text).or_else(|_| serde_json::from_str(&quoted)).ok())
+    }
+}
+
+#[cfg(not(feature = "serde"))]
+impl Text for String {
+    fn __to_text(&self) -> String {
+        self.clone()
+    }
+
+    fn __from_text(text: &str) -> Option<Self> {
+        Some(text.into())
+    }
+}
+
+impl<T: MetadataValue> Metadata<T> {
+    /// Declares a key. Durable calls store its name, so do not change that.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, value: PhantomData }
+    }
+}
+
+impl<T> Metadata<T> {
+    /// The name of the key.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+}
+
+impl<T> Clone for Metadata<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Metadata<T> {}
+
+impl<T> fmt::Debug for Metadata<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Metadata").field(&self.name).finish()
+    }
+}
+
+/// The metadata of a call. Most calls have none.
+#[derive(Clone, Default)]
+pub(crate) struct Values(Option<Arc<WithMetadata>>);
+
+/// A call with metadata. A member that does not know this message rejects it, instead of running the call without.
+#[derive(Clone, PartialEq, Message)]
+struct WithMetadata {
+    #[prost(btree_map = "string, string", tag = "1")]
+    entries: BTreeMap<String, String>,
+    /// Empty in [`Values`], as is the message.
+    #[prost(string, tag = "2")]
+    method: String,
+    #[prost(bytes = "bytes", tag = "3")]
+    message: Bytes,
+    /// The caller is the grain itself. This is not inherited.
+    #[prost(bool, tag = "4")]
+    is_own: bool,
+}
+
+impl Values {
+    /// The metadata of a durable call.
+    pub(crate) fn stored(entries: BTreeMap<String, String>) -> Self {
+        Self((!entries.is_empty()).then(|| Arc::new(WithMetadata { entries, ..WithMetadata::default() })))
+    }
+
+    #[inline]
+    pub(crate) const fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(crate) fn is_own(&self) -> bool {
+        self.0.as_ref().is_some_and(|values| values.is_own)
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn set_own(&mut self) {
+        Arc::make_mut(self.0.get_or_insert_default()).is_own = true;
+    }
+
+    /// A value of another type counts as missing, which must grant no rights.
+    pub(crate) fn get<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+        let value = T::__from_text(self.0.as_ref()?.entries.get(key.name)?);
+        if value.is_none() {
+            tracing::warn!(name = key.name, "ignoring metadata that is not a `{}`", std::any::type_name::<T>());
+        }
+        value
+    }
+
+    pub(crate) fn set<T: MetadataValue>(&mut self, key: Metadata<T>, value: &T) {
+        Arc::make_mut(self.0.get_or_insert_default()).entries.insert(key.name.into(), value.__to_text());
+    }
+
+    pub(crate) fn entries(&self) -> BTreeMap<String, String> {
+        self.0.as_ref().map(|values| values.entries.clone()).unwrap_or_default()
+    }
+
+    /// Adds the values of the causing call for which there is no own one.
+    pub(crate) fn inheriting(&self, cause: &Self) -> Self {
+        let Some(own) = &self.0 else {
+            return if cause.is_own() { Self::stored(cause.entries()) } else { cause.clone() };
+        };
+        let entries = cause.entries().into_iter().chain(self.entries()).collect();
+        Self(Some(Arc::new(WithMetadata { entries, is_own: own.is_own, ..WithMetadata::default() })))
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.0.as_ref().map_or(0, |values| size_of_entries(&values.entries))
+    }
+
+    /// Encodes a call with this metadata.
+    #[cold]
+    pub(crate) fn wrap(&self, method: &str, message: &Payload) -> Payload {
+        let (entries, is_own) = (self.entries(), self.is_own());
+        Payload::encode(&WithMetadata { entries, method: method.into(), message: message.into(), is_own })
+    }
+
+    /// Returns the metadata, method and message of a [wrapped](Self::wrap) call.
+    pub(crate) fn unwrap(wrapped: &Payload) -> Option<(Self, String, Bytes)> {
+        let WithMetadata { entries, method, message, is_own } = wrapped.decode().ok()?;
+        Some((Self(Some(Arc::new(WithMetadata { entries, is_own, ..WithMetadata::default() }))), method, message))
+    }
+}
+
+pub(crate) fn size_of_entries(entries: &BTreeMap<String, String>) -> usize {
+    entries.iter().map(|(name, value)| name.len() + value.len()).sum()
+}
+
+/// Shows only the names, because a value may be a credential.
+impl fmt::Debug for Values {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.iter().flat_map(|values| values.entries.keys())).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrapped_call_never_changes() {
+        let mut values = Values::default();
+        values.set(Metadata::new("t"), &String::from("acme"));
+        let wrapped = values.wrap("pay", &Bytes::from("{}").into());
+        assert_eq!(*wrapped, *b"\x0a\x09\x0a\x01t\x12\x04acme\x12\x03pay\x1a\x02{}");
+    }
+}

@@ -1,0 +1,143 @@
+//! Interceptors: checks that run before a call reaches its grain.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_core::placement::DeactivationReason;
+use gristmill_messages::ClusterIdentity;
+use tokio::time::Instant;
+
+use crate::call::metadata::{Metadata, MetadataValue, Values};
+use crate::call::outcome::Outcome;
+use crate::call::{
+    ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Refused,
+};
+use crate::node::context::ClusterContext;
+use crate::telemetry::warn_throttled;
+
+pub(crate) type Interceptor = Arc<dyn Fn(&IncomingCall<'_>) -> Result<(), GrainError> + Send + Sync>;
+
+/// A call as an [interceptor](crate::Kind::intercept) sees it.
+#[derive(Debug)]
+pub struct IncomingCall<'a> {
+    identity: &'a ClusterIdentity,
+    method: &'a str,
+    metadata: &'a Values,
+}
+
+impl IncomingCall<'_> {
+    /// The identity (kind and name) of the called grain.
+    #[must_use]
+    pub const fn identity(&self) -> &ClusterIdentity {
+        self.identity
+    }
+
+    /// The name of the method, or the full name of an untyped message. It is `+delete` for
+    /// [`GrainRef::delete`](crate::GrainRef::delete).
+    #[must_use]
+    pub const fn method(&self) -> &str {
+        self.method
+    }
+
+    /// Returns a value of the call's [`Metadata`]. `None` if it is missing or has another type.
+    #[must_use]
+    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+        self.metadata.get(key)
+    }
+}
+
+/// Wraps the handle of an activation whose kind has interceptors, so that other kinds pay nothing for them.
+pub(super) struct Intercepted {
+    pub(super) inner: Arc<dyn ActivationHandle>,
+    pub(super) interceptors: Arc<[Interceptor]>,
+    pub(super) cluster: ClusterContext,
+}
+
+impl Intercepted {
+    /// Returns the message if it may pass, and otherwise answers it.
+    fn admit(&self, mut envelope: Envelope) -> Option<Envelope> {
+        // The grain rejects a malformed call.
+        let keyed = (envelope.message == KEYED).then(|| envelope.data.decode::<KeyedCall>().unwrap_or_default());
+        let is_internal = envelope.is_reserved() && keyed.is_none() && envelope.message != DELETE;
+        if is_internal || envelope.origin.metadata.is_own() {
+            return Some(envelope);
+        }
+        let (identity, method) = (&**self.identity(), keyed.as_ref().map_or(&*envelope.message, |call| &call.method));
+        let call = IncomingCall { identity, method, metadata: &envelope.origin.metadata };
+        // This may be the reader task of a connection.
+        let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));
+        let error = match verdict {
+            Ok(Ok(())) => return Some(envelope),
+            Ok(Err(error)) => error,
+            Err(_) => GrainError::new(ErrorCode::Panicked, "an interceptor panicked"),
+        };
+        let node = self.cluster.instance();
+        node.telemetry.failure(identity, method, Outcome::of(&error), &error);
+        if envelope.is_one_way() {
+            warn_throttled!(node, %identity, method, %error, "an interceptor has denied a one-way message");
+        }
+        // Placement may have left the start of the activation to this message.
+        self.inner.begin();
+        envelope.reply.take().answer(Err(error));
+        None
+    }
+}
+
+impl ActivationHandle for Intercepted {
+    fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
+        self.admit(envelope).map_or(Ok(()), |envelope| self.inner.deliver(envelope))
+    }
+
+    fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
+        self.admit(envelope).map_or(Ok(()), |envelope| self.inner.deliver_late(envelope))
+    }
+
+    fn identity(&self) -> &Arc<ClusterIdentity> {
+        self.inner.identity()
+    }
+
+    fn begin(&self) {
+        self.inner.begin();
+    }
+
+    fn drain(&self, reason: DeactivationReason) {
+        self.inner.drain(reason);
+    }
+
+    fn stop(&self) {
+        self.inner.stop();
+    }
+
+    fn discard(&self) {
+        self.inner.discard();
+    }
+
+    fn sweep(&self, interval: Duration) -> bool {
+        self.inner.sweep(interval)
+    }
+
+    fn expire(&self, now: Instant) -> Option<Instant> {
+        self.inner.expire(now)
+    }
+
+    fn status(&self) -> ActivationStatus {
+        self.inner.status()
+    }
+
+    #[cfg(feature = "serde")]
+    fn is_caller_gone(&self) -> bool {
+        self.inner.is_caller_gone()
+    }
+
+    fn needs_timers(&self) -> bool {
+        self.inner.needs_timers()
+    }
+}
+
+impl fmt::Debug for Intercepted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
+    }
+}

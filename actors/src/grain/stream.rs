@@ -1,0 +1,201 @@
+//! The grain's side of streaming replies. Each stream has a task that drives a [`Producer`], and ends with the
+//! activation. Pulls bypass the mailbox.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+
+use futures_util::{FutureExt as _, Stream};
+use gristmill_core::stream::{End, Producer, Pull};
+use gristmill_messages::{MemberId, Payload};
+use smol_str::SmolStr;
+use tokio::time::sleep_until;
+
+use crate::call::reserved::{CLOSE, PULL, STREAM};
+use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
+use crate::grain::GrainContext;
+use crate::node::Clock;
+use crate::runtime::counts::Counted;
+use crate::runtime::sync::lock;
+
+/// The number of streams that a member serves.
+pub(crate) const MAX_STREAMS: usize = 100_000;
+
+/// The open streams of an activation, by id.
+pub(super) type Streams = Mutex<HashMap<u64, Arc<Mutex<Inbox>>>>;
+
+/// What has arrived for a stream since its task last ran.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// The pull with the highest number. Others are delayed duplicates.
+    pull: Option<(u64, ReplyTo)>,
+    is_renewed: bool,
+    is_closed: bool,
+    /// The method has returned its stream.
+    has_begun: bool,
+    waker: Option<Waker>,
+}
+
+/// Connects the stream of a method to its reader.
+#[derive(Debug)]
+pub struct Outlet {
+    id: u64,
+    inbox: Arc<Mutex<Inbox>>,
+    streams: Arc<Streams>,
+    clock: Clock,
+    _counted: Counted<MemberId>,
+}
+
+/// The call that opens a stream.
+pub(crate) struct Opening(u64, Arc<Mutex<Inbox>>);
+
+impl Outlet {
+    pub(crate) fn new(context: &GrainContext) -> Result<Self, GrainError> {
+        let node = context.cluster.instance();
+        let Some(counted) = node.streams.enter(node.me.id, MAX_STREAMS) else {
+            let problem = format!("the member serves {MAX_STREAMS} streams, which is the limit");
+            return Err(GrainError::new(ErrorCode::Unavailable, problem));
+        };
+        let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
+        let (id, inbox) = (rand::random(), Arc::default());
+        lock(&streams).insert(id, Arc::clone(&inbox));
+        Ok(Self { id, inbox, streams, clock: node.clock, _counted: counted })
+    }
+
+    pub(crate) fn opening(&self) -> Opening {
+        Opening(self.id, Arc::clone(&self.inbox))
+    }
+
+    /// Serves the items until the reader closes the stream or has vanished.
+    pub(crate) async fn serve<S: Stream>(
+        self,
+        stream: S,
+        encode: impl Fn(S::Item, &mut Vec<u8>) -> Result<(), GrainError>,
+    ) {
+        lock(&self.inbox).has_begun = true;
+        // The stream must not be polled with the deadline of the call that opens it.
+        tokio::task::yield_now().await;
+        let (mut stream, mut producer) = (pin!(Some(stream)), Serving(Producer::new(self.clock.now())));
+        let mut timer = pin!(sleep_until(self.clock.instant(producer.0.deadline())));
+        poll_fn(|cx| {
+            let (producer, now) = (&mut producer.0, self.clock.now());
+            {
+                let mut inbox = lock(&self.inbox);
+                inbox.waker = Some(cx.waker().clone());
+                if std::mem::take(&mut inbox.is_renewed) {
+                    producer.renew(now);
+                }
+                inbox.pull.take().into_iter().for_each(|(number, caller)| producer.pull(now, number, caller));
+                if inbox.is_closed || producer.has_expired(now) {
+                    return Poll::Ready(());
+                }
+            }
+            fill(producer, stream.as_mut(), &encode, cx);
+            if let Some((caller, batch)) = producer.reply(now) {
+                caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
+                fill(producer, stream.as_mut(), &encode, cx);
+            }
+            timer.as_mut().reset(self.clock.instant(producer.deadline()));
+            if timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+/// Polls the stream until it is pending or the batch is full. A stream that has ended is dropped.
+fn fill<S: Stream>(
+    producer: &mut Producer<ReplyTo>,
+    mut stream: Pin<&mut Option<S>>,
+    encode: impl Fn(S::Item, &mut Vec<u8>) -> Result<(), GrainError>,
+    cx: &mut Context<'_>,
+) {
+    let polled = catch_unwind(AssertUnwindSafe(|| {
+        while let Some(stream) = stream.as_mut().as_pin_mut().filter(|_| producer.has_room()) {
+            match stream.poll_next(cx) {
+                Poll::Ready(Some(item)) => producer.push(|to| encode(item, to))?,
+                Poll::Ready(None) => return Ok(true),
+                Poll::Pending => break,
+            }
+        }
+        Ok(false)
+    }));
+    match polled.unwrap_or_else(|_| Err(GrainError::new(ErrorCode::Panicked, "the stream panicked"))) {
+        Ok(false) => return,
+        Ok(true) => producer.end(End::default()),
+        Err(GrainError { code, message, details }) => {
+            producer.end(End { code: code.as_str().into(), message, details })
+        }
+    }
+    stream.set(None);
+}
+
+/// Tells a waiting reader at once that its stream has ended.
+struct Serving(Producer<ReplyTo>);
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.0.take_caller().into_iter().for_each(|caller| caller.answer(Err(gone())));
+    }
+}
+
+impl Drop for Outlet {
+    fn drop(&mut self) {
+        lock(&self.streams).remove(&self.id);
+    }
+}
+
+impl Opening {
+    /// Whether the method has returned its stream.
+    #[cfg(feature = "serde")]
+    pub(crate) fn has_begun(&self) -> bool {
+        lock(&self.1).has_begun
+    }
+
+    /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
+    pub(crate) fn start<F: Future + Send + 'static>(self, context: &GrainContext, serve: Pin<Box<F>>) -> Reply {
+        let origin = Origin { metadata: Running::metadata(), ..Origin::traced(&Running::trace()) };
+        // The stream of a trait grain has not been polled yet, and must not act before the commits of earlier turns.
+        let earlier = Running::earlier();
+        let running = Running { origin, earlier, ..Running::new(Arc::clone(&context.identity), context.cluster.id()) };
+        let running = Box::new(running);
+        context.spawn(async move { drop(running.scope(pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
+        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&Pull { stream: self.0, number: 0 }) }
+    }
+}
+
+impl GrainContext {
+    /// Passes a pull or a close to its stream. Returns `false` for any other message.
+    #[cold]
+    pub(super) fn serve_stream(&self, envelope: &mut Envelope) -> bool {
+        if ![PULL, CLOSE].contains(&&*envelope.message) {
+            return false;
+        }
+        let (Pull { stream, number }, caller) = (envelope.data.decode().unwrap_or_default(), envelope.reply.take());
+        let streams = lock(&self.background).streams.clone();
+        let Some(inbox) = streams.and_then(|streams| lock(&streams).get(&stream).cloned()) else {
+            // Placement may have left the start of a new activation to this message.
+            self.cluster.activation_handle(self.activation).inspect(|handle| handle.begin());
+            caller.answer(Err(gone()));
+            return true;
+        };
+        let mut inbox = lock(&inbox);
+        if number == 0 {
+            (inbox.is_renewed, inbox.is_closed) = (true, inbox.is_closed || envelope.message == CLOSE);
+            caller.answer(Reply::empty());
+        } else if inbox.pull.as_ref().is_none_or(|(waiting, _)| *waiting <= number) {
+            inbox.pull = Some((number, caller));
+        }
+        inbox.waker.take().into_iter().for_each(Waker::wake);
+        true
+    }
+}
+
+fn gone() -> GrainError {
+    GrainError::new(ErrorCode::Aborted, "the activation of its grain has ended, or its reader was silent for too long")
+}

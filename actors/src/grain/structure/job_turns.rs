@@ -1,0 +1,105 @@
+//! The turns that start jobs and handle the messages of their runners. [`Jobs`] decides what they store.
+
+use std::sync::Arc;
+
+use gristmill_core::transaction::StoredCall;
+use gristmill_core::transaction::job::{self, Admission, JobTurn, Jobs, Message, Request};
+use gristmill_messages::Payload;
+use gristmill_storage::{Sql, StorageError};
+use smol_str::SmolStr;
+
+use super::definition::{GrainState, View};
+use super::job::journal_is_full;
+use super::state::{Current, Save};
+use super::supervisor::JobHost;
+use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+
+impl<G: GrainState> JobHost<G> {
+    /// Starts the job of a durable call.
+    pub(super) fn start(self: &Arc<Self>, name: &str) -> Result<Reply, GrainError> {
+        let Some(call) = self.reads.driver.running_call(StoredCall::clone) else {
+            let problem = format!("`{name}` is a job, which cannot be called directly: a turn has to send it");
+            return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
+        };
+        let snapshot = self.reads.driver.begin_change(true);
+        let current = Current::<G>::of(snapshot.as_ref())?;
+        let mut jobs = current.jobs.as_deref().cloned().unwrap_or_default();
+        self.in_turn(|turn| jobs.start(call, turn))?.map_err(GrainError::internal)?;
+        self.end_turn(current.unchanged(), Some(jobs), None);
+        Reply::empty()
+    }
+
+    /// Handles the message of a runner, or a wake-up.
+    pub(super) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
+        let (mut message, snapshot): (Message, _) = (call.decode_unnamed()?, self.reads.driver.begin_change(true));
+        let current = Current::<G>::of(snapshot.as_ref())?;
+        let (mut jobs, mut lost) = (current.jobs.as_deref().cloned().unwrap_or_default(), Vec::new());
+        let (admission, mut state) = (jobs.admit(&message, self.me), None);
+        match &mut message.request {
+            None => {
+                let (runners, runs, cluster) = (lock(&self.runners), lock(&self.runs), &self.reads.context.cluster);
+                let waits_until = |job: &_| runs.get(job)?.waits_until(current.revision);
+                self.in_turn(|turn| runners.wake_up(&mut jobs, waits_until, &|member| cluster.is_alive(member), turn))?;
+            }
+            Some(Request::Heartbeat(heartbeat)) => {
+                lock(&self.runners).heard(message.runner, wall_clock());
+                lost.extend(heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner)).cloned());
+            }
+            Some(_) if admission == Admission::Duplicate => return Ok(reply(lost)),
+            Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job])),
+            Some(Request::Update(step)) => {
+                let run = lock(&self.runs).get(&message.job).cloned();
+                let Some((update, run)) = run.and_then(|run| Some((lock(&run.update).take()?, run.clone()))) else {
+                    return Err(GrainError::internal(format_args!("the update `{}` was undone", step.name)));
+                };
+                step.value = update(state.insert(G::clone(&current.state)), &view.0)?;
+                if !run.lock().journal.reserve(step) {
+                    return Err(journal_is_full());
+                }
+                lock(&run.updated).clone_from(&step.value);
+            }
+            Some(_) => {}
+        }
+        self.in_turn(|turn| jobs.apply(message, turn))?;
+        match state {
+            Some(state) => {
+                let (mut next, save) = current.change_to(state, &view.0.scope)?;
+                self.changed(&jobs);
+                next.jobs = Some(Arc::new(jobs));
+                self.end_change(next, save)?;
+            }
+            None => self.end_turn(current.unchanged(), Some(jobs), None),
+        }
+        Ok(reply(lost))
+    }
+
+    /// Ends a turn in which the user's code has run, and may have started or cancelled jobs.
+    pub(super) fn end_change(self: &Arc<Self>, next: Current<G>, save: Option<Save>) -> Result<(), GrainError> {
+        let changed =
+            self.in_turn(|turn| next.jobs.as_ref().map_or(Ok(None), |jobs| jobs.end_turn(save.is_some(), turn)))?;
+        self.end_turn(next, changed.map_err(GrainError::internal)?, save);
+        Ok(())
+    }
+
+    fn end_turn(self: &Arc<Self>, mut next: Current<G>, changed: Option<Jobs>, save: Option<Save>) {
+        if let Some(jobs) = changed {
+            self.changed(&jobs);
+            next.jobs = Some(Arc::new(jobs));
+        }
+        self.reads.driver.end_change(next.into_snapshot(), save);
+    }
+
+    fn in_turn<T>(&self, change: impl FnOnce(&mut JobTurn<'_, Sql>) -> T) -> Result<T, GrainError> {
+        let (driver, me, may_run, now) = (&self.reads.driver, self.me, self.may_run(), wall_clock());
+        let grain = driver.grain();
+        let changed =
+            driver.turn(|turn| change(&mut JobTurn { grain, me, may_run, now, transaction: &mut turn.transaction }));
+        Ok(changed.ok_or(StorageError::StaleWriter)?)
+    }
+}
+
+fn reply(lost: Vec<job::JobId>) -> Reply {
+    Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost }) }
+}

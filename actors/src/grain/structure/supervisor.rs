@@ -1,0 +1,183 @@
+//! The task that starts and aborts the attempts of an activation's jobs, as [`Runners::plan`] decides.
+//!
+//! When the activation ends or the node shuts down, it hands the jobs over: it lets their running steps finish, and
+//! meanwhile sends heartbeats to the grain, wherever that is.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_core::transaction::job::{
+    HEARTBEAT_INTERVAL, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners, SILENCE,
+};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use super::definition::GrainState;
+use super::reads::Reads;
+use super::run::Run;
+use super::runner::{attempt, own_grain, send};
+use super::state::Current;
+use crate::node::JobPhase;
+use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+
+/// How long running steps continue while their grain cannot be reached. This outlasts a failover of the database.
+const MAX_UNREACHABLE: Duration = Duration::from_secs(10 * 60);
+
+/// What the turns of an activation share with its supervisor.
+pub(super) struct JobHost<G: GrainState> {
+    pub(super) reads: Arc<Reads<G>>,
+    pub(super) me: Runner,
+    pub(super) runners: Mutex<Runners>,
+    /// The attempts that are running.
+    pub(super) runs: Mutex<BTreeMap<JobId, Arc<Run<G>>>>,
+    /// The last turn has left a job claimed by this activation.
+    has_claims: AtomicBool,
+    is_supervised: AtomicBool,
+}
+
+struct Supervisor<G: GrainState> {
+    host: Arc<JobHost<G>>,
+    tasks: JoinSet<()>,
+    handles: BTreeMap<JobId, AbortHandle>,
+}
+
+impl<G: GrainState> JobHost<G> {
+    pub(super) fn new(reads: Arc<Reads<G>>) -> Arc<Self> {
+        let me = Runner::new(reads.context.cluster.instance().me.id, reads.context.activation.get());
+        let (runners, (runs, has_claims, is_supervised)) =
+            (Mutex::new(Runners::new(me, wall_clock())), Default::default());
+        Arc::new(Self { reads, me, runners, runs, has_claims, is_supervised })
+    }
+
+    /// Called with the jobs that were loaded, or that a turn is about to leave. The first job starts the supervisor.
+    pub(super) fn changed(self: &Arc<Self>, jobs: &Jobs) {
+        self.has_claims.store(jobs.claimed_by(self.me).next().is_some(), Ordering::SeqCst);
+        if jobs.is_empty() || self.is_supervised.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let context = &self.reads.context;
+        let counted = context.cluster.instance().jobs.running.enter(context.identity.kind.clone(), usize::MAX);
+        let (host, tasks, handles) = (Arc::clone(self), JoinSet::new(), BTreeMap::new());
+        context.cluster.instance().runtime.spawn(async move {
+            let mut supervisor = Supervisor { host: Arc::clone(&host), tasks, handles };
+            let run = async {
+                tokio::select! {
+                    biased;
+                    () = host.phase(JobPhase::Finishing) => {}
+                    () = host.reads.driver.reads_ended() => {}
+                    () = supervisor.supervise() => {}
+                }
+                supervisor.hand_over().await;
+            };
+            tokio::select! {
+                biased;
+                () = host.phase(JobPhase::Stopped) => {}
+                () = run => {}
+            }
+            lock(&host.runs).clear();
+            drop(counted);
+        });
+    }
+
+    /// Whether the node lets jobs begin.
+    pub(super) fn may_run(&self) -> bool {
+        *self.reads.context.cluster.instance().jobs.phase.borrow() == JobPhase::Running
+    }
+
+    async fn phase(&self, reached: JobPhase) {
+        // The node has the sender.
+        drop(self.reads.context.cluster.instance().jobs.phase.subscribe().wait_for(|phase| *phase >= reached).await);
+    }
+}
+
+impl<G: GrainState> Supervisor<G> {
+    /// Returns when the activation is ending.
+    async fn supervise(&mut self) {
+        let host = Arc::clone(&self.host);
+        let (Reads { context, driver, .. }, grain) = (&*host.reads, own_grain(&host.reads.context));
+        // An attempt is forgotten only before this wait, so the snapshot has its end.
+        while let Some(snapshot) = driver.readable_snapshot().await {
+            let Ok(Current { jobs: Some(jobs), .. }) = Current::<G>::of(Some(&snapshot)) else { return };
+            let (running, now) = (self.handles.keys().cloned().collect(), wall_clock());
+            let plan = lock(&host.runners).plan(jobs, &running, now, &|member| context.cluster.is_alive(member));
+            self.abort(&plan.abort);
+            plan.start.into_iter().for_each(|job| self.start(job, jobs));
+            if plan.needs_wake_up && send(&grain, &Message::default()).await.is_ok() {
+                continue;
+            }
+            tokio::select! {
+                _ = driver.snapshot_after(&snapshot) => {}
+                Some(ended) = self.tasks.join_next_with_id() => self.forget(ended),
+                () = sleep(Duration::from_millis(plan.next.map_or(0, |next| next - now))), if plan.next.is_some() => {}
+            }
+        }
+    }
+
+    async fn hand_over(&mut self) {
+        let host = Arc::clone(&self.host);
+        let (grain, mut reached) = (own_grain(&host.reads.context), Instant::now());
+        lock(&host.runs).values().for_each(|run| run.halt(None));
+        // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
+        let is_needed = host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
+        loop {
+            let running: Vec<_> = self.handles.keys().cloned().collect();
+            let is_last = running.is_empty();
+            let request = Some(Request::Heartbeat(Heartbeat { running }));
+            let heartbeat = async {
+                let message = Message { runner: host.me, request, ..Message::default() };
+                if is_needed { send(&grain, &message).await.ok().map(|reply| reply.lost) } else { Some(Vec::new()) }
+            };
+            let lost = tokio::select! {
+                lost = heartbeat => lost,
+                () = host.phase(JobPhase::Aborting), if !is_last => None,
+            };
+            // After the silence, the next activation takes the jobs without a last heartbeat.
+            let patience = if is_last { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
+            match lost {
+                Some(_) if is_last => return,
+                Some(lost) => {
+                    reached = Instant::now();
+                    self.abort(&lost);
+                }
+                None if reached.elapsed() > patience => return,
+                None => {}
+            }
+            tokio::select! {
+                Some(ended) = self.tasks.join_next_with_id() => self.forget(ended),
+                () = sleep(Duration::from_millis(HEARTBEAT_INTERVAL)) => {}
+                () = host.phase(JobPhase::Aborting), if !is_last => {
+                    let (identity, jobs) = (&host.reads.context.identity, self.handles.len());
+                    tracing::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
+                    self.tasks.shutdown().await;
+                    self.handles.clear();
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, job: JobId, jobs: &Jobs) {
+        let Some((call, position)) = jobs.get(&job) else { return };
+        let (run, queue) = Run::new(job.clone(), self.host.me, position);
+        let run = Arc::new(run);
+        lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
+        self.handles.insert(job, self.tasks.spawn(attempt(Arc::clone(&self.host.reads), Arc::clone(call), run, queue)));
+    }
+
+    fn abort(&self, jobs: &[JobId]) {
+        jobs.iter().filter_map(|job| self.handles.get(job)).for_each(AbortHandle::abort);
+    }
+
+    /// Forgets an attempt that has ended, and any others that have.
+    fn forget(&mut self, ended: Result<(tokio::task::Id, ()), JoinError>) {
+        let ended = [ended].into_iter().chain(std::iter::from_fn(|| self.tasks.try_join_next_with_id()));
+        let ended: Vec<_> = ended.map(|task| task.map_or_else(|error| error.id(), |(id, ())| id)).collect();
+        for (job, _) in self.handles.extract_if(.., |_, task| ended.contains(&task.id())) {
+            // The destructor of an update's closure is the user's code, so it runs after the lock is released.
+            let run = lock(&self.host.runs).remove(&job);
+            drop(run);
+        }
+    }
+}

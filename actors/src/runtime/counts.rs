@@ -1,0 +1,46 @@
+//! Counts of running work by key.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use super::sync::lock;
+
+#[derive(Debug)]
+pub(crate) struct Counts<K>(Arc<Mutex<BTreeMap<K, usize>>>);
+
+/// Counts for its key until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Counted<K: Ord>(Counts<K>, K);
+
+impl<K: Ord + Clone> Counts<K> {
+    /// Returns `None` if the key has reached the limit.
+    pub(crate) fn enter(&self, key: K, limit: usize) -> Option<Counted<K>> {
+        let mut counts = lock(&self.0);
+        let count = counts.get(&key).copied().unwrap_or_default();
+        (count < limit).then(|| {
+            counts.insert(key.clone(), count + 1);
+            Counted(Self(Arc::clone(&self.0)), key)
+        })
+    }
+
+    /// Whether a key that is counted meets the condition.
+    pub(crate) fn any(&self, condition: impl FnMut(&K) -> bool) -> bool {
+        lock(&self.0).keys().any(condition)
+    }
+}
+
+impl<K> Default for Counts<K> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<K: Ord> Drop for Counted<K> {
+    fn drop(&mut self) {
+        let mut counts = lock(&self.0.0);
+        match counts.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(counts.remove(&self.1)),
+        }
+    }
+}

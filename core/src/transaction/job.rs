@@ -1,0 +1,36 @@
+//! Durable jobs: functions that run concurrently with the turns of their grain, in recorded steps.
+//!
+//! A job is stored in rows of its grain, which only turns change. [`Jobs`] is the in-memory copy of these rows. It is
+//! part of the grain's [`Snapshot`](super::Snapshot), so it is rolled back with a turn, and what runs is decided from
+//! stored snapshots alone.
+//!
+//! # Guarantees
+//! - A step begins only while a stored snapshot shows that its [`Runner`] has *claimed* the job. A [`Request`] is
+//!   accepted only from that runner, and only at the position at which it was made. So each step is recorded once, and
+//!   no runner that could have missed the record begins it again.
+//! - A runner outlives its activation. It finishes its running steps and records them through the next activation,
+//!   which waits for as long as the runner's member is alive and sends heartbeats.
+//! - While a grain has jobs, it has one scheduled call, the *wake-up*. That is due within [`WAKE_INTERVAL`], unless
+//!   every job waits for a later time and has seen the stored state. So a job resumes without a caller after a crash,
+//!   and one that only waits lets its grain be deactivated.
+//!
+//! ```text
+//!          start, claim, record                  returned, cancelled ──► removed
+//!  free ───────────────────────────► claimed     rejected ──► its fallback, or a dead letter that keeps the steps
+//!    ▲  only waits, failed, runner lost  │
+//!    └───────────────────────────────────┘
+//! ```
+//!
+//! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
+
+mod journal;
+mod message;
+mod plan;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use self::journal::{Journal, MAX_JOURNAL_BYTES, MAX_STEPS};
+pub use self::message::{Heartbeat, JOB, JobId, Message, Position, Reply, Request, Runner, Step};
+pub use self::plan::{HEARTBEAT_INTERVAL, Plan, Runners, SILENCE};
+pub use self::table::{Admission, JobError, JobTurn, Jobs, MAX_JOBS, WAKE_INTERVAL};

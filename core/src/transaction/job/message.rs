@@ -1,0 +1,123 @@
+//! The messages between the runner of a job and its grain. Fields are only ever added.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::MemberId;
+
+/// The name of a [`Message`], and the method of the wake-up.
+pub const JOB: &str = "+job";
+
+/// The id of the call that has started a job.
+pub type JobId = Bytes;
+
+/// An activation in its role of running jobs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Runner {
+    #[prost(fixed64, tag = "1")]
+    member_high: u64,
+    #[prost(fixed64, tag = "2")]
+    member_low: u64,
+    #[prost(uint64, tag = "3")]
+    activation: u64,
+}
+
+/// How far a job has come. It increases with each recorded step and each failed attempt.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Position {
+    /// The number of recorded steps.
+    #[prost(uint32, tag = "1")]
+    pub steps: u32,
+    /// The number of attempts that have failed since the last of them.
+    #[prost(uint32, tag = "2")]
+    pub failures: u32,
+}
+
+/// A step of a job, and the value of its row.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Step {
+    /// The name that the job has given it.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The number of earlier steps with this name.
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// The value is the time at which a wait ends, and not yet its result.
+    #[prost(bool, tag = "3")]
+    pub is_deadline: bool,
+    /// The encoded result.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: Bytes,
+}
+
+/// A call to the grain on behalf of its jobs. It can safely be repeated. Without a request, it is a wake-up.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Message {
+    /// The sender.
+    #[prost(message, required, tag = "1")]
+    pub runner: Runner,
+    /// Empty in a heartbeat.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub job: JobId,
+    /// The position of the job as the sender knows it.
+    #[prost(message, required, tag = "3")]
+    pub position: Position,
+    /// What the sender asks for.
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10")]
+    pub request: Option<Request>,
+}
+
+/// What a runner asks of its grain.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Request {
+    /// Claims a free job before a step.
+    #[prost(message, tag = "4")]
+    Claim(()),
+    /// Records the result of a step.
+    #[prost(message, tag = "5")]
+    Record(Step),
+    /// Runs a closure as a turn, and records its result. Only the runner's own activation has the closure.
+    #[prost(message, tag = "6")]
+    Update(Step),
+    /// The function has returned.
+    #[prost(message, tag = "7")]
+    Returned(()),
+    /// The job has ended with this permanent error.
+    #[prost(string, tag = "8")]
+    Rejected(String),
+    /// The attempt has ended with this error.
+    #[prost(string, tag = "9")]
+    Failed(String),
+    /// The runner begins no further step, and releases all jobs but these.
+    #[prost(message, tag = "10")]
+    Heartbeat(Heartbeat),
+}
+
+/// See [`Request::Heartbeat`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Heartbeat {
+    /// The jobs whose steps are still running.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub running: Vec<JobId>,
+}
+
+/// The reply to a [`Message`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Reply {
+    /// Those jobs of the message that were cancelled, or that the sender may not run any longer.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub lost: Vec<JobId>,
+}
+
+impl Runner {
+    /// `activation` is unique on the member.
+    #[must_use]
+    pub const fn new(member: MemberId, activation: u64) -> Self {
+        Self { member_high: (member.bits() >> 64) as u64, member_low: member.bits() as u64, activation }
+    }
+
+    pub(super) const fn member(self) -> MemberId {
+        MemberId::new((self.member_high as u128) << 64 | self.member_low as u128)
+    }
+}

@@ -1,0 +1,112 @@
+//! Decides which jobs an activation runs, when it takes over those of another runner, and when it may be idle.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use gristmill_messages::MemberId;
+
+use super::message::{JobId, Runner};
+use super::table::{JobTurn, Jobs, WAKE_INTERVAL};
+
+/// How often a runner that has lost its activation reports its jobs, in milliseconds.
+pub const HEARTBEAT_INTERVAL: u64 = 1_000;
+
+/// A runner that has sent no heartbeat for this long loses its jobs.
+pub const SILENCE: u64 = 10_000;
+
+/// What an activation knows about the runners of earlier activations.
+#[derive(Debug)]
+pub struct Runners {
+    me: Runner,
+    activated: u64,
+    /// The time of each one's last heartbeat.
+    heard: BTreeMap<Runner, u64>,
+}
+
+/// What an activation has to do for a stored snapshot.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The jobs of which an attempt begins.
+    pub start: Vec<JobId>,
+    /// The running jobs that were cancelled.
+    pub abort: Vec<JobId>,
+    /// Another runner is lost, so the grain needs a [wake-up](Runners::wake_up) now.
+    pub needs_wake_up: bool,
+    /// When to plan again if nothing has changed.
+    pub next: Option<u64>,
+}
+
+enum Loss {
+    Crashed,
+    Silent,
+}
+
+impl Runners {
+    /// For the activation `me`, which begins now.
+    #[must_use]
+    pub const fn new(me: Runner, now: u64) -> Self {
+        Self { me, activated: now, heard: BTreeMap::new() }
+    }
+
+    /// Records a heartbeat.
+    pub fn heard(&mut self, runner: Runner, now: u64) {
+        self.heard.insert(runner, now);
+    }
+
+    /// `jobs` must be stored, and include the end of every attempt that is not `running` any longer.
+    #[must_use]
+    pub fn plan(&self, jobs: &Jobs, running: &BTreeSet<JobId>, now: u64, is_alive: &dyn Fn(MemberId) -> bool) -> Plan {
+        let abort = running.iter().filter(|job| !jobs.jobs.contains_key(*job)).cloned().collect();
+        let mut plan = Plan { abort, ..Plan::default() };
+        for (id, job) in jobs.jobs.iter().filter(|(id, _)| !running.contains(*id)) {
+            let next = match job.progress.runner.filter(|runner| *runner != self.me) {
+                Some(other) => {
+                    plan.needs_wake_up |= self.loss(other, now, is_alive).is_some();
+                    now + HEARTBEAT_INTERVAL
+                }
+                None if job.progress.retry_at > now => job.progress.retry_at,
+                None => {
+                    plan.start.push(id.clone());
+                    continue;
+                }
+            };
+            plan.next = Some(plan.next.map_or(next, |earlier| earlier.min(next)));
+        }
+        plan
+    }
+
+    /// The turn of a wake-up. It frees the jobs of lost runners and those that only wait, and schedules the next one.
+    ///
+    /// `waits_until` returns the first deadline of a job whose attempt does nothing but wait, and has seen the state of
+    /// this turn.
+    pub fn wake_up<S>(
+        &self,
+        jobs: &mut Jobs,
+        waits_until: impl Fn(&JobId) -> Option<u64>,
+        is_alive: &dyn Fn(MemberId) -> bool,
+        turn: &mut JobTurn<'_, S>,
+    ) {
+        let (now, mut first) = (turn.now, u64::MAX);
+        for (id, progress) in jobs.jobs.iter().map(|(id, job)| (id.clone(), job.progress)).collect::<Vec<_>>() {
+            let other = progress.runner.filter(|runner| *runner != self.me);
+            let waits = waits_until(&id).filter(|end| *end > now + WAKE_INTERVAL);
+            match other.and_then(|other| self.loss(other, now, is_alive)) {
+                Some(Loss::Crashed) => jobs.recover(&id, turn),
+                Some(Loss::Silent) => jobs.change(&id, turn, |progress| progress.runner = None),
+                None if waits.is_some() && progress.runner == Some(self.me) => {
+                    jobs.change(&id, turn, |progress| progress.runner = None);
+                }
+                None => {}
+            }
+            first = first.min(waits.unwrap_or(if progress.runner.is_none() { progress.retry_at } else { now }));
+        }
+        jobs.schedule_wake_up(Some(first).filter(|first| *first > now + WAKE_INTERVAL), turn);
+    }
+
+    fn loss(&self, runner: Runner, now: u64, is_alive: &dyn Fn(MemberId) -> bool) -> Option<Loss> {
+        if runner.member() != self.me.member() && !is_alive(runner.member()) {
+            return Some(Loss::Crashed);
+        }
+        (now.abs_diff(*self.heard.get(&runner).unwrap_or(&self.activated)) > SILENCE).then_some(Loss::Silent)
+    }
+}

@@ -1,0 +1,339 @@
+//! The jobs of a grain, and how turns change them.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem::take;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message as _;
+
+use super::message::{JOB, JobId, Message, Position, Request, Runner};
+use crate::transaction::batch::turn::{Outgoing, Transaction};
+use crate::transaction::outcome::CallEvent;
+use crate::transaction::retry::{self, FALLBACK_TIMEOUT, MAX_DEATHS, Replacement};
+use crate::transaction::stored::commit::{RowChange, Rows};
+use crate::transaction::stored::format::{StoredCall, StoredJob, encoded, hash_128};
+use crate::transaction::stored::keys;
+
+/// The number of jobs that a grain may have at a time.
+pub const MAX_JOBS: usize = 1_000;
+
+/// How soon the wake-up is due while a job runs, in milliseconds.
+pub const WAKE_INTERVAL: u64 = 10_000;
+
+/// The jobs of a grain that have not ended. A turn changes a clone.
+#[derive(Debug, Clone, Default)]
+pub struct Jobs {
+    pub(super) jobs: BTreeMap<JobId, Job>,
+    /// This activation has scheduled the wake-up within [`WAKE_INTERVAL`], and it has not run yet.
+    is_watched: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Job {
+    call: Arc<StoredCall>,
+    pub(super) progress: Progress,
+}
+
+/// The value of the row that changes with each step. Fields are only ever added.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct Progress {
+    #[prost(message, required, tag = "1")]
+    position: Position,
+    /// `None` if the job is free.
+    #[prost(message, optional, tag = "2")]
+    pub(super) runner: Option<Runner>,
+    /// The end of the backoff.
+    #[prost(uint64, tag = "3")]
+    pub(super) retry_at: u64,
+    /// The time of the first failure since the last step.
+    #[prost(uint64, tag = "4")]
+    failing_since: u64,
+    /// The number of its runners that have crashed since the last step.
+    #[prost(uint32, tag = "5")]
+    deaths: u32,
+}
+
+/// A running turn of a grain with jobs.
+#[derive(Debug)]
+pub struct JobTurn<'a, S> {
+    /// The grain.
+    pub grain: &'a ClusterIdentity,
+    /// Its activation.
+    pub me: Runner,
+    /// False if the member is stopping, so that new jobs are left to the next activation.
+    pub may_run: bool,
+    /// The wall clock.
+    pub now: u64,
+    /// The changes of the turn.
+    pub transaction: &'a mut Transaction<S>,
+}
+
+/// The verdict on the request of a runner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admission {
+    /// It is to be [applied](Jobs::apply).
+    New,
+    /// Its step is already recorded.
+    Duplicate,
+    /// The job has ended, has another runner, or has moved on.
+    Stale,
+}
+
+/// A turn or an activation must fail.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JobError {
+    /// The grain has too many jobs.
+    #[error("a grain has at most {MAX_JOBS} jobs at a time; spread them over several grains")]
+    TooMany,
+    /// A row is damaged.
+    #[error("the stored row {0} is not part of a job")]
+    Malformed(String),
+}
+
+impl Jobs {
+    /// The rows that an activation loads after the version of its record, and a limit for their number.
+    #[must_use]
+    pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
+        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 2 * MAX_JOBS)
+    }
+
+    /// Decodes the [rows](Self::rows).
+    ///
+    /// # Errors
+    /// A row is damaged.
+    pub fn load(grain: &ClusterIdentity, rows: Rows) -> Result<Self, JobError> {
+        let (rows, calls) = (BTreeMap::from_iter(rows), keys::prefixed(keys::jobs(grain, &[b"C"])));
+        let job = |row: &Bytes| {
+            let call = StoredCall::decode(row.clone()).ok()?;
+            let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
+            Some((call.id.clone(), Job { call: Arc::new(call), progress }))
+        };
+        let malformed = |key: &Bytes| JobError::Malformed(format!("{}", key.escape_ascii()));
+        let jobs = rows.range(calls).map(|(key, row)| job(row).ok_or_else(|| malformed(key)));
+        Ok(Self { jobs: jobs.collect::<Result<_, _>>()?, is_watched: false })
+    }
+
+    /// Whether the grain has no jobs.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Whether a job may be running, so that the grain is not idle.
+    #[must_use]
+    pub const fn is_busy(&self) -> bool {
+        self.is_watched
+    }
+
+    /// The call and the position of a job.
+    #[must_use]
+    pub fn get(&self, job: &JobId) -> Option<(&Arc<StoredCall>, Position)> {
+        self.jobs.get(job).map(|job| (&job.call, job.progress.position))
+    }
+
+    /// The jobs that a runner has claimed.
+    pub fn claimed_by(&self, runner: Runner) -> impl Iterator<Item = &JobId> {
+        self.jobs.iter().filter(move |(_, job)| job.progress.runner == Some(runner)).map(|(id, _)| id)
+    }
+
+    /// Whether a runner has claimed this job.
+    #[must_use]
+    pub fn is_claimed(&self, job: &JobId, runner: Runner) -> bool {
+        self.jobs.get(job).is_some_and(|job| job.progress.runner == Some(runner))
+    }
+
+    /// Starts the job of a durable call. One that was a dead letter resumes after its recorded steps.
+    ///
+    /// # Errors
+    /// The grain has too many jobs.
+    pub fn start<S>(&mut self, call: StoredCall, turn: &mut JobTurn<'_, S>) -> Result<(), JobError> {
+        if self.jobs.len() >= MAX_JOBS {
+            return Err(JobError::TooMany);
+        }
+        let (id, steps) = (call.id.clone(), call.job.as_ref().map_or(0, |job| job.steps));
+        let (position, runner) = (Position { steps, failures: 0 }, turn.may_run.then_some(turn.me));
+        let progress = Progress { position, runner, ..Progress::default() };
+        turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
+        self.jobs.insert(id.clone(), Job { call: Arc::new(call), progress });
+        self.change(&id, turn, |_| {});
+        Ok(())
+    }
+
+    /// Judges a request that concerns one job, on the activation `me`.
+    #[must_use]
+    pub fn admit(&self, Message { runner, job, position, request }: &Message, me: Runner) -> Admission {
+        // A runner that has lost its activation cannot know what has happened to a free job.
+        let job = self.jobs.get(job).filter(|job| job.progress.runner.unwrap_or(me) == *runner);
+        match (job.map(|job| job.progress.position), request) {
+            (Some(at), Some(Request::Record(_) | Request::Update(_))) if position.steps < at.steps => {
+                Admission::Duplicate
+            }
+            (_, Some(Request::Update(_))) if *runner != me => Admission::Stale,
+            (Some(at), _) if at == *position => Admission::New,
+            _ => Admission::Stale,
+        }
+    }
+
+    /// Applies a request that was [admitted](Self::admit). An update has its value by now.
+    pub fn apply<S>(&mut self, Message { runner, job, position, request }: Message, turn: &mut JobTurn<'_, S>) {
+        match request {
+            Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
+            Some(Request::Record(step) | Request::Update(step)) => {
+                turn.put(keys::step(turn.grain, &job, position.steps), RowChange::Set(encoded(&step)));
+                let position = Position { steps: position.steps + 1, failures: 0 };
+                self.change(&job, turn, |old| {
+                    *old = Progress { position, runner: Some(runner), ..Progress::default() }
+                });
+            }
+            Some(Request::Returned(())) => self.discard(&job, turn),
+            Some(Request::Rejected(error)) => self.reject(&job, error, turn),
+            Some(Request::Failed(error)) => self.fail(&job, error, turn),
+            Some(Request::Heartbeat(heartbeat)) => {
+                let ended = self.claimed_by(runner).filter(|job| !heartbeat.running.contains(job));
+                for job in ended.cloned().collect::<Vec<_>>() {
+                    self.change(&job, turn, |progress| progress.runner = None);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Frees a job whose runner has crashed. A job that crashes its process is treated like such a durable call.
+    pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
+        let (deaths, now) = (self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1, turn.now);
+        if deaths >= MAX_DEATHS {
+            return self.reject(job, "DEADLY: its process has ended while it was running".into(), turn);
+        }
+        let retry_at = if deaths > 1 { now + retry::backoff(deaths - 1) } else { 0 };
+        self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });
+    }
+
+    /// Schedules the wake-up for a time, or within [`WAKE_INTERVAL`].
+    pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
+        let id = hash_128(&[JOB.as_bytes(), &[]]);
+        self.is_watched = later.is_none() && !self.is_empty();
+        if self.is_empty() {
+            return turn.transaction.calls.push(Outgoing::Unschedule(id));
+        }
+        let call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        let (due, sender) = (later.unwrap_or(turn.now + WAKE_INTERVAL), Some(turn.grain.clone()));
+        turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { sent: turn.now, due, sender, ..call }));
+    }
+
+    /// Ends a turn in which the user's code has run: starts and cancels the jobs that it has sent to its own grain and
+    /// cancelled, in the same commit. Returns `None` if the jobs are unchanged.
+    ///
+    /// A job that waits has to see a saved state even if the process crashes now, so that needs the wake-up.
+    ///
+    /// # Errors
+    /// The grain would have too many jobs.
+    pub fn end_turn<S>(&self, has_saved: bool, turn: &mut JobTurn<'_, S>) -> Result<Option<Self>, JobError> {
+        if turn.transaction.is_deletion() {
+            return Ok(None);
+        }
+        let mut changed: Option<Self> = None;
+        for call in take(&mut turn.transaction.calls) {
+            let call = match call {
+                Outgoing::Send(call) if call.job.is_some() && call.is_for(turn.grain) => {
+                    changed.get_or_insert_with(|| self.clone()).start(call, turn)?;
+                    continue;
+                }
+                Outgoing::Cancel(label, what) => match &*changed.as_ref().unwrap_or(self).labelled(&label) {
+                    [] => Outgoing::Cancel(label, what),
+                    jobs => {
+                        jobs.iter().for_each(|job| changed.get_or_insert_with(|| self.clone()).discard(job, turn));
+                        Outgoing::Unschedule(label)
+                    }
+                },
+                other => other,
+            };
+            turn.transaction.calls.push(call);
+        }
+        if has_saved && changed.is_none() && !self.is_watched && !self.is_empty() {
+            changed.insert(self.clone()).schedule_wake_up(None, turn);
+        }
+        Ok(changed)
+    }
+
+    pub(super) fn change<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>, change: impl FnOnce(&mut Progress)) {
+        let Some(Job { progress, .. }) = self.jobs.get_mut(id) else { return };
+        change(progress);
+        turn.put(keys::jobs(turn.grain, &[b"P", id]), RowChange::Set(encoded(progress)));
+        self.watch(turn);
+    }
+
+    fn watch<S>(&mut self, turn: &mut JobTurn<'_, S>) {
+        if !self.is_watched || self.is_empty() {
+            self.schedule_wake_up(None, turn);
+        }
+    }
+
+    fn labelled(&self, label: &[u8]) -> Vec<JobId> {
+        let has_label = |job: &Job| job.call.job.as_ref().is_some_and(|job| job.label == label);
+        self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
+    }
+
+    fn fail<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
+        let Some(Job { call, progress }) = self.jobs.get(id) else { return };
+        let (mut position, now) = (progress.position, turn.now);
+        let failing_since = if position.failures == 0 { now } else { progress.failing_since };
+        if call.or.is_some() && now.saturating_sub(failing_since) > FALLBACK_TIMEOUT {
+            return self.reject(id, error, turn);
+        }
+        position.failures = position.failures.saturating_add(1);
+        let (backoff, method) = (retry::backoff(position.failures), call.method.clone());
+        turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
+        let retry_at = now + backoff;
+        self.change(id, turn, |old| *old = Progress { position, runner: None, retry_at, failing_since, ..*old });
+    }
+
+    fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
+        let Some(Job { call, progress }) = self.jobs.get(id) else { return };
+        let label = call.job.as_ref().map(|job| job.label.clone()).unwrap_or_default();
+        let job = Some(Box::new(StoredJob { label, steps: progress.position.steps }));
+        let (replacement, event) = retry::replace(StoredCall { job, ..StoredCall::clone(call) }, error, turn.now);
+        turn.transaction.events.push(event);
+        match replacement {
+            Replacement::Fallback(call) => {
+                turn.transaction.calls.push(Outgoing::Send(call));
+                self.discard(id, turn);
+            }
+            Replacement::DeadLetter(key, row) => {
+                turn.put(key, row);
+                self.remove(id, turn);
+            }
+        }
+    }
+
+    /// Removes a job with its steps.
+    fn discard<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
+        for index in 0..self.get(id).map_or(0, |(_, position)| position.steps) {
+            turn.put(keys::step(turn.grain, id, index), RowChange::Clear);
+        }
+        self.remove(id, turn);
+    }
+
+    fn remove<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
+        self.jobs.remove(id);
+        for row in [b"C", b"P"] {
+            turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);
+        }
+        self.watch(turn);
+    }
+}
+
+impl<S> JobTurn<'_, S> {
+    /// Changes a row. It needs the grain's record, whose version fences stale activations, but does not count against
+    /// the limits of a turn.
+    fn put(&mut self, key: Bytes, change: RowChange) {
+        self.transaction.changes = self.transaction.changes.max(1);
+        self.transaction.rows.insert(key, change);
+    }
+}
