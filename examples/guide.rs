@@ -12,6 +12,12 @@ mod guide {
     struct State;
     #[doc = include_str!("../docs/guide/reads.md")]
     struct Reads;
+    #[doc = include_str!("../docs/guide/streams.md")]
+    struct Streams;
+    #[doc = include_str!("../docs/guide/jobs.md")]
+    struct Jobs;
+    #[doc = include_str!("../docs/guide/metadata.md")]
+    struct Metadata;
     #[doc = include_str!("../docs/guide/transactions.md")]
     struct Transactions;
     #[doc = include_str!("../docs/guide/collections.md")]

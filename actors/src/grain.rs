@@ -25,7 +25,7 @@ mod kind;
 mod reminder;
 pub(crate) mod service;
 mod settings;
-mod stream;
+pub(crate) mod stream;
 #[cfg(feature = "serde")]
 pub(crate) mod structure;
 #[cfg(test)]
@@ -324,6 +324,7 @@ impl GrainContext {
 
     /// Cancels the spawned tasks and waits for them to finish.
     pub(crate) async fn cancel_tasks(&self) {
+        self.interrupt_streams();
         let tasks = lock(&self.background).tasks.take();
         if let Some(mut tasks) = tasks {
             tasks.shutdown().await;

@@ -84,19 +84,29 @@ pub struct Producer<C> {
     pull: Option<(u64, C)>,
     /// When the last pull or renewal arrived.
     heard: Timestamp,
+    max_bytes: usize,
 }
 
 impl<C> Producer<C> {
-    /// A stream that was opened at this time.
+    /// A stream that was opened at this time. Its batches leave most of a frame for their last item.
     #[must_use]
-    pub const fn new(now: Timestamp) -> Self {
-        Self { items: Vec::new(), lengths: Vec::new(), end: None, sent: (0, Bytes::new()), pull: None, heard: now }
+    pub fn new(now: Timestamp, frame_limit: usize) -> Self {
+        let (items, lengths, sent) = Default::default();
+        Self {
+            items,
+            lengths,
+            end: None,
+            sent,
+            pull: None,
+            heard: now,
+            max_bytes: MAX_BATCH_BYTES.min(frame_limit / 4),
+        }
     }
 
     /// Whether the stream should be polled for another item.
     #[must_use]
     pub const fn has_room(&self) -> bool {
-        self.end.is_none() && self.lengths.len() < MAX_BATCH_ITEMS && self.items.len() < MAX_BATCH_BYTES
+        self.end.is_none() && self.lengths.len() < MAX_BATCH_ITEMS && self.items.len() < self.max_bytes
     }
 
     /// Adds the item that `write` appends to a buffer.
@@ -167,7 +177,7 @@ mod tests {
     const NOW: Timestamp = Timestamp::ZERO;
 
     fn push(producer: &mut Producer<char>, item: &[u8]) {
-        producer.push(|to| Ok::<_, ()>(to.extend(item))).unwrap();
+        producer.push(|to| core::fmt::Result::Ok(()).inspect(|()| to.extend(item))).unwrap();
     }
 
     fn reply(producer: &mut Producer<char>, now: Timestamp) -> Option<(char, Batch)> {
@@ -176,14 +186,14 @@ mod tests {
 
     #[test]
     fn a_pull_gets_what_is_ready_and_can_be_repeated() {
-        let mut producer = Producer::new(NOW);
+        let mut producer = Producer::new(NOW, usize::MAX);
         producer.pull(NOW, 1, 'a');
         assert_eq!(reply(&mut producer, NOW), None);
         push(&mut producer, b"12");
         let first = Batch { items: "12".into(), lengths: vec![2], end: None };
         assert_eq!(reply(&mut producer, NOW), Some(('a', first.clone())));
         push(&mut producer, b"3");
-        assert!(producer.push(|to| Err(to.push(b'!'))).is_err());
+        assert!(producer.push(|to| Err(()).inspect_err(|()| to.push(b'!'))).is_err());
         producer.end(End::default());
         producer.pull(NOW, 1, 'b');
         assert_eq!(reply(&mut producer, NOW), Some(('b', first)));
@@ -198,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_delayed_duplicate_does_not_displace_the_next_pull() {
-        let mut producer = Producer::new(NOW);
+        let mut producer = Producer::new(NOW, usize::MAX);
         push(&mut producer, b"1");
         producer.pull(NOW, 1, 'a');
         reply(&mut producer, NOW).unwrap();
@@ -211,7 +221,7 @@ mod tests {
     #[test]
     fn a_batch_is_bounded_by_items_and_by_bytes() {
         for (item, count) in [(&[][..], MAX_BATCH_ITEMS), (&[0; 1_024], 64)] {
-            let (mut producer, mut pushed) = (Producer::new(NOW), 0);
+            let (mut producer, mut pushed) = (Producer::new(NOW, usize::MAX), 0);
             while producer.has_room() {
                 push(&mut producer, item);
                 pushed += 1;
@@ -222,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_stream_expires_unless_it_is_renewed() {
-        let mut producer = Producer::<char>::new(NOW);
+        let mut producer = Producer::<char>::new(NOW, usize::MAX);
         producer.renew(NOW + RENEWAL_INTERVAL);
         assert!(!producer.has_expired(NOW + EXPIRY));
         assert!(producer.has_expired(producer.deadline()));

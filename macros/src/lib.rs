@@ -26,6 +26,8 @@ use syn::Item;
 /// | --- | --- | --- | --- |
 /// | `&mut self` | change | alone, as a transaction: an error or a panic undoes it | `&Turn<Self>` |
 /// | `&self` | read | concurrently with everything else, on a snapshot of the stored state | `&View<Self>` |
+/// | `&self`, returning `impl Stream<Item = T>` | stream | as a read, until its caller drops it | `&View<Self>` |
+/// | `&Job<Self>` instead of `self` | job | concurrently, in recorded steps, across crashes: see `Job` | |
 ///
 /// Methods may be `async`. Arguments and results are owned serde types. Any other parameter by reference is a service:
 /// it is not sent, but is the value that the host passes to `Kind::with`. All methods use the same type for it.
@@ -37,12 +39,16 @@ use syn::Item;
 /// | `Result<T, CallError>` | a failure, which a retry may resolve |
 /// | `Result<T, CallError<E>>` | either |
 ///
+/// A stream may be the `T` of any of these, and so may its items, with the same `E`. The `T` of a job is `()`.
+///
 /// The names of the type, its methods and their parameters are stored and sent. `docs/guide/changing.md` in the
 /// repository has the rules for changing them.
 ///
 /// | method attribute | effect |
 /// | --- | --- |
 /// | `#[call(name = "old")]` | sets the method's name on the wire, to keep it after a rename |
+/// | `#[call(self_only)]` | accepts only calls of the grain itself, through `me()` |
+/// | `#[call(subscriber)]` | handles the messages of topics that have the type of its one argument |
 /// | `#[call(prost = "pay")]` | serves the calls of a trait grain's `pay`. The method takes at most one prost message, returns one, and is not on the client |
 ///
 /// # Options
@@ -51,7 +57,7 @@ use syn::Item;
 /// | `kind = "account"`, or `"account"` | the type's name in snake case | names the kind. It is stored, so set it before you rename the type |
 /// | `client = Teller` | `AccountClient` | names the client |
 /// | `name_type = Uuid` | `String` | sets the type of the grain's name: any serde type |
-/// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections or indexes |
+/// | `memory` | | stores no state. The struct needs only `Default` and `Clone`, and has no collections, indexes or jobs |
 /// | `schema = 2` | 1 | sets the schema version to write. A stored version never decreases |
 /// | `reads_schema = 3` | `schema` | sets the highest schema version that this program loads |
 /// | `contract` | | enables `gristmill_testkit::assert_contract`. It needs the feature `contract`, and `schemars::JsonSchema` on all types |
@@ -59,12 +65,13 @@ use syn::Item;
 /// | `reads_prost = Balance` | | stores JSON, and also reads that message |
 ///
 /// # The client
-/// `AccountClient::new(&context, name)` takes a `ClusterContext`, a `Turn`, a `View` or a `GrainContext`. The client's
+/// `AccountClient::new(&context, name)` takes a `ClusterContext`, a `Turn`, a `View`, a `Job` or a `GrainContext`. The client's
 /// other methods are yours, with the same visibility. That does not restrict the calls that a member accepts.
 ///
 /// A change returns a `calls::Request`, which does nothing until it is awaited or passed to `Turn::send`. Its options
-/// are `once`, `deadline`, `idempotent` and `one_way`. A read returns a `calls::ReadRequest`, which has `deadline`.
-/// Awaiting either yields a `Result<T, CallError<E>>`. `client.as_ref()` is the `GrainRef`.
+/// are `once`, `deadline`, `idempotent`, `with` and `one_way`. A read returns a `calls::ReadRequest`, which has
+/// `deadline` and `with`. Awaiting either yields a `Result<T, CallError<E>>`. A stream returns a `calls::StreamRequest`,
+/// and a job a `durable::JobCall`. `client.as_ref()` is the `GrainRef`.
 ///
 /// # Trait grains
 /// On a trait, the attribute defines the interface of a *trait grain*, which another type implements. Such a grain

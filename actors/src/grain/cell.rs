@@ -254,6 +254,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     }
 
     fn stop(&self) {
+        self.context.interrupt_streams();
         let mut inner = self.close();
         if inner.cold.is_none() {
             // Wake the task even if it is in the middle of a turn.

@@ -13,6 +13,7 @@ use prost::Message;
 use smol_str::SmolStr;
 
 use crate::call::request_error::RequestError;
+use crate::call::reserved::STREAM;
 use crate::call::{Call, GrainError, Reply};
 use crate::grain::GrainContext;
 use crate::grain::durable::outgoing::{GrainCall, try_capture};
@@ -144,10 +145,11 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
     }
     let (typed, keyed) = (Typed(method, message), grain.canonical(method, || encode_canonical(message)));
     let reply = grain.call(keyed.as_deref().unwrap_or(&typed), idempotent).await?;
-    reply.data.decode().map_err(|error| RequestError::UnexpectedReply {
-        expected: format!("the result of {method}"),
-        problem: error.to_string(),
-    })
+    let unexpected = |problem| RequestError::UnexpectedReply { expected: format!("the result of {method}"), problem };
+    if reply.message == STREAM {
+        return Err(unexpected("it returns a stream".into()));
+    }
+    reply.data.decode().map_err(|error| unexpected(error.to_string()))
 }
 
 /// Calls a one-way method of a grain.

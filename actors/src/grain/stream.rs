@@ -46,6 +46,7 @@ pub struct Outlet {
     inbox: Arc<Mutex<Inbox>>,
     streams: Arc<Streams>,
     clock: Clock,
+    frame_limit: usize,
     _counted: Counted<MemberId>,
 }
 
@@ -62,7 +63,8 @@ impl Outlet {
         let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
         let (id, inbox) = (rand::random(), Arc::default());
         lock(&streams).insert(id, Arc::clone(&inbox));
-        Ok(Self { id, inbox, streams, clock: node.clock, _counted: counted })
+        let (clock, frame_limit) = (node.clock, node.peers.local().config().frame_limit);
+        Ok(Self { id, inbox, streams, clock, frame_limit, _counted: counted })
     }
 
     pub(crate) fn opening(&self) -> Opening {
@@ -78,7 +80,8 @@ impl Outlet {
         lock(&self.inbox).has_begun = true;
         // The stream must not be polled with the deadline of the call that opens it.
         tokio::task::yield_now().await;
-        let (mut stream, mut producer) = (pin!(Some(stream)), Serving(Producer::new(self.clock.now())));
+        let (mut stream, mut producer) =
+            (pin!(Some(stream)), Serving(Producer::new(self.clock.now(), self.frame_limit)));
         let mut timer = pin!(sleep_until(self.clock.instant(producer.0.deadline())));
         poll_fn(|cx| {
             let (producer, now) = (&mut producer.0, self.clock.now());
@@ -94,6 +97,10 @@ impl Outlet {
                 }
             }
             fill(producer, stream.as_mut(), &encode, cx);
+            // The stream may have ended only because its grain, or a task that feeds it, was dropped just now.
+            if stream.is_none() && lock(&self.inbox).is_closed {
+                return Poll::Ready(());
+            }
             if let Some((caller, batch)) = producer.reply(now) {
                 caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
                 fill(producer, stream.as_mut(), &encode, cx);
@@ -170,6 +177,16 @@ impl Opening {
 }
 
 impl GrainContext {
+    /// Interrupts all streams. Call it before the grain or its tasks are dropped.
+    pub(super) fn interrupt_streams(&self) {
+        let streams = lock(&self.background).streams.clone();
+        for inbox in streams.iter().flat_map(|streams| lock(streams).values().cloned().collect::<Vec<_>>()) {
+            let mut inbox = lock(&inbox);
+            inbox.is_closed = true;
+            inbox.waker.take().into_iter().for_each(Waker::wake);
+        }
+    }
+
     /// Passes a pull or a close to its stream. Returns `false` for any other message.
     #[cold]
     pub(super) fn serve_stream(&self, envelope: &mut Envelope) -> bool {

@@ -11,6 +11,9 @@ const ACCOUNT: &str = r#"
         #[call(name = "get")]
         pub(crate) fn balance(&self) -> u64 {}
         async fn convert(&self, rates: &dyn Rates, _old: Option<Self>) -> Result<u64, CallError> {}
+        fn watch(&self, view: &View<Self>) -> impl Stream<Item = Result<u64, Declined>> {}
+        #[call(self_only)]
+        async fn settle(job: &Job<Self>, cents: u64) {}
         #[call(prost = "pay")]
         fn pay_prost(&mut self, payment: Payment) {}
     }
@@ -29,7 +32,7 @@ fn generated_code_matches_the_golden_file() {
 // Any other would collide with a method of an existing program.
 #[test]
 fn a_client_has_only_new_and_the_methods_of_the_user() {
-    assert_eq!(inherent_items(expanded("", ACCOUNT, true)), ["new", "pay", "balance", "convert"]);
+    assert_eq!(inherent_items(expanded("", ACCOUNT, true)), ["new", "pay", "balance", "convert", "watch", "settle"]);
 }
 
 #[test]

@@ -18,6 +18,11 @@ fn the_macro_explains_wrong_signatures() {
 }
 
 #[test]
+fn wrong_streams_and_jobs_are_explained() {
+    check("rustc", "streams_and_jobs");
+}
+
+#[test]
 fn trait_bounds_explain_wrong_types() {
     check("rustc", "types");
 }
@@ -68,7 +73,7 @@ fn compile(compiler: &str, file: &str) -> Vec<Diagnostic> {
     let output = command(compiler)
         .args([file, "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=json"])
         .args(["--out-dir", env!("CARGO_TARGET_TMPDIR")])
-        .args(artifacts::arguments(&["gristmill", "serde", "thiserror", "uuid"]))
+        .args(artifacts::arguments(&["futures_util", "gristmill", "serde", "thiserror", "uuid"]))
         // The paths of the source lines that rustc quotes are relative to the root of the workspace.
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()

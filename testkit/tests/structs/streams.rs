@@ -1,5 +1,6 @@
 //! Streaming replies and `View::changes`.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -295,6 +296,14 @@ async fn streams_leave_room_for_calls_on_their_connection() {
     assert_eq!(feed.set(1).await, Ok(()));
     streams.pop();
     becomes(|| feed.watch().map(|opened| opened.is_ok()), true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_fit_a_small_frame_and_a_large_item_is_an_error() {
+    let transport = || TransportConfig { frame_limit: 8 * 1_024, ..TransportConfig::lan() };
+    let (_cluster, feed, _) = start(builder().configure(move |config| config.transport(transport()))).await;
+    assert_eq!(feed.count(2_000, 100).await.unwrap().filter(|item| ready(item.is_ok())).count().await, 2_000);
+    failure(feed.count(1, 10_000).await.unwrap().next().await.unwrap(), ErrorCode::ReplyTooLarge);
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,6 +86,8 @@ fn numbers(cell: &str) -> Vec<u64> {
 
 #[test]
 fn documented_limits_match_the_code() {
+    use gristmill_core::transaction::job;
+
     let config = ClusterConfig::builder("shop").kind(Kind::new("nothing", Nothing::default)).build().unwrap();
     let transport = &config.transport;
     let topics = crate::system::topic::CONFIG;
@@ -94,7 +96,7 @@ fn documented_limits_match_the_code() {
         use gristmill_core::transaction::{MAX_BYTES, MAX_CALLS, MAX_CHANGES, MAX_KEY_BYTES, MAX_TURNS, MAX_WINDOW};
         [MAX_CHANGES, MAX_TURNS, MAX_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_WINDOW]
     };
-    let expected: [(&str, &[usize]); 23] = [
+    let expected: [(&str, &[usize]); 26] = [
         ("a grain's mailbox", &[config.kinds[0].settings().mailbox]),
         ("calls in flight on one connection", &[transport.window]),
         ("bytes and frames queued on one connection", &[transport.queue_bytes, transport.queue_frames]),
@@ -111,6 +113,9 @@ fn documented_limits_match_the_code() {
         ("rows and statements of a turn", &[changes, bytes, crate::grain::durable::rows::MAX_ROW_KEY_BYTES]),
         ("grains on a page", &[crate::persistence::query::MAX_PAGE_SIZE]),
         ("durable calls that wait", &[window_size]),
+        ("streams that a member serves", &[crate::grain::stream::MAX_STREAMS, transport.window / 4 * 3]),
+        ("jobs of a grain", &[job::MAX_JOBS, job::MAX_STEPS as usize, job::MAX_JOURNAL_BYTES]),
+        ("the metadata of a call", &[crate::call::metadata::MAX_METADATA_BYTES]),
         ("PID cache", &[config.settings.pid_cache.get()]),
         (
             "subscribers, publications",

@@ -173,6 +173,7 @@ impl<G: Grain> Cell<G> {
                 }
             };
             if let Break(reason) = slow_path.await {
+                self.context.interrupt_streams();
                 return TaskExit::Deactivated(reason);
             }
         }

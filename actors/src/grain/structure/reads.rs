@@ -146,12 +146,7 @@ impl<G: GrainState> Reads<G> {
         let envelope = Envelope { message, data, origin: Origin::default(), reply: ReplyTo::default() };
         let mut serve = Box::pin(async move {
             let view = this.view.get().ok_or(StorageError::StaleWriter)?;
-            tokio::select! {
-                biased;
-                // A cold cell that is stopped does not cancel its tasks.
-                () = this.driver.reads_ended() => Err(StorageError::StaleWriter.into()),
-                served = state.__stream(id, Call::new(&envelope), view, &this.services, outlet) => served,
-            }
+            state.__stream(id, Call::new(&envelope), view, &this.services, outlet).await
         });
         poll_fn(|cx| match serve.as_mut().poll(cx) {
             Poll::Pending if opening.has_begun() => Poll::Ready(Ok(())),

@@ -18,7 +18,7 @@ mod anyhow {
 #[gristmill::grain]
 impl Account {
     pub fn new(owner: String) -> Self {
-        //^ `new` must take `&mut self` (a change) or `&self` (a read) | another `impl` block
+        //^ `new` must take `&mut self` (a change), `&self` (a read) or `&Job<Self>` | another `impl` block
         Self { owner }
     }
 
