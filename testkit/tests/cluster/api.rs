@@ -2,21 +2,22 @@
 #![allow(unused_imports)]
 
 use gristmill::calls::{
-    AsCluster as _, DecodeError as _, InvalidId as _, InvalidIdentity as _, KindName as _, NamedMessage as _,
-    Never as _, NotDeliveredReason as _, NotRunning as _, ProtoService as _, ReadRequest as _, Refusal as _,
-    Request as _, Undelivered as _, Unresolved as _,
+    AsCluster as _, DecodeError as _, EncodedStream as _, InvalidId as _, InvalidIdentity as _, KindName as _,
+    MetadataValue as _, NamedMessage as _, Never as _, NotDeliveredReason as _, NotRunning as _, ProtoService as _,
+    ReadRequest as _, Refusal as _, ReplyStream as _, Request as _, StreamRequest as _, Undelivered as _,
+    Unresolved as _,
 };
 use gristmill::discovery::{
     ClusterProvider as _, Discovery as _, MemoryProvider as _, ProviderError as _, ProviderFuture as _, SeedNodes as _,
     StaticList as _,
 };
 use gristmill::durable::{
-    DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _, Later as _,
-    OutgoingCall as _, RefusedCall as _, Sent as _,
+    Attempt as _, DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _,
+    JobCall as _, Later as _, OutgoingCall as _, RefusedCall as _, Sent as _, StepError as _,
 };
 use gristmill::hosting::{
     ActivationEpoch as _, ActivationId as _, Answer as _, DeactivationReason as _, GrainState as _, HostedCall as _,
-    OnPanic as _,
+    IncomingCall as _, OnPanic as _,
 };
 use gristmill::membership::{
     Accusation as _, ClusterGossip as _, ConsensusError as _, ConsensusHandle as _, Downing as _, Evidence as _,

@@ -199,7 +199,10 @@ impl<G: GrainState> Job<G> {
         let (driver, deadline) = (&self.view.0.scope.driver, Step { is_deadline: true, ..step.clone() });
         let mut end: Option<u64> = self.recorded(&deadline).await;
         loop {
+            // Another wait of this job must not make it look idle until a later deadline.
+            let looking = self.run.wait(Wait { end: 0, revision: 0 });
             let snapshot = driver.readable_snapshot().await;
+            drop(looking);
             let Some((snapshot, Ok(current))) = snapshot.as_ref().map(|it| (it, Current::<G>::of(Some(it)))) else {
                 return self.halt(None, None).await;
             };

@@ -76,13 +76,15 @@ impl<G> Run<G> {
     pub(super) fn enter(&self) -> Option<Busy<'_, G>> {
         let mut state = self.lock();
         (!state.is_halted).then(|| {
-            state.busy += 1;
+            (state.busy, state.idle) = (state.busy + 1, None);
             Busy(self)
         })
     }
 
     pub(super) fn wait(&self, wait: Wait) -> Waiting<'_, G> {
-        self.lock().waits.push(wait);
+        let mut state = self.lock();
+        state.waits.push(wait);
+        state.idle = None;
         Waiting(self, wait)
     }
 

@@ -86,10 +86,14 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
     let steps = run.lock().position.steps;
     if steps > 0 {
         let range = Journal::rows(context.identity(), &run.id, steps);
-        match driver.storage().scan(&range.start..&range.end, Order::Ascending, steps as usize).await.map(Journal::new)
-        {
-            Ok(Ok(journal)) => run.lock().journal = journal,
-            Ok(Err(error)) => return Some(Request::Failed(format!("a recorded step is damaged: {error}"))),
+        let rows = driver.storage().scan(&range.start..&range.end, Order::Ascending, steps as usize).await;
+        match rows.map(|rows| (rows.len(), Journal::new(rows))) {
+            // They would all run again.
+            Ok((found, _)) if found != steps as usize => {
+                return Some(Request::Rejected("its steps were deleted".into()));
+            }
+            Ok((_, Ok(journal))) => run.lock().journal = journal,
+            Ok((_, Err(error))) => return Some(Request::Failed(format!("a recorded step is damaged: {error}"))),
             Err(error) => {
                 warn_throttled!(context.cluster.instance(), identity = %context.identity, %error, "failed to load a job");
                 sleep(RETRY_DELAY).await;

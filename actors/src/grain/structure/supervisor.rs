@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use gristmill_core::transaction::job::{
     HEARTBEAT_INTERVAL, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners, SILENCE,
 };
 use tokio::task::{AbortHandle, JoinError, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::definition::GrainState;
 use super::reads::Reads;
@@ -118,42 +120,46 @@ impl<G: GrainState> Supervisor<G> {
 
     async fn hand_over(&mut self) {
         let host = Arc::clone(&self.host);
-        let (grain, mut reached) = (own_grain(&host.reads.context), Instant::now());
         lock(&host.runs).values().for_each(|run| run.halt(None));
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let is_needed = host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
-        loop {
-            let running: Vec<_> = self.handles.keys().cloned().collect();
-            let is_last = running.is_empty();
-            let request = Some(Request::Heartbeat(Heartbeat { running }));
-            let heartbeat = async {
-                let message = Message { runner: host.me, request, ..Message::default() };
-                if is_needed { send(&grain, &message).await.ok().map(|reply| reply.lost) } else { Some(Vec::new()) }
-            };
-            let lost = tokio::select! {
-                lost = heartbeat => lost,
-                () = host.phase(JobPhase::Aborting), if !is_last => None,
-            };
-            // After the silence, the next activation takes the jobs without a last heartbeat.
-            let patience = if is_last { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
-            match lost {
-                Some(_) if is_last => return,
-                Some(lost) => {
-                    reached = Instant::now();
-                    self.abort(&lost);
-                }
-                None if reached.elapsed() > patience => return,
-                None => {}
-            }
+        let grain = own_grain(&host.reads.context);
+        let heartbeat = async |running: Vec<JobId>| {
+            let (is_last, request) = (running.is_empty(), Some(Request::Heartbeat(Heartbeat { running })));
+            (is_last, send(&grain, &Message { runner: host.me, request, ..Message::default() }).await)
+        };
+        // A heartbeat that is lost, or waits behind a slow change, must not delay the next.
+        let (mut heartbeats, mut next, mut reached) = (FuturesUnordered::new(), Instant::now(), Instant::now());
+        while is_needed || !self.handles.is_empty() {
             tokio::select! {
-                Some(ended) = self.tasks.join_next_with_id() => self.forget(ended),
-                () = sleep(Duration::from_millis(HEARTBEAT_INTERVAL)) => {}
-                () = host.phase(JobPhase::Aborting), if !is_last => {
+                Some(ended) = self.tasks.join_next_with_id() => {
+                    self.forget(ended);
+                    next = Instant::now();
+                }
+                () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
                     let (identity, jobs) = (&host.reads.context.identity, self.handles.len());
                     tracing::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
                     self.tasks.shutdown().await;
                     self.handles.clear();
+                    next = Instant::now();
                 }
+                () = sleep_until(next), if is_needed => {
+                    // After the silence, the next activation takes the jobs without a last heartbeat.
+                    let patience = if self.handles.is_empty() { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
+                    if reached.elapsed() > patience {
+                        return;
+                    }
+                    heartbeats.push(heartbeat(self.handles.keys().cloned().collect()));
+                    next = Instant::now() + Duration::from_millis(HEARTBEAT_INTERVAL);
+                }
+                Some(answered) = heartbeats.next() => match answered {
+                    (true, Ok(_)) => return,
+                    (false, Ok(reply)) => {
+                        reached = Instant::now();
+                        self.abort(&reply.lost);
+                    }
+                    (_, Err(_)) => {}
+                },
             }
         }
     }
