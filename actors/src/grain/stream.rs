@@ -41,6 +41,7 @@ pub(super) struct Inbox {
 
 /// Connects the stream of a method to its reader.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "serde"), expect(unreachable_pub, reason = "only the code of struct grains names it"))]
 pub struct Outlet {
     id: u64,
     inbox: Arc<Mutex<Inbox>>,
@@ -51,7 +52,11 @@ pub struct Outlet {
 }
 
 /// The call that opens a stream.
-pub(crate) struct Opening(u64, Arc<Mutex<Inbox>>);
+pub(crate) struct Opening {
+    id: u64,
+    #[cfg_attr(not(feature = "serde"), expect(dead_code, reason = "only a struct grain's stream begins later"))]
+    inbox: Arc<Mutex<Inbox>>,
+}
 
 impl Outlet {
     pub(crate) fn new(context: &GrainContext) -> Result<Self, GrainError> {
@@ -68,7 +73,7 @@ impl Outlet {
     }
 
     pub(crate) fn opening(&self) -> Opening {
-        Opening(self.id, Arc::clone(&self.inbox))
+        Opening { id: self.id, inbox: Arc::clone(&self.inbox) }
     }
 
     /// Serves the items until the reader closes the stream or has vanished.
@@ -161,7 +166,7 @@ impl Opening {
     /// Whether the method has returned its stream.
     #[cfg(feature = "serde")]
     pub(crate) fn has_begun(&self) -> bool {
-        lock(&self.1).has_begun
+        lock(&self.inbox).has_begun
     }
 
     /// Moves the future that [serves](Outlet::serve) the stream to a task, and returns the reply to the running call.
@@ -172,7 +177,7 @@ impl Opening {
         let running = Running { origin, earlier, ..Running::new(Arc::clone(&context.identity), context.cluster.id()) };
         let running = Box::new(running);
         context.spawn(async move { drop(running.scope(pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
-        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&Pull { stream: self.0, number: 0 }) }
+        Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&Pull { stream: self.id, number: 0 }) }
     }
 }
 
