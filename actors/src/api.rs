@@ -1,6 +1,7 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: requests, streams, message names, grain identities, and the reasons for which a call was not delivered.
+/// Details of calls: requests, streams, message names, grain identities, and the reasons for which a call was not
+/// delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
@@ -46,7 +47,8 @@ pub mod durable {
     pub use gristmill_core::transaction::DurableCallStatus;
 }
 
-/// The trait of struct grains, interceptors, the life cycle of activations, and hosting an existing ractor actor as a grain.
+/// The trait of struct grains, interceptors, the life cycle of activations, and hosting an existing ractor actor as a
+/// grain.
 pub mod hosting {
     pub use crate::grain::intercept::IncomingCall;
     #[cfg(feature = "serde")]

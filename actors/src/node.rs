@@ -27,6 +27,7 @@ use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
@@ -98,6 +99,8 @@ pub(crate) struct Node {
     pub(crate) in_flight: InFlight,
     /// The streams that this node reads from each member, and those that it serves under its own id.
     pub(crate) streams: Counts<MemberId>,
+    /// Interrupts the streams that this node reads, whose idle pulls its shutdown would otherwise wait for.
+    pub(crate) end_of_streams: CancellationToken,
     pub(crate) jobs: JobSupervisors,
     /// Runs the reads that are not `async`. Each activation bounds its own.
     #[cfg(feature = "serde")]
@@ -227,6 +230,7 @@ impl Node {
             telemetry: Telemetry::new(metrics, events, statistics),
             in_flight: InFlight::default(),
             streams: Counts::default(),
+            end_of_streams: CancellationToken::new(),
             jobs: JobSupervisors::default(),
             #[cfg(feature = "serde")]
             reads: Default::default(),

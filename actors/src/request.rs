@@ -312,7 +312,6 @@ impl GrainRef {
     }
 
     /// Marks the calls as those of the grain to itself.
-    #[cfg(feature = "serde")]
     pub(crate) fn own(mut self) -> Self {
         self.metadata.set_own();
         self

@@ -82,6 +82,8 @@ pub struct Producer<C> {
     sent: (u64, Bytes),
     /// The pull that waits, with the number of its batch.
     pull: Option<(u64, C)>,
+    /// That pull is a retry, which has used up a part of its deadline.
+    is_retry: bool,
     /// When the last pull or renewal arrived.
     heard: Timestamp,
     max_bytes: usize,
@@ -98,6 +100,7 @@ impl<C> Producer<C> {
             end: None,
             sent,
             pull: None,
+            is_retry: false,
             heard: now,
             max_bytes: MAX_BATCH_BYTES.min(frame_limit / 4),
         }
@@ -135,6 +138,7 @@ impl<C> Producer<C> {
     pub fn pull(&mut self, now: Timestamp, number: u64, caller: C) {
         let awaited = self.pull.as_ref().map_or(self.sent.0.max(1), |(awaited, _)| *awaited);
         if (awaited..=self.sent.0 + 1).contains(&number) {
+            self.is_retry = self.pull.as_ref().is_some_and(|(waiting, _)| *waiting == number);
             (self.pull, self.heard) = (Some((number, caller)), now);
         }
     }
@@ -142,7 +146,7 @@ impl<C> Producer<C> {
     /// Returns the caller of the waiting pull and its encoded [`Batch`], if it is to be answered now.
     pub fn reply(&mut self, now: Timestamp) -> Option<(C, Bytes)> {
         let is_ready = !self.lengths.is_empty() || self.end.is_some() || now >= self.heard + RENEWAL_INTERVAL;
-        let (number, caller) = self.pull.take_if(|(number, _)| is_ready || *number == self.sent.0)?;
+        let (number, caller) = self.pull.take_if(|(number, _)| is_ready || self.is_retry || *number == self.sent.0)?;
         if number > self.sent.0 {
             let (items, lengths) = (take(&mut self.items).into(), take(&mut self.lengths));
             self.sent = (number, Batch { items, lengths, end: self.end.clone() }.encode_to_vec().into());

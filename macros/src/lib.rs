@@ -65,13 +65,13 @@ use syn::Item;
 /// | `reads_prost = Balance` | | stores JSON, and also reads that message |
 ///
 /// # The client
-/// `AccountClient::new(&context, name)` takes a `ClusterContext`, a `Turn`, a `View`, a `Job` or a `GrainContext`. The client's
-/// other methods are yours, with the same visibility. That does not restrict the calls that a member accepts.
+/// `AccountClient::new(&context, name)` takes a `ClusterContext`, a `Turn`, a `View`, a `Job` or a `GrainContext`. The
+/// client's other methods are yours, with the same visibility. That does not restrict the calls that a member accepts.
 ///
 /// A change returns a `calls::Request`, which does nothing until it is awaited or passed to `Turn::send`. Its options
 /// are `once`, `deadline`, `idempotent`, `with` and `one_way`. A read returns a `calls::ReadRequest`, which has
-/// `deadline` and `with`. Awaiting either yields a `Result<T, CallError<E>>`. A stream returns a `calls::StreamRequest`,
-/// and a job a `durable::JobCall`. `client.as_ref()` is the `GrainRef`.
+/// `deadline` and `with`. Awaiting either yields a `Result<T, CallError<E>>`. A stream returns a
+/// `calls::StreamRequest`, and a job a `durable::JobCall`. `client.as_ref()` is the `GrainRef`.
 ///
 /// # Trait grains
 /// On a trait, the attribute defines the interface of a *trait grain*, which another type implements. Such a grain

@@ -152,7 +152,6 @@ impl Values {
         self.0.as_ref().is_some_and(|values| values.is_own)
     }
 
-    #[cfg(feature = "serde")]
     pub(crate) fn set_own(&mut self) {
         Arc::make_mut(self.0.get_or_insert_default()).is_own = true;
     }

@@ -294,6 +294,7 @@ impl Instance {
         self.send_to_storage(StorageMessage::StopHosting);
         await_jobs(&node, |kind| !is_last_host(kind), deadline).await;
         node.jobs.advance(JobPhase::Stopped);
+        node.end_of_streams.cancel();
         // Not earlier: grains make calls while they deactivate, and calls from their tasks are indistinguishable from
         // the application's.
         if !node.is_restarting.load(Ordering::SeqCst) {
@@ -337,6 +338,7 @@ impl Instance {
     pub(super) async fn stop_actors(&mut self) -> Result<(), ShutdownError> {
         self.node.set_stopping();
         self.node.jobs.advance(JobPhase::Stopped);
+        self.node.end_of_streams.cancel();
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -369,6 +371,7 @@ impl Drop for Instance {
     fn drop(&mut self) {
         self.node.set_stopping();
         self.node.jobs.advance(JobPhase::Stopped);
+        self.node.end_of_streams.cancel();
         if let Some(parts) = self.node.parts() {
             parts.directory.halt(&self.node);
         }
@@ -387,8 +390,8 @@ impl Drop for Instance {
     }
 }
 
-/// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the deadline,
-/// it aborts the steps. Returns the time that it has waited.
+/// Waits until the jobs of some kinds have finished their running steps and are handed over. Shortly before the
+/// deadline, it aborts the steps. Returns the time that it has waited.
 async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: Instant) -> Duration {
     let begun = Instant::now();
     let margin = JOB_HANDOVER_TIMEOUT.min(deadline.saturating_duration_since(begun) / 2);

@@ -161,8 +161,9 @@ impl Kind {
     /// up, so a denial is never stored. It must not block. Interceptors run in the order in which they were added,
     /// after [those of the node](crate::ClusterConfigBuilder::intercept).
     ///
-    /// It does not run for durable calls, which a new rule would otherwise reject while they wait, nor for calls of a
-    /// grain through its own `me()`. A stream is checked when it is opened.
+    /// It does not run for durable calls, which a new rule would otherwise reject while they wait, nor for a grain's
+    /// timers and calls through `me()`. A reminder that it denies with `permission_denied` is delivered all the same. A
+    /// stream is checked when it is opened.
     #[doc(alias("middleware", "authorization", "filter"))]
     #[must_use]
     pub fn intercept(

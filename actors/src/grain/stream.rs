@@ -141,7 +141,9 @@ fn fill<S: Stream>(
         Ok(false) => return,
         Ok(true) => producer.end(End::default()),
         Err(GrainError { code, message, details }) => {
-            producer.end(End { code: code.as_str().into(), message, details })
+            // An empty code would mean that the stream is complete.
+            let code = if code.as_str().is_empty() { ErrorCode::Unknown } else { code };
+            producer.end(End { code: code.as_str().into(), message, details });
         }
     }
     stream.set(None);

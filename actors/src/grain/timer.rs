@@ -33,7 +33,8 @@ impl GrainContext {
                 let data = Payload::encode(&new_reminder(method, Duration::ZERO, period));
                 let (message, reply) = (SmolStr::new_static(method), ReplyTo::local(caller));
                 let span = cluster.span(Side::Producer, &identity, method, Relation::ChildOf(""));
-                let origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
+                let mut origin = Origin::traced(span.as_ref().map_or("", |span| &span.context));
+                origin.metadata.set_own();
                 // If the mailbox is full, this tick is skipped.
                 let _ = handle.deliver(Envelope { message, data, origin, reply });
                 if let Ok(Err(unanswered)) = answer.await

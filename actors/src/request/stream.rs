@@ -126,12 +126,11 @@ struct Puller {
 
 impl Puller {
     async fn run(self, reader: mpsc::Sender<Box<Pulled>>) {
-        // A graceful shutdown waits for the calls in flight, and an idle pull would last for seconds.
         let node = self.grain.cluster.node();
         let is_open = tokio::select! {
             is_open = self.pull_all(&reader) => is_open,
             () = reader.closed() => true,
-            () = node.in_flight.closed() => false,
+            () = node.end_of_streams.cancelled() => false,
         };
         drop(reader);
         if is_open {

@@ -153,8 +153,8 @@ impl<G> Turn<G> {
     }
 
     /// Deletes this grain in this turn's commit: its state, rows and index entries, the stored replies for its
-    /// idempotency keys, its jobs, the calls that it has scheduled, and the pending, failing and dead-lettered calls to it. The
-    /// activation then ends without `on_deactivate`.
+    /// idempotency keys, its jobs, the calls that it has scheduled, and the pending, failing and dead-lettered calls to
+    /// it. The activation then ends without `on_deactivate`.
     ///
     /// - Its reminders are removed just before the commit, and restored if a statement is rejected. After a crash or a
     ///   storage failure, the grain may remain without its reminders, so delete it again.

@@ -15,15 +15,9 @@ use crate::grain::{Grain, GrainContext};
 use crate::persistence::Driver;
 
 pub(super) struct Changes<G: GrainState> {
-    reads: Arc<Reads<G>>,
+    pub(super) reads: Arc<Reads<G>>,
     /// `None` if the kind has no jobs.
-    jobs: Option<Arc<JobHost<G>>>,
-}
-
-impl<G: GrainState> Changes<G> {
-    pub(super) fn new(reads: Arc<Reads<G>>) -> Self {
-        Self { jobs: const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&reads))), reads }
-    }
+    pub(super) jobs: Option<Arc<JobHost<G>>>,
 }
 
 impl<G: GrainState> Grain for Changes<G> {

@@ -14,7 +14,9 @@ use super::changes::Changes;
 use super::definition::{GrainState, Method, Shape};
 use super::reads::Reads;
 use super::state::Current;
-use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
+use super::supervisor::JobHost;
+use crate::call::reserved::JOB;
+use crate::call::{ActivationHandle, ActivationStatus, Envelope, KEYED, KeyedCall, Refused};
 use crate::grain::GrainContext;
 use crate::grain::cell::Cell;
 use crate::grain::kind::Kind;
@@ -62,6 +64,7 @@ impl<G> NoServices<G> for () {
 struct StructHandle<G: GrainState> {
     cell: Arc<Cell<Changes<G>>>,
     reads: Arc<Reads<G>>,
+    jobs: Option<Arc<JobHost<G>>>,
     max_reads: usize,
     is_draining: AtomicBool,
 }
@@ -79,9 +82,16 @@ impl<G: GrainState> StructHandle<G> {
     fn new(settings: Arc<KindSettings>, context: GrainContext, services: Arc<G::Services>) -> Arc<Self> {
         let driver = Arc::clone(create_driver(&context));
         let reads = Arc::new(Reads::new(context.for_turn(), driver, services));
-        let (shared, max_reads) = (Arc::clone(&reads), settings.mailbox);
-        let cell = Cell::new(settings, context, Arc::new(move || Changes::new(Arc::clone(&shared))));
-        Arc::new(Self { cell, reads, max_reads, is_draining: AtomicBool::new(false) })
+        let jobs = const { Method::has_jobs::<G>() }.then(|| JobHost::new(Arc::clone(&reads)));
+        let (shared, max_reads) = ((Arc::clone(&reads), jobs.clone()), settings.mailbox);
+        let make = move || Changes { reads: Arc::clone(&shared.0), jobs: shared.1.clone() };
+        Arc::new(Self {
+            cell: Cell::new(settings, context, Arc::new(make)),
+            reads,
+            jobs,
+            max_reads,
+            is_draining: AtomicBool::new(false),
+        })
     }
 
     /// Returns the method of a message, if it is a read or a stream whose caller waits.
@@ -91,6 +101,27 @@ impl<G: GrainState> StructHandle<G> {
             .deadline
             .and_then(|_| Method::find::<G>(envelope))
             .filter(|method| matches!(method.shape, Shape::Read | Shape::Stream))
+    }
+
+    /// Does what cannot wait for the mailbox. Returns `false` if the message is answered.
+    #[inline]
+    fn admit(&self, envelope: &mut Envelope) -> bool {
+        if !envelope.is_reserved() {
+            return true;
+        }
+        self.jobs.iter().filter(|_| envelope.message == JOB).for_each(|jobs| jobs.arrived(envelope));
+        // Otherwise another caller would get the stored reply for the grain's own key, or store its denial.
+        let mut guarded = G::__METHODS.iter().filter(|method| method.is_self_only).peekable();
+        let keyed =
+            guarded.peek().filter(|_| envelope.message == KEYED).and_then(|_| envelope.data.decode::<KeyedCall>().ok());
+        let method = keyed.and_then(|call| guarded.find(|method| method.name == call.method));
+        let Some(Err(denial)) = method.map(|method| method.check_caller(|| envelope.origin.metadata.is_own())) else {
+            return true;
+        };
+        // Placement may have left the start of the activation to this message.
+        self.cell.begin();
+        envelope.reply.take().answer(Err(denial));
+        false
     }
 
     fn read(&self, envelope: Envelope, method: &'static Method, limit: usize) -> Result<(), Refused> {
@@ -114,15 +145,17 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
         self.cell.begin();
     }
 
-    fn deliver(&self, envelope: Envelope) -> Result<(), Refused> {
+    fn deliver(&self, mut envelope: Envelope) -> Result<(), Refused> {
         match Self::read_method(&envelope) {
+            None if !self.admit(&mut envelope) => Ok(()),
             Some(method) => self.read(envelope, method, self.max_reads),
             None => self.cell.deliver(envelope),
         }
     }
 
-    fn deliver_late(&self, envelope: Envelope) -> Result<(), Refused> {
+    fn deliver_late(&self, mut envelope: Envelope) -> Result<(), Refused> {
         match Self::read_method(&envelope) {
+            None if !self.admit(&mut envelope) => Ok(()),
             Some(method) => self.read(envelope, method, usize::MAX),
             None => self.cell.deliver_late(envelope),
         }
@@ -150,7 +183,7 @@ impl<G: GrainState> ActivationHandle for StructHandle<G> {
             Current::<G>::of(snapshot.as_ref())
                 .is_ok_and(|current| current.jobs.as_ref().is_some_and(|it| it.is_busy()))
         };
-        if self.reads.take_was_used() || const { Method::has_jobs::<G>() } && has_running_job() {
+        if self.reads.take_was_used() || self.jobs.is_some() && has_running_job() {
             self.cell.reset_idle_time();
         }
         self.cell.sweep(interval)

@@ -94,17 +94,18 @@ impl<G: GrainState> Job<G> {
     /// to ten minutes. To handle an error instead, return it as a value, as in `Ok(Err(declined))`.
     ///
     /// The work has no timeout. If the grain moves, it continues on its member.
+    /// If it begins another step, update or wait, the job ends as if it had refused.
     pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(Attempt) -> F) -> T
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        let step = self.run.lock().journal.next(name);
+        let step = self.next(name).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
         let busy = self.begin().await;
         let (key, failures) = (format!("{:032x}", step.key(&self.run.id)), self.run.lock().position.failures);
-        match work(Attempt { key, failures }).await {
+        match self.run.work(async { work(Attempt { key, failures }).await }).await {
             Ok(value) => self.record(busy, step, value).await,
             Err(StepError(error)) => self.fail(Some(busy), name, error).await,
         }
@@ -142,11 +143,12 @@ impl<G: GrainState> Job<G> {
     /// It cannot refuse: an `Err` that it returns is a result like any other, and is committed. If it panics or its
     /// commit fails, the turn is undone and the job is retried.
     pub async fn update<T: Value>(&self, name: &str, change: impl FnOnce(&mut G, &Turn<G>) -> T + Send + 'static) -> T {
-        let step = self.run.lock().journal.next(name);
+        let step = self.next(name).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
-        let busy = self.enter().await;
+        // With a claim, its failure counts even if that ends the activation.
+        let busy = self.begin().await;
         let update = Box::new(move |state: &mut G, turn: &Turn<G>| encode(&change(state, turn)).map(|(json, _)| json));
         let Some(json) = self.run.request(JobRequest::Update(step), Some(update)).await else {
             return self.halt(Some(busy), None).await;
@@ -166,7 +168,7 @@ impl<G: GrainState> Job<G> {
         timeout: Duration,
         condition: impl Fn(&G) -> Option<T>,
     ) -> Option<T> {
-        let step = self.run.lock().journal.next(name);
+        let step = self.next(name).await;
         // A list, because JSON cannot tell `Some(())` from `None`.
         let mut found: Vec<T> = match self.recorded(&step).await {
             Some(found) => found,
@@ -223,6 +225,14 @@ impl<G: GrainState> Job<G> {
                 }
             }
         }
+    }
+
+    async fn next(&self, name: &str) -> Step {
+        // The outer step could neither finish after a move, nor keep the numbers of later steps in a replay.
+        if self.run.abort_if_working() {
+            return self.fail(None, name, invalid("it begins inside the work of another step: move it out")).await;
+        }
+        self.run.lock().journal.next(name)
     }
 
     async fn recorded<T: Value>(&self, step: &Step) -> Option<T> {

@@ -12,7 +12,7 @@ use super::definition::{GrainState, View};
 use super::job::journal_is_full;
 use super::state::{Current, Save};
 use super::supervisor::JobHost;
-use crate::call::{Call, ErrorCode, GrainError, Reply};
+use crate::call::{Call, Envelope, ErrorCode, GrainError, Reply};
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 
@@ -31,6 +31,13 @@ impl<G: GrainState> JobHost<G> {
         Reply::empty()
     }
 
+    /// Notes a heartbeat before it waits in the mailbox, where slow changes would make its runner seem silent.
+    pub(super) fn arrived(&self, envelope: &Envelope) {
+        if let Ok(Message { runner, request: Some(Request::Heartbeat(_)), .. }) = envelope.data.decode() {
+            lock(&self.runners).heard(runner, wall_clock());
+        }
+    }
+
     /// Handles the message of a runner, or a wake-up.
     pub(super) fn handle(self: &Arc<Self>, call: &Call<'_>, view: &View<G>) -> Result<Reply, GrainError> {
         let (mut message, snapshot): (Message, _) = (call.decode_unnamed()?, self.reads.driver.begin_change(true));
@@ -44,7 +51,6 @@ impl<G: GrainState> JobHost<G> {
                 self.in_turn(|turn| runners.wake_up(&mut jobs, waits_until, &|member| cluster.is_alive(member), turn))?;
             }
             Some(Request::Heartbeat(heartbeat)) => {
-                lock(&self.runners).heard(message.runner, wall_clock());
                 lost.extend(heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner)).cloned());
             }
             Some(_) if admission == Admission::Duplicate => return Ok(reply(lost)),

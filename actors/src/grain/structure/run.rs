@@ -1,15 +1,20 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Mutex, MutexGuard};
-use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{JobId, Journal, Position, Request, Runner};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
+use tokio::time::sleep;
 
 use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
 use crate::runtime::sync::lock;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The closure of an update. It returns its encoded result.
 pub(super) type Update<G> = Box<dyn FnOnce(&mut G, &Turn<G>) -> Result<Bytes, GrainError> + Send>;
@@ -25,6 +30,9 @@ pub(super) struct Run<G> {
     pub(super) update: Mutex<Option<Update<G>>>,
     /// The result of that closure.
     pub(super) updated: Mutex<Bytes>,
+    /// Wakes the work of all steps: see [`stalled`](Self::stalled).
+    probe: Notify,
+    halted: SetOnce<()>,
 }
 
 #[derive(Default)]
@@ -36,11 +44,15 @@ pub(super) struct RunState {
     waits: Vec<Wait>,
     /// The first deadline and the oldest revision of the waits, if the function did nothing else when it last yielded.
     idle: Option<Wait>,
-    /// No further step begins.
-    is_halted: bool,
     /// The first failure.
     failure: Option<Request>,
-    waker: Option<Waker>,
+    /// The number of requests that the runner has not finished.
+    pub(super) requests: usize,
+    /// The work of a step is being polled.
+    is_working: bool,
+    /// The work of a step was polled since the last probe.
+    has_worked: bool,
+    is_aborted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,7 +62,8 @@ pub(super) struct Wait {
     pub(super) revision: u64,
 }
 
-/// A request that waits for the runner. The sender receives the result of an update, or is dropped if the attempt halts.
+/// A request that waits for the runner. The sender receives the result of an update, or is dropped if the attempt
+/// halts.
 pub(super) type Queued<G> = (Request, Option<Update<G>>, oneshot::Sender<Bytes>);
 
 /// Counts a running step, for which a halted attempt waits.
@@ -62,10 +75,8 @@ pub(super) struct Waiting<'a, G>(&'a Run<G>, Wait);
 impl<G> Run<G> {
     pub(super) fn new(id: JobId, me: Runner, position: Position) -> (Self, mpsc::UnboundedReceiver<Queued<G>>) {
         let ((requests, queue), state) = (mpsc::unbounded_channel(), RunState { position, ..RunState::default() });
-        (
-            Self { id, me, state: Mutex::new(state), requests, update: Mutex::default(), updated: Mutex::default() },
-            queue,
-        )
+        let (update, updated, probe, halted) = Default::default();
+        (Self { id, me, state: Mutex::new(state), requests, update, updated, probe, halted }, queue)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, RunState> {
@@ -75,7 +86,7 @@ impl<G> Run<G> {
     /// Begins a step, unless the attempt has halted.
     pub(super) fn enter(&self) -> Option<Busy<'_, G>> {
         let mut state = self.lock();
-        (!state.is_halted).then(|| {
+        (!self.is_halted()).then(|| {
             (state.busy, state.idle) = (state.busy + 1, None);
             Busy(self)
         })
@@ -91,6 +102,7 @@ impl<G> Run<G> {
     /// Has the runner send a request. Returns `None` if it was not accepted, in which case the attempt has halted.
     pub(super) async fn request(&self, request: Request, update: Option<Update<G>>) -> Option<Bytes> {
         let (done, accepted) = oneshot::channel();
+        self.lock().requests += 1;
         self.requests.send((request, update, done)).ok()?;
         accepted.await.ok()
     }
@@ -98,27 +110,67 @@ impl<G> Run<G> {
     /// Lets no further step begin. The attempt ends, with its first failure if it has one, once no step is running.
     pub(super) fn halt(&self, failure: Option<Request>) {
         let mut state = self.lock();
-        state.is_halted = true;
         state.failure = state.failure.take().or(failure);
-        state.waker.take().into_iter().for_each(Waker::wake);
+        let _ = self.halted.set(());
     }
 
     pub(super) fn is_halted(&self) -> bool {
-        self.lock().is_halted
+        self.halted.initialized()
     }
 
     pub(super) fn is_busy(&self) -> bool {
         self.lock().busy > 0
     }
 
-    /// Called whenever the function yields. Returns `Some` with the failure, if any, when a halted attempt is to end.
-    pub(super) fn yielded(&self, waker: &Waker) -> Option<Option<Request>> {
+    /// Called whenever the function yields. Returns `true` if the attempt has halted and no step is running.
+    pub(super) fn yielded(&self) -> bool {
         let mut state = self.lock();
         let earliest =
             |one: Wait, other: Wait| Wait { end: one.end.min(other.end), revision: one.revision.min(other.revision) };
-        state.idle = state.waits.iter().copied().reduce(earliest).filter(|_| state.busy == 0 && !state.is_halted);
-        state.waker = Some(waker.clone());
-        (state.is_halted && state.busy == 0).then(|| state.failure.take())
+        state.idle = state.waits.iter().copied().reduce(earliest).filter(|_| state.busy == 0 && !self.is_halted());
+        self.is_halted() && (state.busy == 0 || state.is_aborted)
+    }
+
+    pub(super) fn take_failure(&self) -> Option<Request> {
+        self.lock().failure.take()
+    }
+
+    /// Runs the work of a step.
+    pub(super) async fn work<F: Future>(&self, work: F) -> F::Output {
+        let (mut work, mut probed) = (pin!(work), pin!(self.probe.notified()));
+        poll_fn(|cx| {
+            while probed.as_mut().poll(cx).is_ready() {
+                probed.set(self.probe.notified());
+            }
+            self.lock().is_working = true;
+            let polled = work.as_mut().poll(cx);
+            let mut state = self.lock();
+            (state.is_working, state.has_worked) = (false, true);
+            polled
+        })
+        .await
+    }
+
+    /// Returns `true` if the caller is part of the work of a step. A halt then does not wait for running steps.
+    pub(super) fn abort_if_working(&self) -> bool {
+        let mut state = self.lock();
+        state.is_aborted |= state.is_working;
+        state.is_working
+    }
+
+    /// Completes when the attempt has halted, and the function no longer polls the steps that are still running. That
+    /// happens if it waits for a step that will not begin, while a combinator such as `FuturesUnordered` has others.
+    pub(super) async fn stalled(&self) {
+        self.halted.wait().await;
+        loop {
+            self.lock().has_worked = false;
+            self.probe.notify_waiters();
+            sleep(PROBE_INTERVAL).await;
+            let state = self.lock();
+            if !state.has_worked && state.requests == 0 {
+                return;
+            }
+        }
     }
 
     /// The first deadline, if the function only waits and has seen this revision of the state.

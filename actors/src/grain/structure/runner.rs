@@ -33,7 +33,7 @@ use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
 
 /// The pause after the grain or its storage could not be reached.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The deadline of a request, which may have to wait for slow changes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,6 +109,7 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
     };
     let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run) };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
+    let mut stalled = pin!(run.stalled());
     poll_fn(|cx| match function.as_mut().poll(cx) {
         Poll::Ready(Ok(Ok(_))) => Poll::Ready(Some(Request::Returned(()))),
         Poll::Ready(Ok(Err(error))) => Poll::Ready(Some(ending(&error))),
@@ -116,7 +117,9 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
             let problem = format!("the job panicked: {}", panic_message(&*panic));
             Poll::Ready(Some(ending(&GrainError::new(ErrorCode::Panicked, problem))))
         }
-        Poll::Pending => run.yielded(cx.waker()).map_or(Poll::Pending, Poll::Ready),
+        // `stalled` also wakes this task when the attempt halts.
+        Poll::Pending if stalled.as_mut().poll(cx).is_ready() || run.yielded() => Poll::Ready(run.take_failure()),
+        Poll::Pending => Poll::Pending,
     })
     .await
 }
@@ -127,6 +130,7 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
     while let Some((request, update, done)) = queue.recv().await {
         let (is_update, is_step) = (update.is_some(), matches!(request, Request::Record(_) | Request::Update(_)));
         *lock(&run.update) = update;
+        let has_run = || is_update && lock(&run.update).is_none();
         let position = run.lock().position;
         let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request) };
         loop {
@@ -138,20 +142,22 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
                     drop(done.send(std::mem::take(&mut *lock(&run.updated))));
                     break;
                 }
-                // The grain may have moved. Other steps can still be recorded.
-                Ok(_) if is_update => break run.halt(None),
-                Ok(_) => return,
+                Ok(_) if !is_update => return,
+                // The grain has moved, but other steps can still be recorded.
+                Ok(_) if !has_run() => break run.halt(None),
+                Ok(_) => break run.halt(Some(Request::Failed("the commit of an update has failed".into()))),
                 Err(RequestError::NotRunning) => return sleep(RETRY_DELAY).await,
+                // The grain's new member repeats the step, and needs no frame to record it.
+                Err(RequestError::TooLarge { .. }) => break run.halt(None),
                 Err(error) => CallError::<Never>::Failed(error),
             };
             // Without its closure, an update that was undone cannot be repeated in this attempt.
-            let is_undone = is_update && lock(&run.update).is_none() && !error.may_have_committed();
-            if is_undone || is_step && error.is_final() {
+            if has_run() && !error.may_have_committed() {
                 let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
-                // A failed commit is not the fault of the job.
-                break run.halt((!reads.driver.is_closed() || error.is_final()).then(|| failure(error.to_string())));
+                break run.halt(Some(failure(error.to_string())));
             }
             sleep(RETRY_DELAY).await;
         }
+        run.lock().requests -= 1;
     }
 }

@@ -73,6 +73,10 @@ impl<G: GrainState> JobHost<G> {
                     () = supervisor.supervise() => {}
                 }
                 supervisor.hand_over().await;
+                tokio::select! {
+                    () = host.phase(JobPhase::Aborting) => {}
+                    () = host.await_other_runners() => {}
+                }
             };
             tokio::select! {
                 biased;
@@ -87,6 +91,17 @@ impl<G: GrainState> JobHost<G> {
     /// Whether the node lets jobs begin.
     pub(super) fn may_run(&self) -> bool {
         *self.reads.context.cluster.instance().jobs.phase.borrow() == JobPhase::Running
+    }
+
+    /// Keeps a grain that has no other host active while steps finish on its previous member.
+    async fn await_other_runners(&self) {
+        let has_other = |jobs: &Arc<Jobs>| jobs.has_other_runner(self.me);
+        let mut snapshot = self.reads.driver.readable_snapshot().await;
+        while let Some(last) = &snapshot
+            && Current::<G>::of(Some(last)).is_ok_and(|current| current.jobs.as_ref().is_some_and(has_other))
+        {
+            snapshot = self.reads.driver.snapshot_after(last).await;
+        }
     }
 
     async fn phase(&self, reached: JobPhase) {
@@ -123,6 +138,10 @@ impl<G: GrainState> Supervisor<G> {
         lock(&host.runs).values().for_each(|run| run.halt(None));
         // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
         let is_needed = host.has_claims.load(Ordering::SeqCst) || lock(&host.runs).values().any(|run| run.is_busy());
+        if host.reads.driver.is_broken() {
+            // The heartbeat activates the grain again, whose next commit may fail too.
+            sleep(Duration::from_millis(HEARTBEAT_INTERVAL)).await;
+        }
         let grain = own_grain(&host.reads.context);
         let heartbeat = async |running: Vec<JobId>| {
             let (is_last, request) = (running.is_empty(), Some(Request::Heartbeat(Heartbeat { running })));

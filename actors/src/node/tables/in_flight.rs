@@ -1,8 +1,6 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
-
 use crate::runtime::sharded::Sharded;
 
 /// Counts the in-flight calls of a node instance, so that its shutdown can wait for them.
@@ -10,7 +8,6 @@ use crate::runtime::sharded::Sharded;
 pub(crate) struct InFlight {
     shards: Sharded<InFlightShard>,
     closed: AtomicBool,
-    closing: CancellationToken,
 }
 
 /// A call may start on one thread and end on another, so only the sums over all shards match.
@@ -34,12 +31,6 @@ impl InFlight {
 
     pub(crate) fn close(&self) {
         self.closed.store(true, SeqCst);
-        self.closing.cancel();
-    }
-
-    /// Completes after [`close`](Self::close).
-    pub(crate) fn closed(&self) -> WaitForCancellationFuture<'_> {
-        self.closing.cancelled()
     }
 
     #[inline]

@@ -44,6 +44,11 @@ impl Driver {
         self.structure.as_ref().is_some_and(|structure| structure.is_discarded.load(Ordering::SeqCst))
     }
 
+    /// Whether a commit has failed, or the activation is stale or has deleted its grain.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.lock().machine.is_broken()
+    }
+
     /// Inspects the durable call of the running turn. `None` if the turn has another cause.
     pub(crate) fn running_call<T>(&self, inspect: impl FnOnce(&StoredCall) -> T) -> Option<T> {
         self.lock().machine.running_call().map(inspect)

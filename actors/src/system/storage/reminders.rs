@@ -20,6 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::unknown::{UnknownReminders, is_unknown};
+use crate::call::PERMISSION_DENIED;
+use crate::call::request_error::RequestError;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
@@ -179,7 +181,12 @@ async fn deliver(
     }
     let (node, next) = (Arc::clone(cluster.node()), next_occurrence(&reminder));
     let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
-    if let Err(error) = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await {
+    let mut delivered = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
+    if matches!(&delivered, Err(RequestError::Rejected(error)) if error.code.as_str() == PERMISSION_DENIED) {
+        // The first call is not marked as the grain's own, because older members reject that.
+        delivered = call.own().request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
+    }
+    if let Err(error) = delivered {
         node.telemetry.metrics.failed_reminders.add_one();
         if is_unknown(&reminder.method, &error) {
             lock(&unknown).add(&reminder, topology);

@@ -143,6 +143,12 @@ impl Jobs {
         self.jobs.iter().filter(move |(_, job)| job.progress.runner == Some(runner)).map(|(id, _)| id)
     }
 
+    /// Whether a runner other than this one has claimed a job.
+    #[must_use]
+    pub fn has_other_runner(&self, me: Runner) -> bool {
+        self.jobs.values().any(|job| job.progress.runner.is_some_and(|runner| runner != me))
+    }
+
     /// Whether a runner has claimed this job.
     #[must_use]
     pub fn is_claimed(&self, job: &JobId, runner: Runner) -> bool {
