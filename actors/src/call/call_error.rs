@@ -10,7 +10,7 @@ use super::json::{self, Value};
 use super::request_error::RequestError;
 
 /// The key of the detail that holds the JSON of a refusal. Stored replies contain it, so it must not change.
-const REFUSAL: &str = "gristmill:refusal";
+pub(crate) const REFUSAL: &str = "gristmill:refusal";
 
 /// The error of a call to a grain whose method returns `Result<T, E>`.
 ///
