@@ -1,8 +1,8 @@
-//! Generates the implementation of `Contract`, which lists the types of a grain for the contract check.
+//! Generates the implementation of `Contract`, which lists the types of a grain for the contract check and for HTTP.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
-use syn::Error;
+use syn::{Error, Meta, Visibility};
 
 use super::block::{Block, Constant};
 use super::method::{Argument, Method, Shape};
@@ -45,17 +45,46 @@ fn constant(Constant { ident, conditions }: &Constant, function: &TokenStream) -
 }
 
 fn method(method: &Method) -> TokenStream {
-    let Method { name, conditions, value, refusal, .. } = method;
-    let is_read = matches!(method.shape, Shape::Read | Shape::Stream);
+    let Method { name, conditions, shape, value, refusal, .. } = method;
+    let access = match shape {
+        Shape::Change => quote!(Change),
+        Shape::Read => quote!(Read),
+        Shape::Stream => quote!(Stream),
+        Shape::Job => quote!(Job),
+    };
     let arguments = method.arguments().map(|Argument { key, of, .. }| quote!(__visitor.argument::<#of>(#name, #key);));
     // `Never` is not a serde type.
     let refusal = arguments_of(refusal, "Never").is_none().then(|| quote!(__visitor.refusal::<#refusal>(#name);));
+    let endpoint = endpoint(method);
     quote! {
         #(#conditions)*
         {
-            __visitor.method::<#value>(#name, #is_read);
+            __visitor.method::<#value>(#name, ::gristmill::generated::contract::Access::#access);
             #(#arguments)*
             #refusal
+            #endpoint
         }
     }
+}
+
+/// Returns `None` for a method that only its own grain or module is meant to call.
+fn endpoint(method: &Method) -> Option<TokenStream> {
+    let Method { name, visibility, docs, shape, is_self_only, is_subscriber, .. } = method;
+    if matches!(visibility, Visibility::Inherited) || matches!(shape, Shape::Job) || *is_self_only || *is_subscriber {
+        return None;
+    }
+    let lines = docs.iter().filter_map(|attribute| match &attribute.meta {
+        Meta::NameValue(doc) if doc.path.is_ident("doc") => Some(&doc.value),
+        _ => None,
+    });
+    let is_deprecated = docs.iter().any(|attribute| attribute.path().is_ident("deprecated"));
+    let keys = method.arguments().map(|argument| &argument.key);
+    let types = method.arguments().rfold(quote!(()), |rest, Argument { of, .. }| quote!((#of, #rest)));
+    Some(quote! {
+        __visitor.endpoint(#name, ::gristmill::generated::contract::Endpoint {
+            docs: ::core::concat!(#(#lines, "\n"),*),
+            is_deprecated: #is_deprecated,
+            reencode: |__json| ::gristmill::generated::contract::reencode::<#types>(&[#(#keys),*], __json),
+        });
+    })
 }

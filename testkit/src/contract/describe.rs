@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gristmill::generated::contract::{Contract, Described, Visitor};
+use gristmill::generated::contract::{self, Contract, Described, Visitor};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 
@@ -89,8 +89,13 @@ impl Visitor for Describer {
         self.version.indexes.insert(name.to_owned(), key);
     }
 
-    fn method<T: Described>(&mut self, name: &str, is_read: bool) {
-        let access = if is_read { Access::Read } else { Access::Change };
+    fn method<T: Described>(&mut self, name: &str, access: contract::Access) {
+        let access = match access {
+            contract::Access::Change => Access::Change,
+            contract::Access::Read => Access::Read,
+            contract::Access::Stream => Access::Stream,
+            contract::Access::Job => Access::Job,
+        };
         let (result, refusal) = (self.probed::<T>(), Shape::NEVER);
         self.version.methods.insert(name.to_owned(), Method { access, arguments: BTreeMap::new(), result, refusal });
     }

@@ -1,7 +1,7 @@
 //! The rules for changing a grain.
 //!
-//! Stored data outlives a version, so states, rows and the arguments of changes are compared with every recorded
-//! version. Only the last one runs alongside this code, in a rolling upgrade or its rollback.
+//! Stored data outlives a version, so states, rows and the arguments of changes and jobs are compared with every
+//! recorded version. Only the last one runs alongside this code, in a rolling upgrade or its rollback.
 
 mod methods;
 

@@ -43,6 +43,7 @@ pub(super) struct Method {
     pub(super) access: Access,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) arguments: BTreeMap<String, Shape>,
+    /// Of a stream, the type of its items.
     pub(super) result: Shape,
     #[serde(default = "never", skip_serializing_if = "is_never")]
     pub(super) refusal: Shape,
@@ -53,6 +54,15 @@ pub(super) struct Method {
 pub(super) enum Access {
     Read,
     Change,
+    Stream,
+    Job,
+}
+
+impl Access {
+    /// Whether calls of such a method, with their arguments, may outlive the version that has made them.
+    pub(super) const fn is_stored(self) -> bool {
+        matches!(self, Self::Change | Self::Job)
+    }
 }
 
 fn never() -> Shape {

@@ -1,10 +1,15 @@
-//! Support for `#[grain(contract)]`, by which a grain lists its types for `gristmill_testkit::assert_contract`.
+//! Support for `#[grain(contract)]`, by which a grain lists its types for `gristmill_testkit::assert_contract` and
+//! `gristmill-http`.
 
+use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::collection::Collection;
+use crate::call::GrainError;
+use crate::call::call_error::REFUSAL;
+use crate::call::json::arguments::{self, Arguments, Names};
 use crate::node::index::Index;
 
 /// A grain with `#[grain(contract)]`.
@@ -30,12 +35,38 @@ pub trait Visitor {
     fn collection<K: JsonSchema, V: Described>(&mut self, name: &str);
     /// An index with its key type.
     fn index<K: JsonSchema>(&mut self, name: &str);
-    /// A method with its result type. It precedes its arguments and its refusal.
-    fn method<T: Described>(&mut self, name: &str, is_read: bool);
+    /// A method with the type of its result, or of the items of its stream. It precedes its other parts.
+    fn method<T: Described>(&mut self, name: &str, access: Access);
     /// An argument, under the name with which it is sent.
     fn argument<T: Described>(&mut self, method: &str, name: &str);
     /// The refusal of a method that has one.
     fn refusal<E: Described>(&mut self, method: &str);
+    /// Marks a method that may be served to callers outside the program.
+    fn endpoint(&mut self, _method: &str, _endpoint: Endpoint) {}
+}
+
+/// How a method runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It takes `&mut self`.
+    Change,
+    /// It takes `&self`.
+    Read,
+    /// It takes `&self` and returns a stream.
+    Stream,
+    /// It takes a job.
+    Job,
+}
+
+/// What a gateway needs to serve a method.
+#[derive(Debug, Clone, Copy)]
+pub struct Endpoint {
+    /// Its doc comments, one per line.
+    pub docs: &'static str,
+    /// It has `#[deprecated]`.
+    pub is_deprecated: bool,
+    /// [`reencode`] with its arguments.
+    pub reencode: fn(&[u8]) -> Result<Bytes, String>,
 }
 
 /// A type that can be part of a contract.
@@ -57,4 +88,18 @@ pub fn collection<K: JsonSchema, V: Described>(visitor: &mut impl Visitor, colle
 /// Passes an index of the grain `G` to `visitor`.
 pub fn index<C, G: Contract, K: JsonSchema>(visitor: &mut impl Visitor, index: Index<C, G, K>) {
     visitor.index::<K>(&index.id(G::KIND).name);
+}
+
+/// Converts a JSON object of arguments to the message that the generated client would send.
+///
+/// # Errors
+/// The grain could not decode the arguments.
+pub fn reencode<A: Arguments>(names: Names, json: &[u8]) -> Result<Bytes, String> {
+    arguments::encode(names, &arguments::decode::<A>(names, json)?).map(|message| Bytes::from(&message))
+}
+
+/// Returns the JSON of the refusal, if the error is one.
+#[must_use]
+pub fn refusal(error: &GrainError) -> Option<&str> {
+    error.details.get(REFUSAL).map(String::as_str)
 }

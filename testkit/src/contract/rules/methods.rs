@@ -12,7 +12,7 @@ const HASH: &str = "idempotency keys and scheduled calls are compared by a hash 
 
 impl Check<'_> {
     pub(super) fn unordered_arguments(&mut self) {
-        for (name, method) in self.new.methods.iter().filter(|(_, method)| method.access == Access::Change) {
+        for (name, method) in self.new.methods.iter().filter(|(_, method)| method.access.is_stored()) {
             for (argument, shape) in &method.arguments {
                 let path = format!("{}::{name}({argument})", self.grain);
                 for path in unordered_sets(&self.new.types, shape, path, &mut BTreeSet::new()) {
@@ -23,16 +23,17 @@ impl Check<'_> {
         }
     }
 
-    /// A call of a change may be stored.
+    /// A call of a change or a job may be stored.
     pub(super) fn stored_calls(&mut self) {
-        for (name, old) in self.old.methods.iter().filter(|(_, method)| method.access == Access::Change) {
-            self.old_call(name, old, "durable calls may still wait");
+        for (name, old) in self.old.methods.iter().filter(|(_, method)| method.access.is_stored()) {
+            let is_job = old.access == Access::Job;
+            self.old_call(name, old, if is_job { "stored jobs may still run" } else { "durable calls may still wait" });
         }
     }
 
     pub(super) fn concurrent_calls(&mut self) {
         for (name, old) in &self.old.methods {
-            if old.access == Access::Read {
+            if !old.access.is_stored() {
                 self.old_call(name, old, "old nodes still call it during the upgrade");
             }
             let Some(new) = self.new.methods.get(name) else { continue };
@@ -55,15 +56,14 @@ impl Check<'_> {
         let Some(new) = self.new.methods.get(name) else {
             return self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
         };
-        let problem = match (old.access, new.access) {
-            (Access::Change, Access::Read) => {
-                Some(("the change is now a read, but durable calls may still wait", "&mut "))
-            }
-            (Access::Read, Access::Change) => Some(("the read is now a change, but old nodes retry it as a read", "&")),
-            _ => None,
-        };
-        if let Some((problem, receiver)) = problem {
-            self.report(&path, problem, format!("Keep `{receiver}self`, and add a method with another name"));
+        if old.access != new.access {
+            let ((before, signature), (now, _)) = (words(old.access), words(new.access));
+            let reason = match (old.access, new.access) {
+                (Access::Read, Access::Change) => "old nodes retry it as a read",
+                _ => reason,
+            };
+            let problem = format!("the {before} is now a {now}, but {reason}");
+            self.report(&path, problem, format!("Keep {signature}, and add a method with another name"));
         }
         for (argument, before) in &old.arguments {
             let path = format!("{path}({argument})");
@@ -93,12 +93,22 @@ impl Check<'_> {
                 continue;
             }
             self.report_mismatch(path, &mismatch, Direction::Forward);
-            if access == Access::Change && mismatch.cause == (Cause::DroppedField { optional: false }) {
+            if access.is_stored() && mismatch.cause == (Cause::DroppedField { optional: false }) {
                 let problem = format!("the new field is sent with every call, but {HASH}");
                 let remedy = r#"Make it an `Option` with `#[serde(default, skip_serializing_if = "Option::is_none")]`"#;
                 self.report(&format!("{path}{}", mismatch.path.concat()), problem, remedy);
             }
         }
+    }
+}
+
+/// The term for such a method, and what makes it one.
+const fn words(access: Access) -> (&'static str, &'static str) {
+    match access {
+        Access::Change => ("change", "`&mut self`"),
+        Access::Read => ("read", "`&self` and the result"),
+        Access::Stream => ("stream", "`&self` and the stream"),
+        Access::Job => ("job", "`&Job<Self>`"),
     }
 }
 

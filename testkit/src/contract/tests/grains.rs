@@ -1,5 +1,7 @@
 //! The rules for states, collections, indexes and methods.
 
+use gristmill::generated::contract::Access::{Change, Job, Read, Stream};
+
 use super::*;
 
 types! {
@@ -102,7 +104,7 @@ fn the_identity_of_stored_data_must_not_change() {
 /// A stored grain with the change `m`, which has these arguments.
 macro_rules! change {
     ($($name:ident: $of:ty),*) => {
-        grain!(state<()>(1, 1), method<()>("m", false) $(, argument<$of>("m", stringify!($name)))*)
+        grain!(state<()>(1, 1), method<()>("m", Change) $(, argument<$of>("m", stringify!($name)))*)
     };
 }
 
@@ -121,7 +123,7 @@ fn methods_and_optional_arguments_can_be_added() {
 
 #[test]
 fn calls_of_old_versions_must_still_run() {
-    let (read, none) = (grain!(state<()>(1, 1), method<()>("m", true)), grain!(state<()>(1, 1)));
+    let (read, none) = (grain!(state<()>(1, 1), method<()>("m", Read)), grain!(state<()>(1, 1)));
     assert_findings(&[&change!(), &none], &["G::m: durable calls"]);
     assert_findings(&[&read, &none], &["G::m: old nodes"]);
     assert_findings(&[&change!(), &read], &["G::m: Keep `&mut self`"]);
@@ -133,6 +135,43 @@ fn calls_of_old_versions_must_still_run() {
 }
 
 #[test]
+fn a_method_stays_a_change_a_read_a_stream_or_a_job() {
+    let versions = [
+        ("change", grain!(method<()>("m", Change))),
+        ("read", grain!(method<()>("m", Read))),
+        ("stream", grain!(method<()>("m", Stream))),
+        ("job", grain!(method<()>("m", Job))),
+    ];
+    for (before, old) in &versions {
+        for (now, new) in versions.iter().filter(|(now, _)| now != before) {
+            assert_findings(&[old, new], &[&format!("G::m: the {before} is now a {now}")]);
+        }
+    }
+}
+
+#[test]
+fn jobs_are_stored_but_streams_are_not() {
+    let (job, stream) = (grain!(method<()>("m", Job), argument<u8>("m", "a")), grain!(method<u8>("m", Stream)));
+    assert_findings(&[&job, &grain!()], &["G::m: stored jobs"]);
+    assert_findings(&[&stream, &grain!()], &["G::m: old nodes"]);
+    assert_findings(&[&stream, &grain!(method<u16>("m", Stream))], &["G::m.result: writes u16"]);
+    assert_findings(&[&grain!(method<()>("m", Job), argument<HashSet<u8>>("m", "a"))], &["G::m(a): BTreeSet"]);
+
+    // The argument `b` is required at last, which only the calls of the first version lack.
+    macro_rules! versions {
+        ($access:ident) => {
+            [
+                &grain!(state<()>(1, 1), method<()>("m", $access)),
+                &grain!(state<()>(1, 1), method<()>("m", $access), argument<Option<u8>>("m", "b")),
+                &grain!(state<()>(1, 1), method<()>("m", $access), argument<u8>("m", "b")),
+            ]
+        };
+    }
+    assert_findings(&versions!(Job), &["G::m(b): u8 or null", "G::m(b): (version 1)"]);
+    assert_findings(&versions!(Stream), &["G::m(b): u8 or null"]);
+}
+
+#[test]
 fn arguments_must_keep_their_hash() {
     types! {
         struct Defaulted { x: u8, #[serde(default)] y: u8 }
@@ -141,18 +180,18 @@ fn arguments_must_keep_their_hash() {
         #[derive(PartialEq, Eq, Hash, PartialOrd, Ord)] enum Two { A, B }
         #[serde(tag = "t")] enum Tagged<T> { It { id: uuid::Uuid, set: T } }
     }
-    let prepared = grain!(state<()>(1, 2), method<()>("m", false), argument<Defaulted>("m", "a"));
+    let prepared = grain!(state<()>(1, 2), method<()>("m", Change), argument<Defaulted>("m", "a"));
     assert_findings(&[&change!(a: Of<u8>), &prepared], &["G::m(a).y: hash of the arguments"]);
-    let null = grain!(state<()>(1, 2), method<()>("m", false), argument<Null>("m", "a"));
+    let null = grain!(state<()>(1, 2), method<()>("m", Change), argument<Null>("m", "a"));
     assert_findings(&[&change!(a: Of<u8>), &null], &["G::m(a).y: skip_serializing_if"]);
-    let omitted = grain!(state<()>(1, 2), method<()>("m", false), argument<Omitted>("m", "a"));
+    let omitted = grain!(state<()>(1, 2), method<()>("m", Change), argument<Omitted>("m", "a"));
     assert_findings(&[&change!(a: Of<u8>), &omitted], &[]);
     assert_findings(&[&change!(a: BTreeSet<Two>, b: Tagged<BTreeSet<String>>, c: HashMap<u8, Vec<u8>>)], &[]);
     assert_findings(
         &[&change!(a: HashSet<Two>, b: Vec<Tagged<HashSet<String>>>)],
         &["G::m(a): BTreeSet", "G::m(b)[].set: BTreeSet"],
     );
-    assert_findings(&[&grain!(state<HashSet<u8>>(1, 1), method<()>("m", true), argument<HashSet<u8>>("m", "a"))], &[]);
+    assert_findings(&[&grain!(state<HashSet<u8>>(1, 1), method<()>("m", Read), argument<HashSet<u8>>("m", "a"))], &[]);
 }
 
 #[test]
@@ -162,19 +201,19 @@ fn both_versions_must_read_results_and_refusals() {
         enum Open { User, #[serde(other)] Other }
         enum Opened { User, Tool, #[serde(other)] Other }
     }
-    let old = grain!(state<()>(1, 1), method<Of<u8>>("m", false), refusal<Role>("m"));
-    assert_findings(&[&old, &grain!(state<()>(1, 1), method<Wider>("m", false), refusal<Role>("m"))], &[]);
-    assert_findings(&[&old, &grain!(state<()>(1, 2), method<Wider>("m", false), refusal<Roles>("m"))], &[]);
+    let old = grain!(state<()>(1, 1), method<Of<u8>>("m", Change), refusal<Role>("m"));
+    assert_findings(&[&old, &grain!(state<()>(1, 1), method<Wider>("m", Change), refusal<Role>("m"))], &[]);
+    assert_findings(&[&old, &grain!(state<()>(1, 2), method<Wider>("m", Change), refusal<Roles>("m"))], &[]);
     assert_findings(
-        &[&old, &grain!(state<()>(1, 1), method<Required>("m", false), refusal<Roles>("m"))],
+        &[&old, &grain!(state<()>(1, 1), method<Required>("m", Change), refusal<Roles>("m"))],
         &["G::m.result.y: this code requires it", "G::m.refusal: variant `Tool`"],
     );
     assert_findings(
-        &[&grain!(method<()>("m", false)), &grain!(method<()>("m", false), refusal<Role>("m"))],
+        &[&grain!(method<()>("m", Change)), &grain!(method<()>("m", Change), refusal<Role>("m"))],
         &["G::m.refusal: `User`"],
     );
     assert_findings(
-        &[&grain!(method<()>("m", false), refusal<Open>("m")), &grain!(method<()>("m", false), refusal<Opened>("m"))],
+        &[&grain!(method<()>("m", Change), refusal<Open>("m")), &grain!(method<()>("m", Change), refusal<Opened>("m"))],
         &[],
     );
 }
