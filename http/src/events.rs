@@ -1,0 +1,71 @@
+//! Writes a stream as server-sent events.
+//!
+//! An `EventSource` reconnects whenever a response ends, and stops at any status but 200. The last event of a stream
+//! that must not be reopened therefore has an id, and a request that returns this id gets the status 204.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse as _, Response};
+use futures_util::future::{BoxFuture, Shared};
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use tokio::time::sleep;
+
+use crate::failure::Failure;
+
+/// Proxies close idle connections, often after 60 s. A write also detects a reader that has vanished.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+pub(crate) type Shutdown = Shared<BoxFuture<'static, ()>>;
+
+type Items = BoxStream<'static, Result<Bytes, Failure>>;
+
+/// Returns `true` if the request reconnects to a stream that is complete or has failed for good.
+pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
+    headers.get("last-event-id").is_some_and(|id| id == "end")
+}
+
+/// The items are polled only as fast as the client reads, and are dropped with the response.
+pub(crate) fn response(items: Items, shutdown: Option<Shutdown>) -> Response {
+    let events = stream::unfold(Some((items, shutdown)), |open| async {
+        let (mut items, mut shutdown) = open?;
+        let (event, is_last) = next_event(&mut items, shutdown.as_mut()).await;
+        Some((event, (!is_last).then_some((items, shutdown))))
+    });
+    let body = stream::iter([b"retry: 1000\n\n".to_vec()]).chain(events).map(Ok::<_, Infallible>);
+    // nginx buffers a response without the second header.
+    ([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], Body::from_stream(body)).into_response()
+}
+
+/// Also returns whether the event is the last.
+async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> (Vec<u8>, bool) {
+    let shutdown = async {
+        match shutdown {
+            Some(signal) => signal.await,
+            None => pending().await,
+        }
+    };
+    let item = tokio::select! {
+        biased;
+        () = shutdown => Some(Err(Failure::unavailable())),
+        item = items.next() => item,
+        () = sleep(KEEP_ALIVE) => return (b":\n\n".to_vec(), false),
+    };
+    match item {
+        Some(Ok(json)) => (event("", &json), false),
+        Some(Err(failure)) => {
+            let fields = if failure.is_transient() { "event: failure\n" } else { "event: failure\nid: end\n" };
+            (event(fields, &serde_json::to_vec(&failure).unwrap_or_default()), true)
+        }
+        None => (event("event: end\nid: end\n", b"null"), true),
+    }
+}
+
+/// A `RawValue` can contain line breaks. In JSON they are only whitespace, but here they would end the field.
+fn event(fields: &str, json: &[u8]) -> Vec<u8> {
+    let data = json.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte });
+    fields.bytes().chain(*b"data: ").chain(data).chain(*b"\n\n").collect()
+}

@@ -1,0 +1,155 @@
+//! Builds the OpenAPI document.
+
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+
+use crate::method::{Method, Parameter};
+use crate::schemas::{COMPONENTS, Encoding, Schemas};
+
+/// No Rust type has a dot in its name.
+const ERROR: &str = "gristmill.Error";
+
+/// Each status is listed, because some generators of clients ignore ranges and `default`.
+const ERRORS: [(&str, &str); 8] = [
+    ("400", "The name, the arguments or the idempotency key are invalid."),
+    ("401", "The caller is not authenticated."),
+    ("403", "The caller is not allowed to make this call."),
+    ("404", "Not found."),
+    ("422", "The call was rejected, for example because its idempotency key was used with other arguments."),
+    ("429", "The caller has exceeded a quota."),
+    ("500", "The call has failed."),
+    ("503", "Nothing has changed. Try again."),
+];
+
+const EVENTS: &str = "Server-sent events. Each `message` has the JSON of an item. The last event is `end` if the \
+                      stream is complete, or `failure` with an error.";
+
+pub(crate) fn document(title: &str, version: &str, methods: &[Arc<Method>], schemas: &Schemas) -> Value {
+    let paths = Map::from_iter(methods.iter().map(|method| {
+        let get = (!method.is_change()).then(|| ("get", get(method)));
+        (method.path(), object([("post", post(method))].into_iter().chain(get)))
+    }));
+    let mut document = json!({ "openapi": "3.1.0", "info": { "title": title, "version": version }, "paths": paths });
+    schemas.complete(&mut document, Map::from_iter([(ERROR.to_owned(), error_schema())]));
+    document
+}
+
+fn post(method: &Method) -> Value {
+    let mut responses =
+        vec![("413", error("The body is too large.")), ("415", error("The `Content-Type` is not `application/json`."))];
+    let mut parameters = Vec::new();
+    if method.is_change() {
+        responses.push(("504", error("The change may have been committed.")));
+        parameters.push(json!({
+            "name": "Idempotency-Key",
+            "in": "header",
+            "description": "Requests with the same key and arguments make the change once, and get the same answer.",
+            "schema": { "type": "string", "minLength": 1 },
+        }));
+    }
+    let required = method.arguments.iter().filter(|argument| argument.is_required).map(|argument| &argument.name);
+    let arguments = json!({
+        "type": "object",
+        "properties": object(method.arguments.iter().map(|argument| (&*argument.name, argument.schema.clone()))),
+        "required": Vec::from_iter(required),
+        "additionalProperties": false,
+    });
+    let body = ("requestBody", json!({ "required": true, "content": content(&arguments) }));
+    object(operation(method, "", parameters, responses).into_iter().chain([body]))
+}
+
+fn get(method: &Method) -> Value {
+    let parameters = method.arguments.iter().map(|argument| parameter(argument, "query")).collect();
+    let ended = json!({ "description": "An `EventSource` has reconnected to a stream that has ended." });
+    object(operation(method, ".get", parameters, Vec::from_iter(method.is_stream().then_some(("204", ended)))))
+}
+
+/// Returns the members of an operation, with its own parameters and responses added to the common ones.
+fn operation(
+    method: &Method,
+    suffix: &str,
+    parameters: Vec<Value>,
+    mut responses: Vec<(&str, Value)>,
+) -> Vec<(&'static str, Value)> {
+    responses.extend(ERRORS.map(|(status, description)| (status, error(description))));
+    responses.extend(method.refusal.as_ref().map(|refusal| ("409", refused(refusal))));
+    responses.push(("200", success(method)));
+    responses.sort_by_key(|(status, _)| *status);
+    let name = method.grain_name.segments.iter().map(|segment| parameter(segment, "path"));
+    let mut members = vec![
+        ("operationId", format!("{}.{}{suffix}", method.kind, method.name).into()),
+        ("tags", json!([method.kind])),
+        ("parameters", name.chain(parameters).collect()),
+        ("responses", object(responses)),
+    ];
+    let lines: Vec<_> = method.endpoint.docs.lines().map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
+    let docs = lines.join("\n");
+    let (summary, description) = docs.trim().split_once("\n\n").unwrap_or((docs.trim(), ""));
+    let texts = [("summary", summary.replace('\n', " ")), ("description", description.to_owned())];
+    members.extend(texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, text.into())));
+    members.extend(method.endpoint.is_deprecated.then_some(("deprecated", true.into())));
+    members
+}
+
+fn parameter(Parameter { name, schema, encoding, is_required }: &Parameter, place: &str) -> Value {
+    let value = match encoding {
+        Encoding::Json => ("content", content(schema)),
+        _ if place == "query" => ("schema", without_null(schema.clone())),
+        _ => ("schema", schema.clone()),
+    };
+    object([("name", name.as_str().into()), ("in", place.into()), ("required", (*is_required).into()), value])
+}
+
+/// In a query, a `None` is left out.
+fn without_null(mut schema: Value) -> Value {
+    for (keyword, null) in [("type", json!("null")), ("anyOf", json!({ "type": "null" })), ("enum", Value::Null)] {
+        if let Some(Value::Array(cases)) = schema.get_mut(keyword) {
+            cases.retain(|case| *case != null);
+        }
+    }
+    schema
+}
+
+fn success(method: &Method) -> Value {
+    if !method.is_stream() {
+        return json!({ "description": "The result.", "content": content(&method.result) });
+    }
+    // OpenAPI 3.1 cannot describe the events of a stream.
+    let events = json!({ "schema": { "type": "string" }, "x-message-schema": method.result });
+    json!({ "description": EVENTS, "content": { "text/event-stream": events } })
+}
+
+fn refused(refusal: &Value) -> Value {
+    let own = json!({ "type": "object", "properties": { "refusal": refusal }, "required": ["refusal"] });
+    let schema = json!({ "allOf": [error_reference(), own] });
+    json!({ "description": "The method has refused, and has changed nothing.", "content": content(&schema) })
+}
+
+fn error(description: &str) -> Value {
+    json!({ "description": description, "content": content(&error_reference()) })
+}
+
+fn error_reference() -> Value {
+    json!({ "$ref": format!("{COMPONENTS}{ERROR}") })
+}
+
+fn error_schema() -> Value {
+    json!({
+        "type": "object",
+        "properties": {
+            "code": { "type": "string", "description": "The category, such as `REFUSED` or `UNAVAILABLE`." },
+            "message": { "type": "string", "description": "A description for people, which may change." },
+            "may_have_committed": { "type": "boolean", "description": "The change may have taken effect." },
+        },
+        "required": ["code", "message", "may_have_committed"],
+    })
+}
+
+fn content(schema: &Value) -> Value {
+    json!({ "application/json": { "schema": schema } })
+}
+
+fn object<'a>(members: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
+    members.into_iter().collect()
+}
