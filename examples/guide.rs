@@ -42,6 +42,8 @@ mod guide {
     struct TraitGrains;
     #[doc = include_str!("../docs/guide/grpc.md")]
     struct Grpc;
+    #[doc = include_str!("../docs/guide/http.md")]
+    struct Http;
     #[doc = include_str!("../docs/operations/deploying.md")]
     struct Deploying;
     #[doc = include_str!("../docs/operations/seeds.md")]

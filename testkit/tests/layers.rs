@@ -23,6 +23,7 @@ const CRATES: &[&str] = &[
     "actors",
     "admin",
     "grpc",
+    "http",
     "opentelemetry",
     "testkit",
 ];
