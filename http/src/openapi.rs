@@ -115,9 +115,15 @@ fn success(method: &Method) -> Value {
     if !method.is_stream() {
         return json!({ "description": "The result.", "content": content(&method.result) });
     }
-    // OpenAPI 3.1 cannot describe the events of a stream.
-    let events = json!({ "schema": { "type": "string" }, "x-message-schema": method.result });
-    json!({ "description": EVENTS, "content": { "text/event-stream": events } })
+    let event = |(name, data): (&str, Value)| {
+        let data = json!({ "type": "string", "contentMediaType": "application/json", "contentSchema": data });
+        json!({ "type": "object", "properties": { "event": { "const": name }, "data": data }, "required": ["data"] })
+    };
+    let events =
+        [("message", method.result.clone()), ("end", json!({ "type": "null" })), ("failure", error_reference())];
+    // OpenAPI 3.1 has no rule for streams: some tools apply the schema to each event, and others to the whole body.
+    let cases: Value = events.into_iter().map(event).chain([json!({ "type": "string" })]).collect();
+    json!({ "description": EVENTS, "content": { "text/event-stream": { "schema": { "anyOf": cases } } } })
 }
 
 fn refused(refusal: &Value) -> Value {

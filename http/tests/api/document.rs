@@ -34,7 +34,8 @@ fn an_operation_has_the_docs_and_types_of_its_method() {
     assert!(deposit["responses"]["409"].is_null());
 
     let statement = &paths["/account/{name}/statement"]["get"]["responses"];
-    assert_eq!(statement["200"]["content"]["text/event-stream"]["x-message-schema"], reference("Entry"));
+    let message = &statement["200"]["content"]["text/event-stream"]["schema"]["anyOf"][0];
+    assert_eq!(message["properties"]["data"]["contentSchema"], reference("Entry"));
     let refused = &statement["409"]["content"]["application/json"]["schema"]["allOf"][1];
     assert_eq!(refused["properties"]["refusal"], reference("Declined"));
 
