@@ -24,7 +24,7 @@
 //! # fn main() {}
 //! ```
 //!
-//! The router authenticates nobody: without a layer of your own, anyone who can reach it can call the mounted methods
+//! The router does not authenticate: without a layer of your own, anyone who can reach it can call the mounted methods
 //! of every grain. See `docs/guide/http.md` in the repository for the requests, errors and events.
 
 mod events;
