@@ -14,6 +14,7 @@ pub mod calls {
     pub use crate::grain::service::ProtoService;
     #[cfg(feature = "serde")]
     pub use crate::grain::structure::{AsCluster, ReadRequest, ReplyStream, Request, StreamRequest};
+    pub use crate::request::message_stream::MessageStream;
     pub use crate::request::stream::EncodedStream;
     #[doc(inline)]
     pub use gristmill_core::KindName;

@@ -8,6 +8,7 @@ mod delivery;
 mod error;
 mod flush;
 mod message;
+pub(crate) mod message_stream;
 mod observed;
 mod redeliver;
 mod resolve;

@@ -6,7 +6,7 @@ use std::future::pending;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use futures_util::Stream;
+pub use futures_util::Stream;
 use gristmill_core::transaction::encode_canonical;
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, Payload};
 use prost::Message;
@@ -20,6 +20,7 @@ use crate::grain::durable::outgoing::{GrainCall, try_capture};
 use crate::grain::durable::turn::Turn;
 use crate::grain::stream::Outlet;
 use crate::node::context::ClusterContext;
+use crate::request::message_stream::MessageStream;
 use crate::request::{GrainRef, Typed};
 
 /// Creates a context for a grain that a test calls directly.
@@ -150,6 +151,20 @@ pub async fn call<M: GrainMessage, R: GrainMessage>(
         return Err(unexpected("it returns a stream".into()));
     }
     reply.data.decode().map_err(|error| unexpected(error.to_string()))
+}
+
+/// Calls a streaming method of a grain.
+///
+/// # Errors
+/// See [`RequestError`].
+pub async fn open_stream<M: GrainMessage, R: GrainMessage>(
+    grain: &GrainRef,
+    method: &'static str,
+    message: &M,
+    idempotent: bool,
+) -> Result<MessageStream<R>, RequestError> {
+    let grain = if idempotent { &grain.clone().idempotent() } else { grain };
+    Ok(MessageStream::new(grain.open_stream(&Typed(method, message)).await?, method))
 }
 
 /// Calls a one-way method of a grain.
