@@ -1,15 +1,19 @@
 //! Adds the methods common to all grains to the trait, and generates its client.
 
+mod stream;
+mod types;
+
 use heck::{ToShoutySnakeCase, ToSnakeCase};
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{
-    Attribute, Error, FnArg, GenericArgument, Ident, ItemTrait, Pat, PathArguments, ReceiverKind, Result, ReturnType,
-    Signature, TraitItem, Type, parse_quote, parse_quote_spanned,
+    Attribute, Error, FnArg, Ident, ItemTrait, Pat, ReceiverKind, Result, ReturnType, Signature, TraitItem, Type,
+    parse_quote, parse_quote_spanned,
 };
 
+use self::types::{is_context, is_named, is_turn, success};
 use crate::arguments::Arguments;
 
 /// Method names reserved for the trait and its client. `gristmill-build` has the same list.
@@ -193,6 +197,8 @@ struct Call {
     message: Option<(Ident, Type)>,
     /// The success type, or `None` for a one-way method.
     reply: Option<Type>,
+    /// The message type of the items, if the reply is a stream.
+    item: Option<Type>,
     idempotent: bool,
 }
 
@@ -273,7 +279,8 @@ impl Call {
                 return Err(Error::new_spanned(&signature.ident, problem));
             }
         };
-        Ok(Self { attributes, signature, is_shared, message, reply, idempotent })
+        let item = reply.as_ref().map(|reply| stream::item(reply, &signature)).transpose()?.flatten();
+        Ok(Self { attributes, signature, is_shared, message, reply, item, idempotent })
     }
 
     /// Generates the trait method. Unlike that of an `async fn`, its future is `Send`.
@@ -281,6 +288,7 @@ impl Call {
         let (attributes, mut signature) = (&self.attributes, self.signature.clone());
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
+            ReturnType::Type(_, output) if self.item.is_some() => stream::detached(output),
             ReturnType::Type(_, output) => (**output).clone(),
         };
         signature.asyncness = None;
@@ -301,7 +309,7 @@ impl Call {
 
     /// Returns whether a timer or a reminder can call the method.
     fn can_be_timed(&self) -> bool {
-        self.message.as_ref().is_none_or(|(_, message)| is_named(message, "Reminder"))
+        self.item.is_none() && self.message.as_ref().is_none_or(|(_, message)| is_named(message, "Reminder"))
     }
 
     /// Generates a constant with the name of the method.
@@ -330,12 +338,11 @@ impl Call {
         let grain = if self.is_shared { quote!(&self.0) } else { quote!(&mut self.0) };
         // Use the qualified path, because `self.0.into()` would resolve to the method of the prelude.
         let handled = quote_spanned!(self.output_span()=> <__Grain as #of>::#method(#grain #(, #arguments)*).await);
-        match &self.reply {
-            Some(reply) => {
-                let answer = quote_spanned!(self.output_span()=> #handled?);
-                quote!(#name => ::gristmill::generated::reply::<#reply>(&#answer),)
-            }
-            None => quote!(#name => ::gristmill::generated::reply(&#handled),),
+        let answer = quote_spanned!(self.output_span()=> #handled?);
+        match (&self.item, &self.reply) {
+            (Some(item), _) => quote!(#name => ::gristmill::generated::reply_stream::<#item>(context, #answer),),
+            (None, Some(reply)) => quote!(#name => ::gristmill::generated::reply::<#reply>(&#answer),),
+            (None, None) => quote!(#name => ::gristmill::generated::reply(&#handled),),
         }
     }
 
@@ -347,6 +354,17 @@ impl Call {
         let message = self.message.as_ref().map_or_else(|| quote!(()), |(name, _)| quote!(#name));
         // The types are explicit, so that the compiler points at the one that is not a message.
         let sent = self.message.as_ref().map_or_else(|| quote!(()), |(_, message)| quote!(#message));
+        if let Some(item) = &self.item {
+            // Not a `GrainCall`, so that a turn cannot send it.
+            return quote! {
+                #(#docs)*
+                #visibility async fn #method(
+                    &self #(#parameter)*
+                ) -> ::core::result::Result<::gristmill::calls::MessageStream<#item>, ::gristmill::RequestError> {
+                    ::gristmill::generated::open_stream::<#sent, #item>(&self.0, #name, &#message, #idempotent).await
+                }
+            };
+        }
         let (reply, function, arguments) = match &self.reply {
             Some(reply) => {
                 (quote!(#reply), quote!(call::<#sent, #reply>), quote!(&self.0, #name, &#message, #idempotent))
@@ -365,39 +383,6 @@ impl Call {
                 ::gristmill::generated::grain_call(async move { #send })
             }
         }
-    }
-}
-
-fn is_context(argument: &Type) -> bool {
-    matches!(bare(argument), Type::Reference(reference) if is_named(&reference.elem, "GrainContext"))
-}
-
-fn is_turn(argument: &Type) -> bool {
-    matches!(bare(argument), Type::Reference(reference) if is_named(&reference.elem, "Turn"))
-}
-
-/// A type without the invisible group that `macro_rules!` puts around a `$name:ty`.
-fn bare(of: &Type) -> &Type {
-    match of {
-        Type::Group(group) => bare(&group.elem),
-        other => other,
-    }
-}
-
-/// Returns whether the last segment of a type's path is `name`.
-fn is_named(of: &Type, name: &str) -> bool {
-    matches!(bare(of), Type::Path(of) if of.path.segments.last().is_some_and(|segment| segment.ident == name))
-}
-
-/// The `T` of a `Result<T, GrainError>`, or of an alias with one parameter.
-fn success(output: &Type) -> Option<&Type> {
-    let Type::Path(output) = bare(output) else { return None };
-    let result = output.path.segments.last().filter(|segment| segment.ident == "Result")?;
-    let PathArguments::AngleBracketed(arguments) = &result.arguments else { return None };
-    let is_error = |argument: &_| matches!(argument, GenericArgument::Type(error) if is_named(error, "GrainError"));
-    match arguments.args.first()? {
-        GenericArgument::Type(success) if arguments.args.iter().skip(1).all(is_error) => Some(success),
-        _ => None,
     }
 }
 

@@ -9,6 +9,7 @@ const ACCOUNT: &str = r#"
         async fn balance(&self) -> Result<i64, GrainError>;
         #[call(one_way)]
         async fn rename(&mut self, name: String);
+        async fn watch(&self) -> Result<impl Stream<Item = Result<i64, GrainError>>, GrainError>;
     }
 "#;
 
@@ -67,6 +68,9 @@ fn errors_point_at_the_mistake() {
         trait_with("#[call(once)] async fn get(&self) -> Result<i64, GrainError>;"),
         trait_with("#[call(idempotent, one_way)] async fn get(&self);"),
         trait_with("async fn kind(&self) -> Result<i64, GrainError>;"),
+        trait_with("async fn get(&self) -> Result<impl Stream<Item = i64>, GrainError>;"),
+        trait_with("async fn get(&self) -> Result<impl Iterator<Item = Result<i64>>, GrainError>;"),
+        trait_with("async fn get(&self, turn: &Turn) -> Result<impl Stream<Item = Result<i64>>>;"),
     ];
     let expected = [
         "fn: put #[grain] on the `impl` block of the struct, or on a trait",
@@ -86,6 +90,9 @@ fn errors_point_at_the_mistake() {
         "once: expected `idempotent` or `one_way`",
         "one_way: a method cannot be both `idempotent` and `one_way`",
         "kind: `kind` is reserved by #[grain]: rename the method",
+        "impl Stream<Item = i64>: a stream must be an `impl Stream<Item = Result<T, GrainError>>`",
+        "impl Iterator<Item = Result<i64>>: a stream must be an `impl Stream<Item = Result<T, GrainError>>`",
+        "turn: &Turn: a streaming method is not a transaction: take a `&GrainContext`",
     ];
     assert_eq!(errors, expected.map(String::from));
 }
