@@ -82,6 +82,10 @@ use syn::Item;
 /// run as a transaction. It returns `Result<T, GrainError>`, where `T` is also a message. Numbers, `bool`, `String`,
 /// `Vec<u8>`, `Bytes` and `()` are messages too. To pass several values, use a struct that derives `prost::Message`.
 ///
+/// A streaming method returns `Result<impl Stream<Item = Result<T, GrainError>>, GrainError>`, and takes no `&Turn`.
+/// Its stream runs concurrently with later turns, so it cannot borrow the grain: write `+ 'static` in the
+/// implementation. The client's method returns a `calls::MessageStream<T>`.
+///
 /// Calls are dispatched by method name, and a member that does not know the name returns `UNIMPLEMENTED`. During a
 /// rolling upgrade, messages may gain fields, but a method must keep its types: add a new method instead.
 ///
