@@ -18,6 +18,7 @@ use crate::traits::Traits;
 ///     .include("proto")
 ///     .kind("shop.v2.Account", "account_v2")
 ///     .turn("shop.v2.Account.Deposit")
+///     .stream("shop.v2.Account.Watch")
 ///     .prost(|config| config.bytes(["."]))
 ///     .compile(&["proto/shop/v1/account.proto", "proto/shop/v2/account.proto"])?;
 /// # Ok::<(), gristmill_build::Error>(())
@@ -59,10 +60,18 @@ impl Builder {
         self
     }
 
-    /// Makes a method (`shop.Account.Deposit`) or all methods of a service (`shop.Account`) transactional: they take a
-    /// `&Turn` instead of the `&GrainContext`.
+    /// Makes a method (`shop.Account.Deposit`) or all unary methods of a service (`shop.Account`) transactional: they
+    /// take a `&Turn` instead of the `&GrainContext`.
     pub fn turn(mut self, name: &str) -> Self {
         self.choices.turns.insert(name.trim_start_matches('.').into());
+        self
+    }
+
+    /// Generates a server-streaming method (`shop.Account.Watch`), or all those of a service (`shop.Account`). Without
+    /// this option they are skipped with a warning. Client streaming is not supported.
+    #[doc(alias = "server streaming")]
+    pub fn stream(mut self, name: &str) -> Self {
+        self.choices.streams.insert(name.trim_start_matches('.').into());
         self
     }
 

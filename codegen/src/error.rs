@@ -10,8 +10,11 @@ pub enum Error {
     #[error("{}", explain(.0))]
     Malformed(#[from] protox::Error),
     /// Every method in the files given to [`compile`](crate::compile) is a streaming method, so there is nothing to
-    /// call.
-    #[error("{service}.{method} is a streaming method, which grains do not support: use a topic or several calls")]
+    /// call. [`Builder::stream`](crate::Builder::stream) generates server-streaming methods.
+    #[error(
+        "{service}.{method} is a streaming method: enable server streaming with `gristmill_build::Builder::stream`, \
+         and replace client streaming with several calls"
+    )]
     Streams {
         /// The service.
         service: String,

@@ -21,6 +21,7 @@ const RESERVED: [&str; 8] =
 pub(crate) struct Choices {
     pub(crate) kinds: BTreeMap<String, String>,
     pub(crate) turns: BTreeSet<String>,
+    pub(crate) streams: BTreeSet<String>,
 }
 
 #[derive(Clone)]
@@ -84,10 +85,8 @@ fn calls(
     let mut calls = BTreeMap::<String, Call>::new();
     for method in of.methods() {
         let full = method.full_name();
-        if streams(&method) {
-            warnings.push(format!(
-                "{full} is skipped, because grains do not support streaming: use a topic or several calls"
-            ));
+        if let Some(reason) = reason_to_skip(&method, choices)? {
+            warnings.push(format!("{full} is skipped, because {reason}"));
             continue;
         }
         if is_reenterable(&method) == Some(true) {
@@ -102,10 +101,40 @@ fn calls(
             let problem = format!("{full} and {other} are both `{name}` in Rust");
             return Err(Error::Unsupported { problem, remedy: "rename one of them" });
         }
-        let takes_turn = choices.turns.contains(full) || choices.turns.contains(of.full_name());
+        let takes_turn = is_chosen(&method, &choices.turns) && !streams(&method);
         calls.insert(method.name().into(), Call { name, takes_turn });
     }
     Ok(calls)
+}
+
+/// Server streaming is opt-in, because a new method of the trait would break its existing implementations.
+fn reason_to_skip(method: &MethodDescriptor, choices: &Choices) -> Result<Option<String>, Error> {
+    let full = method.full_name();
+    let unsupported = |problem, remedy| Err(Error::Unsupported { problem: format!("{full} {problem}"), remedy });
+    let (is_named, is_enabled) = (choices.streams.contains(full), is_chosen(method, &choices.streams));
+    match (method.is_client_streaming(), method.is_server_streaming()) {
+        (true, _) if is_named => unsupported(
+            "uses client streaming, which grains do not support",
+            "send each message in a call of its own, or remove the option `stream` to skip the method",
+        ),
+        (true, _) => Ok(Some("grains do not support client streaming: send each message in a call of its own".into())),
+        (false, true) if !is_enabled => Ok(Some(format!(
+            "server streaming is not enabled for it: use `gristmill_build::Builder::new().stream({full:?})`"
+        ))),
+        (false, true) if choices.turns.contains(full) => {
+            unsupported("is a streaming method, which cannot be a transaction", "remove the option `turn`")
+        }
+        (false, false) if is_named => unsupported(
+            "does not return a stream",
+            "declare it with `returns (stream …)`, or remove the option `stream`",
+        ),
+        (false, _) => Ok(None),
+    }
+}
+
+/// Returns whether an option names the method or its service.
+fn is_chosen(method: &MethodDescriptor, names: &BTreeSet<String>) -> bool {
+    names.contains(method.full_name()) || names.contains(method.parent_service().full_name())
 }
 
 /// Rejects unknown names: a misspelt service would silently keep its default kind.
@@ -113,7 +142,7 @@ fn check_choices(pool: &DescriptorPool, choices: &Choices) -> Result<(), Error> 
     let mut known: Vec<String> = pool.services().map(|service| service.full_name().into()).collect();
     let unknown = choices.kinds.keys().find(|name| !known.contains(name)).or_else(|| {
         known.extend(methods(pool).map(|method| method.full_name().into()));
-        choices.turns.iter().find(|name| !known.contains(name))
+        choices.turns.iter().chain(&choices.streams).find(|name| !known.contains(name))
     });
     unknown.map_or(Ok(()), |name| Err(Error::Unknown { name: name.clone(), known }))
 }

@@ -29,7 +29,7 @@
 //! ```
 //!
 //! `all-packages.rs` has a module for each package, for packages that refer to each other. [`Builder`] takes import
-//! roots, kind names and other options.
+//! roots, kind names and other options, and enables server-streaming methods.
 
 mod builder;
 mod cargo;

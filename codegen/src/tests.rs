@@ -99,13 +99,45 @@ fn streaming_methods_are_skipped() {
     let folder = Folder::with("streams", &[("prices.proto", prices), ("shop.proto", shop)]);
     let warnings = folder.compile(Builder::new(), &["shop.proto"]).unwrap();
     assert_has(&warnings, "Prices.Watch is skipped");
-    assert_has(&warnings, "Shop.Fill is skipped");
+    assert_has(&warnings, r#".stream("Prices.Watch")"#);
+    assert_has(&warnings, "Shop.Fill is skipped, because grains do not support client streaming");
     assert_has(&folder.code("_.rs"), r#"("Buy", "buy", false)"#);
-    assert!(!folder.code("_.rs").contains("fill"));
+    assert!(!folder.code("_.rs").contains("fill") && !folder.code("_.rs").contains("watch"));
 
     grains::reject_streaming_only(&folder.read(&["prices.proto", "shop.proto"], &[]).unwrap()).unwrap();
-    let text = "Prices.Watch is a streaming method, which grains do not support: use a topic or several calls";
-    assert_eq!(compile(&[folder.0.join("prices.proto")]).unwrap_err().to_string(), text);
+    let text = "Prices.Watch is a streaming method: enable server streaming with `gristmill_build::Builder::stream`";
+    assert_has(&compile(&[folder.0.join("prices.proto")]).unwrap_err().to_string(), text);
+}
+
+const STREAMS: &str = "message A {} service S {
+    rpc Get(A) returns (A); rpc Watch(A) returns (stream A); rpc List(A) returns (stream A);
+    rpc Fill(stream A) returns (A); rpc Chat(stream A) returns (stream A);
+}";
+
+#[test]
+fn chosen_methods_return_a_stream() {
+    let folder = Folder::with("chosen-streams", &[("a.proto", STREAMS)]);
+    for (name, streams, skipped) in [("S.Watch", 1, 3), (".S", 2, 2)] {
+        let warnings = folder.compile(Builder::new().stream(name).turn("S"), &["a.proto"]).unwrap();
+        let code = folder.code("_.rs");
+        assert_eq!(code.matches("impl ::gristmill::generated::Stream").count(), streams, "{code}");
+        assert_eq!(code.matches("&::gristmill::Turn").count(), 1, "{code}");
+        assert_eq!(warnings.matches("is skipped").count(), skipped, "{warnings}");
+    }
+}
+
+#[test]
+fn options_that_do_not_fit_a_method_are_errors() {
+    let folder = Folder::with("wrong-streams", &[("a.proto", STREAMS)]);
+    for (builder, expected) in [
+        (Builder::new().stream("S.Fill"), "S.Fill uses client streaming, which grains do not support: send each"),
+        (Builder::new().stream("S.Chat"), "S.Chat uses client streaming"),
+        (Builder::new().stream("S.Get"), "S.Get does not return a stream"),
+        (Builder::new().stream("S.Other"), "build.rs names `S.Other`"),
+        (Builder::new().stream("S").turn("S.Watch"), "S.Watch is a streaming method, which cannot be a transaction"),
+    ] {
+        assert_has(&folder.compile(builder, &["a.proto"]).unwrap_err().to_string(), expected);
+    }
 }
 
 #[test]

@@ -23,11 +23,12 @@ impl ServiceGenerator for Traits {
         // Method names such as `FromJson` come from the file, and a program may use only the client.
         code.push_str("#[allow(dead_code, clippy::wrong_self_convention)]\n");
         code.push_str(&format!("#[::gristmill::grain{}]\npub trait {name} {{\n", arguments(grain)));
-        let mut methods = String::new();
+        let (mut methods, mut streams) = (String::new(), String::new());
         for method in &service.methods {
             if let Some(call) = grain.calls.get(&method.proto_name) {
                 declare(method, call, code);
-                methods.push_str(&format!("{:?},", (&method.proto_name, &call.name, is_idempotent(method))));
+                let list = if method.server_streaming { &mut streams } else { &mut methods };
+                list.push_str(&format!("{:?},", (&method.proto_name, &call.name, is_idempotent(method))));
             }
         }
         code.push_str(&format!(
@@ -35,6 +36,7 @@ impl ServiceGenerator for Traits {
             impl ::gristmill::ProtoService for {client} {{
                 const SERVICE: &'static str = {full_name:?};
                 const METHODS: &'static [(&'static str, &'static str, bool)] = &[{methods}];
+                const STREAMING_METHODS: &'static [(&'static str, &'static str, bool)] = &[{streams}];
                 const DESCRIPTORS: &'static [u8] = include_bytes!({descriptors});
             }}\n"
         ));
@@ -56,10 +58,12 @@ fn declare(method: &Method, Call { name, takes_turn }: &Call, code: &mut String)
     }
     let message = if input_type == "()" { String::new() } else { format!("message: {input_type}, ") };
     let context = if *takes_turn { "turn: &::gristmill::Turn" } else { "context: &::gristmill::GrainContext" };
-    code.push_str(&format!(
-        "async fn {name}(&mut self, {message}{context}) \
-         -> ::core::result::Result<{output_type}, ::gristmill::GrainError>;\n"
-    ));
+    let result = |success: &str| format!("::core::result::Result<{success}, ::gristmill::GrainError>");
+    let output = match method.server_streaming {
+        true => result(&format!("impl ::gristmill::generated::Stream<Item = {}>", result(output_type))),
+        false => result(output_type),
+    };
+    code.push_str(&format!("async fn {name}(&mut self, {message}{context}) -> {output};\n"));
 }
 
 fn is_idempotent(method: &Method) -> bool {

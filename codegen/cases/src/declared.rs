@@ -1,5 +1,6 @@
 //! Traits that a user's macro declares: their tokens differ in hygiene, and their types come in invisible groups.
 
+use gristmill::generated::Stream;
 use gristmill::{GrainContext, GrainError, Turn};
 
 macro_rules! from_parts {
@@ -19,6 +20,21 @@ macro_rules! from_parts {
     };
 }
 
+macro_rules! with_streams {
+    ($stream:ty, $output:ty, $item:ty) => {
+        /// A trait whose streams are assembled from macro fragments.
+        #[gristmill::grain]
+        pub trait Feed {
+            /// The stream is a fragment.
+            async fn first(&self) -> Result<$stream, GrainError>;
+            /// The entire return type is a fragment.
+            async fn second(&self) -> $output;
+            /// The item is a fragment, and the bounds are explicit.
+            async fn third(&self) -> Result<impl Stream<Item = $item> + Send + 'static, GrainError>;
+        }
+    };
+}
+
 macro_rules! from_item {
     ($item:item) => {
         #[gristmill::grain]
@@ -27,6 +43,12 @@ macro_rules! from_item {
 }
 
 from_parts!(Sum, "sum", #[call(idempotent)] add(i64, &GrainContext) -> Result<i64, GrainError>, GrainError);
+
+with_streams!(
+    impl Stream<Item = Result<i64, GrainError>>,
+    Result<impl Stream<Item = Result<i64, GrainError>>, GrainError>,
+    Result<i64, GrainError>
+);
 
 from_item! {
     /// A trait passed as one fragment.

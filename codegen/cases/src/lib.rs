@@ -15,5 +15,11 @@ pub mod linted {
     include!(concat!(env!("OUT_DIR"), "/names.r#type.rs"));
 }
 
+/// Streaming methods, without those lints either.
+#[allow(missing_docs)]
+pub mod linted_streams {
+    include!(concat!(env!("OUT_DIR"), "/streams.rs"));
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,3 +1,5 @@
+mod streams;
+
 use gristmill::prost::Message;
 use gristmill::prost_types::FileDescriptorSet;
 use gristmill::{ClusterActor, ClusterConfig, GrainClient, GrainContext, GrainError, ProtoService};
