@@ -1,20 +1,26 @@
 //! Converts a gRPC request and its metadata into a grain call.
 
+use std::mem::take;
+
 use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
 use axum::http::{self, StatusCode};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use gristmill::{ClusterContext, GrainRef};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
-use tonic::server::{Grpc, UnaryService};
+use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Code, Request, Response, Status};
 
 use crate::codec::Encoded;
 use crate::deadline::Deadline;
 use crate::maps::Maps;
+use crate::metadata::Mappings;
 use crate::status::{complete, failed, not_run, timed_out};
+use crate::stream::{Items, forward};
 
 /// A longer `traceparent` is ignored. Version `00` has 55 bytes.
 const MAX_TRACEPARENT_BYTES: usize = 256;
@@ -24,6 +30,8 @@ pub(crate) struct Method {
     pub(crate) kind: &'static str,
     pub(crate) name: &'static str,
     pub(crate) is_idempotent: bool,
+    pub(crate) is_streaming: bool,
+    pub(crate) mappings: Mappings,
     /// `None` if the request type contains no map.
     pub(crate) maps: Option<Maps>,
     pub(crate) message_limit: usize,
@@ -32,12 +40,21 @@ pub(crate) struct Method {
 /// A call whose message tonic is reading.
 struct PendingRequest<'a> {
     method: &'a Method,
+    /// An error is reported after those that tonic finds in the request.
+    target: Option<Result<Target, Status>>,
     deadline: Option<Deadline>,
+}
+
+/// The grain of a call, with all options but the deadline.
+struct Target {
+    grain: GrainRef,
+    has_key: bool,
 }
 
 impl Method {
     pub(crate) async fn serve(&self, request: axum::extract::Request) -> http::Response<Body> {
-        let headers = request.headers();
+        let (mut request, body) = request.into_parts();
+        let headers = &request.headers;
         // A gRPC error has the HTTP status 200, which other clients would take for success.
         if !headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
             let mut response = not_run(Code::Internal, "the content-type must be application/grpc").into_http();
@@ -48,17 +65,50 @@ impl Method {
             Ok(deadline) => deadline,
             Err(status) => return status.into_http(),
         };
-        let may_run_again = self.is_idempotent || headers.contains_key("once") || headers.contains_key("once-bin");
+        let has_key = !self.is_streaming && (headers.contains_key("once") || headers.contains_key("once-bin"));
+        let pending = PendingRequest { method: self, target: Some(self.target(&mut request)), deadline };
+        let request = http::Request::from_parts(request, body);
         let mut grpc = Grpc::new(Encoded).max_decoding_message_size(self.message_limit);
-        let response = grpc.unary(PendingRequest { method: self, deadline }, request);
+        let response = match self.is_streaming {
+            true => grpc.server_streaming(pending, request).left_future(),
+            false => grpc.unary(pending, request).right_future(),
+        };
         let mut response = match deadline {
-            Some(deadline) => {
-                timeout_at(deadline.response, response).await.unwrap_or_else(|_| timed_out(may_run_again).into_http())
-            }
+            Some(deadline) => timeout_at(deadline.response, response)
+                .await
+                .unwrap_or_else(|_| timed_out(self.is_idempotent || has_key).into_http()),
             None => response.await,
         };
         complete(response.headers_mut());
         response
+    }
+
+    fn target(&self, request: &mut Parts) -> Result<Target, Status> {
+        // tonic's accessors need to own the headers.
+        let metadata = MetadataMap::from_headers(take(&mut request.headers));
+        let target = self.named_target(&metadata);
+        request.headers = metadata.into_headers();
+        let Target { grain, has_key } = target?;
+        Ok(Target { grain: self.mappings.apply(request, grain)?, has_key })
+    }
+
+    /// Applies the metadata that every gateway understands.
+    fn named_target(&self, metadata: &MetadataMap) -> Result<Target, Status> {
+        let name =
+            text(metadata, "grain", "grain-bin")?.ok_or_else(|| invalid("name the grain in the metadata `grain`"))?;
+        let mut grain = self.cluster.grain((self.kind, name));
+        let key = text(metadata, "once", "once-bin")?.filter(|_| !self.is_streaming);
+        if let Some(key) = &key {
+            grain = grain.once(key);
+        }
+        if self.is_idempotent {
+            grain = grain.idempotent();
+        }
+        if let Some(traceparent) = traceparent(metadata) {
+            let states = metadata.get_all("tracestate").into_iter().filter_map(|state| state.to_str().ok());
+            grain = grain.trace_context(traceparent, states.collect::<Vec<_>>().join(","));
+        }
+        Ok(Target { grain, has_key: key.is_some() })
     }
 }
 
@@ -67,8 +117,8 @@ impl UnaryService<Bytes> for PendingRequest<'_> {
     type Future = BoxFuture<'static, Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let (grain, message) = (self.grain(request.metadata()), request.into_inner());
-        let has_key = matches!(grain, Ok((_, true)));
+        let (target, message) = (self.take_target(), request.into_inner());
+        let has_key = target.as_ref().is_ok_and(|target| target.has_key);
         let message = match &self.method.maps {
             // The grain compares calls with an idempotency key byte by byte.
             Some(maps) if has_key => maps.sort(message),
@@ -76,38 +126,39 @@ impl UnaryService<Bytes> for PendingRequest<'_> {
         };
         let Method { name, is_idempotent, .. } = *self.method;
         Box::pin(async move {
-            let (grain, may_run_again) = (grain?.0, is_idempotent || has_key);
+            let (grain, may_run_again) = (target?.grain, is_idempotent || has_key);
             let reply = grain.request_encoded(name, message).await.map_err(|error| failed(&error, may_run_again))?;
             Ok(Response::new(reply.data()))
         })
     }
 }
 
+impl ServerStreamingService<Bytes> for PendingRequest<'_> {
+    type Response = Bytes;
+    type ResponseStream = Items;
+    type Future = BoxFuture<'static, Result<Response<Items>, Status>>;
+
+    fn call(&mut self, request: Request<Bytes>) -> Self::Future {
+        let (target, message, deadline) = (self.take_target(), request.into_inner(), self.deadline);
+        let Method { name, is_idempotent, .. } = *self.method;
+        Box::pin(async move {
+            let grain = target?.grain;
+            let items = grain.stream_encoded(name, message).await.map_err(|error| failed(&error, is_idempotent))?;
+            Ok(Response::new(forward(items, deadline, is_idempotent)))
+        })
+    }
+}
+
 impl PendingRequest<'_> {
-    /// Returns the grain with the call's options applied, and whether the call has an idempotency key.
-    fn grain(&self, metadata: &MetadataMap) -> Result<(GrainRef, bool), Status> {
-        let Method { cluster, kind, is_idempotent, .. } = self.method;
-        let name =
-            text(metadata, "grain", "grain-bin")?.ok_or_else(|| invalid("name the grain in the metadata `grain`"))?;
-        let (mut grain, key) = (cluster.grain((*kind, name)), text(metadata, "once", "once-bin")?);
-        if let Some(key) = &key {
-            grain = grain.once(key);
+    /// Adds the time that is left now that the message has arrived.
+    fn take_target(&mut self) -> Result<Target, Status> {
+        let target = self.target.take().ok_or_else(|| not_run(Code::Internal, "the request was already handled"))??;
+        let Some(deadline) = self.deadline else { return Ok(target) };
+        let left = deadline.call.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(not_run(Code::DeadlineExceeded, "the deadline passed before the request had arrived"));
         }
-        if *is_idempotent {
-            grain = grain.idempotent();
-        }
-        if let Some(deadline) = self.deadline {
-            let left = deadline.call.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(not_run(Code::DeadlineExceeded, "the deadline passed before the request had arrived"));
-            }
-            grain = grain.deadline(left);
-        }
-        if let Some(traceparent) = traceparent(metadata) {
-            let states = metadata.get_all("tracestate").into_iter().filter_map(|state| state.to_str().ok());
-            grain = grain.trace_context(traceparent, states.collect::<Vec<_>>().join(","));
-        }
-        Ok((grain, key.is_some()))
+        Ok(Target { grain: target.grain.deadline(left), ..target })
     }
 }
 

@@ -43,7 +43,9 @@ pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
             return rejected(refusal, if error.may_have_run() { "yes" } else { "no" }, is_safe);
         }
         RequestError::InvalidIdentity(_) => Code::InvalidArgument,
-        RequestError::Overloaded | RequestError::TooLarge { .. } => Code::ResourceExhausted,
+        RequestError::Overloaded | RequestError::TooLarge { .. } | RequestError::MetadataTooLarge { .. } => {
+            Code::ResourceExhausted
+        }
         RequestError::DeadlineExceeded { .. }
         | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => Code::DeadlineExceeded,
         // Clients and proxies automatically retry calls that fail with this code.
@@ -51,6 +53,21 @@ pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
         _ => Code::Unknown,
     };
     status(code, &error.to_string(), if error.may_have_run() { "maybe" } else { "no" }, is_safe)
+}
+
+/// Returns the status of a stream that was still open at the client's deadline.
+pub(crate) fn stream_timed_out(is_idempotent: bool) -> Status {
+    status(Code::DeadlineExceeded, "the stream did not end before the deadline", "yes", is_idempotent)
+}
+
+/// Returns the status of a stream that had begun. gRPC never retries such a call automatically, so it can be
+/// `UNAVAILABLE` even if the method is not idempotent.
+pub(crate) fn stream_failed(error: &RequestError, is_idempotent: bool) -> Status {
+    match error {
+        RequestError::Rejected(error) => rejected(error, "yes", is_idempotent),
+        RequestError::UnexpectedReply { .. } => status(Code::Internal, &error.to_string(), "yes", is_idempotent),
+        _ => status(Code::Unavailable, &error.to_string(), "yes", is_idempotent),
+    }
 }
 
 fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
@@ -61,6 +78,7 @@ fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
         ErrorCode::NotFound => Code::NotFound,
         ErrorCode::Aborted => Code::Aborted,
         ErrorCode::Unknown => Code::Unknown,
+        ErrorCode::Unavailable => Code::Unavailable,
         ErrorCode::ReplyTooLarge => Code::ResourceExhausted,
         ErrorCode::Other(own) => match &**own {
             "ALREADY_EXISTS" => Code::AlreadyExists,

@@ -1,8 +1,12 @@
 //! A tonic client calls a member over TLS. The example `grpc` covers reflection, and a member that is killed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "gateway/metadata.rs"]
+mod metadata;
 #[path = "gateway/protocol.rs"]
 mod protocol;
+#[path = "gateway/streams.rs"]
+mod streams;
 
 use gristmill::prost::Message;
 use gristmill::{
@@ -142,7 +146,7 @@ async fn send<M: Message + 'static, R: Message + Default + 'static>(
 }
 
 /// Formats the code, whether the grain ran, and whether a retry is safe.
-fn summary(answer: Result<String, Status>) -> String {
+fn summary<T: std::fmt::Debug>(answer: Result<T, Status>) -> String {
     let status = answer.unwrap_err();
     let [ran, safe] =
         ["grain-ran", "safe-to-repeat"].map(|name| status.metadata().get(name).unwrap().to_str().unwrap());
@@ -199,7 +203,7 @@ async fn a_status_says_whether_the_grain_ran() {
     let refused = call(&channel, "Refuse", &[("grain", "a")]).await.unwrap_err();
     assert_eq!(refused.metadata().get("grain-code").unwrap(), "SOLD_OUT");
     assert_eq!(refused.metadata().get_bin("grain-detail-bin").unwrap().to_bytes().unwrap(), "left=0");
-    assert_eq!(summary(Err(refused)), "FailedPrecondition yes no");
+    assert_eq!(summary::<()>(Err(refused)), "FailedPrecondition yes no");
     let (plain, idempotent) =
         tokio::join!(call(&channel, "Hang", &[("grain", "b")]), call(&channel, "Read", &[("grain", "c")]));
     assert_eq!([summary(plain), summary(idempotent)], ["DeadlineExceeded maybe no", "DeadlineExceeded maybe yes"]);
