@@ -25,7 +25,6 @@ use tokio::time::Instant;
 pub(crate) use self::activation::{
     ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, Unanswered,
 };
-pub(crate) use self::error::PERMISSION_DENIED;
 pub use self::error::{ErrorCode, GrainError};
 use self::metadata::{Metadata, MetadataValue};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};

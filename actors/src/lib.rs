@@ -59,7 +59,7 @@
 //! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
 //! | stream a reply, or watch a grain | [`calls::ReplyStream`], [`View::changes`] |
 //! | run long work in recorded steps | [`Job`] |
-//! | pass a tenant along, and check rights | [`Metadata`], [`Kind::intercept`] |
+//! | pass a tenant along, and check permissions | [`Metadata`], [`Kind::intercept`] |
 //! | find grains by their state | [`query`] |
 //! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
 //! | use protobuf messages or activation hooks | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |

@@ -159,7 +159,7 @@ impl<C> Producer<C> {
         self.pull.take().map(|(_, caller)| caller)
     }
 
-    /// Whether the reader has vanished.
+    /// Whether the reader has been silent for too long.
     #[must_use]
     pub fn has_expired(&self, now: Timestamp) -> bool {
         now >= self.heard + EXPIRY

@@ -16,14 +16,14 @@ use tokio::time::sleep;
 
 use crate::failure::Failure;
 
-/// Proxies close idle connections, often after 60 s. A write also detects a reader that has vanished.
+/// Proxies close idle connections, often after 60 s. A write also detects a reader that has disconnected.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) type Shutdown = Shared<BoxFuture<'static, ()>>;
 
 type Items = BoxStream<'static, Result<Bytes, Failure>>;
 
-/// Returns `true` if the request reconnects to a stream that is complete or has failed for good.
+/// Returns `true` if the request reconnects to a stream that is complete or has failed permanently.
 pub(crate) fn has_ended(headers: &HeaderMap) -> bool {
     headers.get("last-event-id").is_some_and(|id| id == "end")
 }
@@ -57,7 +57,12 @@ async fn next_event(items: &mut Items, shutdown: Option<&mut Shutdown>) -> (Vec<
     match item {
         Some(Ok(json)) => (event("", &json), false),
         Some(Err(failure)) => {
-            let fields = if failure.is_transient() { "event: failure\n" } else { "event: failure\nid: end\n" };
+            let fields = match (failure.is_transient(), failure.is_internal()) {
+                // Its cause, such as a panic, usually lasts until the next deploy.
+                (true, true) => "retry: 10000\nevent: failure\n",
+                (true, false) => "event: failure\n",
+                (false, _) => "event: failure\nid: end\n",
+            };
             (event(fields, &serde_json::to_vec(&failure).unwrap_or_default()), true)
         }
         None => (event("event: end\nid: end\n", b"null"), true),

@@ -50,11 +50,12 @@ impl Failure {
         let failure = match error {
             RequestError::InvalidIdentity(problem) => return Self::invalid(format!("invalid name: {problem}")),
             RequestError::TooLarge { limit, .. } => return Self::too_large(*limit),
+            RequestError::MetadataTooLarge { limit, .. } => return Self::too_large(*limit),
             // Both are routine, and come in large numbers.
             RequestError::Overloaded | RequestError::StreamInterrupted { .. } => return Self::unavailable(),
             RequestError::Rejected(rejection) => match Self::for_caller(rejection) {
                 Some(failure) => return failure,
-                None => Self::concealed(&rejection.code, may_have_committed),
+                None => Self::redacted(&rejection.code, may_have_committed),
             },
             RequestError::InvalidArguments { .. } | RequestError::UnexpectedReply { .. } => Self::internal(),
             _ if may_have_committed => Self::unknown_outcome(),
@@ -68,6 +69,10 @@ impl Failure {
     /// Returns `true` if the same request may succeed later.
     pub(crate) fn is_transient(&self) -> bool {
         self.status.is_server_error() || self.status == StatusCode::TOO_MANY_REQUESTS
+    }
+
+    pub(crate) fn is_internal(&self) -> bool {
+        self.status == StatusCode::INTERNAL_SERVER_ERROR
     }
 
     /// Returns a refusal, or another rejection whose text is meant for the caller.
@@ -91,7 +96,7 @@ impl Failure {
         Some(Self::new(status, rejection.code.as_str(), &rejection.message))
     }
 
-    fn concealed(code: &ErrorCode, may_have_committed: bool) -> Self {
+    fn redacted(code: &ErrorCode, may_have_committed: bool) -> Self {
         match code {
             // The text of a violated SQL constraint names tables and may quote rows.
             ErrorCode::FailedPrecondition => {

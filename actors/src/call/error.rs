@@ -13,7 +13,8 @@ const LACKS_METHOD: &str = ": they may be an older version";
 /// The key of the detail that names the grain lacking the method. It is removed before the caller sees the error.
 const LACKED_BY: &str = "gristmill:lacked-by";
 
-pub(crate) const PERMISSION_DENIED: &str = "PERMISSION_DENIED";
+/// The key of the detail that marks the error of an interceptor, or the denial of a `self_only` method.
+const DENIED: &str = "gristmill:denied";
 
 /// The category of a [`GrainError`]. The names follow gRPC status codes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,7 +121,16 @@ impl GrainError {
     /// [`ErrorCode::Other`] with `PERMISSION_DENIED`, which the gateways map to their own status.
     #[must_use]
     pub fn permission_denied(message: impl Into<String>) -> Self {
-        Self::new(ErrorCode::Other(PERMISSION_DENIED.into()), message)
+        Self::new(ErrorCode::Other("PERMISSION_DENIED".into()), message)
+    }
+
+    /// Marks the error of a call that was stopped before its method.
+    pub(crate) fn into_denial(self) -> Self {
+        self.with(DENIED, "")
+    }
+
+    pub(crate) fn is_denial(&self) -> bool {
+        self.details.contains_key(DENIED)
     }
 
     pub(crate) fn unknown_call(grain: &ClusterIdentity, member: &str, method: &str) -> Self {

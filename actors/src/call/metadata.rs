@@ -156,7 +156,7 @@ impl Values {
         Arc::make_mut(self.0.get_or_insert_default()).is_own = true;
     }
 
-    /// A value of another type counts as missing, which must grant no rights.
+    /// A value of another type counts as missing, which must grant no permissions.
     pub(crate) fn get<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
         let value = T::__from_text(self.0.as_ref()?.entries.get(key.name)?);
         if value.is_none() {

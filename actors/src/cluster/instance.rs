@@ -41,6 +41,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a shutdown checks whether all messages have been forwarded and all calls have completed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The most that the last host of a kind withholds from the steps of its jobs.
+const MAX_DRAIN_RESERVE: Duration = Duration::from_secs(5);
+
 /// The end of the grace period that is reserved for handing over jobs whose steps are still running.
 const JOB_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -272,7 +275,9 @@ impl Instance {
             let view = node.view.load();
             !view.topology().members().iter().any(|other| other.id != node.me.id && other.kinds.contains(&**kind))
         };
-        let grace = grace.saturating_sub(await_jobs(&node, is_last_host, deadline).await);
+        // The rest of the grace period is for draining the grains.
+        let end_of_steps = deadline_in(grace - (grace / 4).min(MAX_DRAIN_RESERVE));
+        let grace = grace.saturating_sub(await_jobs(&node, is_last_host, end_of_steps).await);
         parts.member_list.send(MemberListMessage::Leave);
         let unsubscribed = parts.delivery.ask(DeliveryMessage::Close);
         drop(timeout(STOP_TIMEOUT.min(grace), unsubscribed).await);

@@ -70,7 +70,7 @@ impl Intercepted {
         let verdict = catch_unwind(AssertUnwindSafe(|| self.interceptors.iter().try_for_each(|check| check(&call))));
         let error = match verdict {
             Ok(Ok(())) => return Some(envelope),
-            Ok(Err(error)) => error,
+            Ok(Err(error)) => error.into_denial(),
             Err(_) => GrainError::new(ErrorCode::Panicked, "an interceptor panicked"),
         };
         let node = self.cluster.instance();

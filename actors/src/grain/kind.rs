@@ -162,7 +162,7 @@ impl Kind {
     /// after [those of the node](crate::ClusterConfigBuilder::intercept).
     ///
     /// It does not run for durable calls, which a new rule would otherwise reject while they wait, nor for a grain's
-    /// timers and calls through `me()`. A reminder that it denies with `permission_denied` is delivered all the same. A
+    /// timers and calls through `me()`. A reminder is delivered even if it is denied. A retry is checked again. A
     /// stream is checked when it is opened.
     #[doc(alias("middleware", "authorization", "filter"))]
     #[must_use]

@@ -10,16 +10,18 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::{FutureExt as _, Stream};
 use gristmill_core::stream::{End, Producer, Pull};
-use gristmill_messages::{MemberId, Payload};
+use gristmill_messages::{ClusterIdentity, MemberId, Payload};
 use smol_str::SmolStr;
 use tokio::time::sleep_until;
 
+use crate::call::outcome::Outcome;
 use crate::call::reserved::{CLOSE, PULL, STREAM};
 use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
-use crate::grain::GrainContext;
-use crate::node::Clock;
+use crate::grain::{GrainContext, panic_message};
+use crate::node::Node;
 use crate::runtime::counts::Counted;
 use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
 
 /// The number of streams that a member serves.
 pub(crate) const MAX_STREAMS: usize = 100_000;
@@ -46,8 +48,8 @@ pub struct Outlet {
     id: u64,
     inbox: Arc<Mutex<Inbox>>,
     streams: Arc<Streams>,
-    clock: Clock,
-    frame_limit: usize,
+    node: Arc<Node>,
+    identity: Arc<ClusterIdentity>,
     _counted: Counted<MemberId>,
 }
 
@@ -68,15 +70,15 @@ impl Outlet {
         let streams = Arc::clone(lock(&context.background).streams.get_or_insert_default());
         let (id, inbox) = (rand::random(), Arc::default());
         lock(&streams).insert(id, Arc::clone(&inbox));
-        let (clock, frame_limit) = (node.clock, node.peers.local().config().frame_limit);
-        Ok(Self { id, inbox, streams, clock, frame_limit, _counted: counted })
+        let (node, identity) = (Arc::clone(node), Arc::clone(&context.identity));
+        Ok(Self { id, inbox, streams, node, identity, _counted: counted })
     }
 
     pub(crate) fn opening(&self) -> Opening {
         Opening { id: self.id, inbox: Arc::clone(&self.inbox) }
     }
 
-    /// Serves the items until the reader closes the stream or has vanished.
+    /// Serves the items until the reader closes the stream or has disconnected.
     pub(crate) async fn serve<S: Stream>(
         self,
         stream: S,
@@ -85,11 +87,13 @@ impl Outlet {
         lock(&self.inbox).has_begun = true;
         // The stream must not be polled with the deadline of the call that opens it.
         tokio::task::yield_now().await;
-        let (mut stream, mut producer) =
-            (pin!(Some(stream)), Serving(Producer::new(self.clock.now(), self.frame_limit)));
-        let mut timer = pin!(sleep_until(self.clock.instant(producer.0.deadline())));
+        let (mut stream, mut producer) = (
+            pin!(Some(stream)),
+            Serving(Producer::new(self.node.clock.now(), self.node.peers.local().config().frame_limit)),
+        );
+        let mut timer = pin!(sleep_until(self.node.clock.instant(producer.0.deadline())));
         poll_fn(|cx| {
-            let (producer, now) = (&mut producer.0, self.clock.now());
+            let (producer, now) = (&mut producer.0, self.node.clock.now());
             {
                 let mut inbox = lock(&self.inbox);
                 inbox.waker = Some(cx.waker().clone());
@@ -101,16 +105,16 @@ impl Outlet {
                     return Poll::Ready(());
                 }
             }
-            fill(producer, stream.as_mut(), &encode, cx);
+            fill(producer, stream.as_mut(), &encode, &self, cx);
             // The stream may have ended only because its grain, or a task that feeds it, was dropped just now.
             if stream.is_none() && lock(&self.inbox).is_closed {
                 return Poll::Ready(());
             }
             if let Some((caller, batch)) = producer.reply(now) {
                 caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
-                fill(producer, stream.as_mut(), &encode, cx);
+                fill(producer, stream.as_mut(), &encode, &self, cx);
             }
-            timer.as_mut().reset(self.clock.instant(producer.deadline()));
+            timer.as_mut().reset(self.node.clock.instant(producer.deadline()));
             if timer.as_mut().poll(cx).is_ready() {
                 cx.waker().wake_by_ref();
             }
@@ -125,6 +129,7 @@ fn fill<S: Stream>(
     producer: &mut Producer<ReplyTo>,
     mut stream: Pin<&mut Option<S>>,
     encode: impl Fn(S::Item, &mut Vec<u8>) -> Result<(), GrainError>,
+    Outlet { node, identity, .. }: &Outlet,
     cx: &mut Context<'_>,
 ) {
     let polled = catch_unwind(AssertUnwindSafe(|| {
@@ -137,7 +142,17 @@ fn fill<S: Stream>(
         }
         Ok(false)
     }));
-    match polled.unwrap_or_else(|_| Err(GrainError::new(ErrorCode::Panicked, "the stream panicked"))) {
+    let polled = match polled {
+        Ok(polled) => polled.inspect_err(|error| node.telemetry.failure(identity, "", Outcome::of(error), error)),
+        Err(panic) => {
+            // Operators can see its message, but callers cannot.
+            let error = format!("a stream panicked: {}", panic_message(&*panic));
+            warn_throttled!(node, %identity, "a stream panicked");
+            node.telemetry.failure(identity, "", Outcome::Failed, &error);
+            Err(GrainError::new(ErrorCode::Panicked, "the stream panicked"))
+        }
+    };
+    match polled {
         Ok(false) => return,
         Ok(true) => producer.end(End::default()),
         Err(GrainError { code, message, details }) => {

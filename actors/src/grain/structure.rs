@@ -22,6 +22,7 @@ pub mod contract;
 mod definition;
 mod handle;
 mod job;
+mod job_call;
 mod job_turns;
 mod reads;
 mod request;
@@ -35,6 +36,7 @@ mod testing;
 
 pub use self::collection::{Collection, CollectionReader};
 pub use self::definition::{GrainState, Job, View};
-pub use self::job::{Attempt, JobCall, StepError};
+pub use self::job::{Attempt, StepError};
+pub use self::job_call::JobCall;
 pub use self::request::{AsCluster, ReadRequest, Request};
 pub use self::stream::{ReplyStream, StreamRequest};

@@ -12,6 +12,7 @@ use gristmill_storage::internal::{from_hex, hex};
 use gristmill_storage::{Commit, RowChange, StorageError};
 
 use super::effects::wake;
+use crate::call::reserved::JOB;
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::wall_clock;
 
@@ -220,8 +221,12 @@ impl DurableCall {
     /// grain's commit fails: the activation ends, and the other callers in that commit receive `ABORTED`.
     ///
     /// # Errors
-    /// As for [`run_now`](Self::run_now).
+    /// As for [`run_now`](Self::run_now). [`StorageError::Invalid`] for the call `+job`, which resumes the jobs of its
+    /// grain.
     pub async fn remove(&self) -> Result<(), StorageError> {
+        if self.entry.call.method == JOB && Table::Schedule.has(&self.entry.key) {
+            return Err(StorageError::Invalid("this call resumes jobs: cancel them, or delete their grain".into()));
+        }
         self.change(Entry::discard).await
     }
 

@@ -27,7 +27,7 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
                 method,
                 error,
                 backoff_ms = backoff,
-                "a durable call failed and will be retried"
+                "a durable call or a job failed and will be retried"
             );
         }
         CallEvent::FellBack { target, method, error } => {
@@ -41,7 +41,7 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
         }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
-            tracing::info!(%grain, call, "nothing was cancelled: no such call is scheduled, by name or by value");
+            tracing::info!(%grain, call, "nothing was cancelled: no such call is scheduled and no such job is running");
         }
     }
 }

@@ -177,12 +177,13 @@ async fn a_retried_dead_letter_keeps_its_metadata() {
     let (cluster, [desk, _]) = start(Kind::of::<Desk>(), "a").await;
     desk.send_secret("b".into()).with(TENANT, "acme".into()).await.unwrap();
     let context = cluster.member(0).context();
-    for _ in 0..2 {
-        becomes(async || context.refused_calls().await.unwrap().len(), 1).await;
-        let rows = crate::rows(&cluster, b'R').await;
-        assert!(rows[0].windows(4).any(|bytes| bytes == b"acme"));
-        context.refused_calls().await.unwrap().remove(0).send_again().await.unwrap();
-    }
+    let refused = async || context.refused_calls().await.unwrap();
+    becomes(async || refused().await.len(), 1).await;
+    let (first, time) = (refused().await.remove(0), refused().await[0].refused());
+    sleep(SECOND).await;
+    first.send_again().await.unwrap();
+    becomes(async || refused().await.first().is_some_and(|again| again.refused() > time), true).await;
+    assert!(crate::rows(&cluster, b'R').await[0].windows(4).any(|bytes| bytes == b"acme"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use gristmill::durable::StepError;
 use gristmill::hosting::{IncomingCall, OnPanic};
 use gristmill::network::TransportConfig;
 use gristmill::storage::StorageError;
-use gristmill::{CallError, ErrorCode, GrainError, Job, Kind, Metadata, Turn, View};
+use gristmill::{CallError, ErrorCode, GrainError, Job, Kind, Metadata, RequestError, Turn, View};
 use gristmill_testkit::storage::StorageOperation;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
@@ -188,7 +188,9 @@ async fn await_end(cluster: &TestCluster) {
 }
 
 fn needs_tenant(call: &IncomingCall<'_>) -> Result<(), GrainError> {
-    call.metadata(TENANT).map(drop).ok_or_else(|| GrainError::permission_denied("no tenant"))
+    call.metadata(TENANT)
+        .map(drop)
+        .ok_or_else(|| GrainError::new(ErrorCode::Other("UNAUTHENTICATED".into()), "no tenant"))
 }
 
 #[tokio::test(start_paused = true)]
@@ -366,7 +368,7 @@ async fn a_drained_reader_does_not_wait_for_its_streams() {
     let mut stream = racer.watch().await.unwrap();
     assert_eq!(stream.next().await, Some(Ok(0)));
     cluster.member(0).context().operator("test").drain(cluster.member(reader).id()).await.unwrap();
-    assert!(stream.next().await.unwrap().is_err());
+    assert!(matches!(stream.next().await, Some(Err(CallError::Failed(RequestError::StreamInterrupted { .. })))));
     let mut stream = racer.watch().await.unwrap();
     assert_eq!(stream.next().await, Some(Ok(0)));
     timeout(5 * SECOND, cluster.shutdown(reader)).await.expect("it does not wait for the idle pull").unwrap();
@@ -411,26 +413,26 @@ async fn a_self_only_method_hides_its_stored_reply() {
 async fn deactivations_on_threads_repeat_no_step_or_update() {
     const STEPS: u64 = 60;
     let begun = Begun::default();
-    let mut cluster = TestCluster::builder().kind(begun.kind()).start().await;
+    let mut cluster = builder().kind(begun.kind()).start().await;
     cluster.add_member().await;
     cluster.eventually("all agree", TestCluster::all_agree).await;
     let race = async |name: u32| {
         let racer = RacerClient::new(cluster.member(0).context(), name.to_string());
-        racer.start(Plan::Count(STEPS)).once("start").await.unwrap();
+        racer.start(Plan::Count(STEPS)).once("start").deadline(60 * SECOND).await.unwrap();
         let mut last = 0;
         while last < STEPS {
-            let Ok(mut stream) = racer.watch().await else { continue };
+            let mut stream = racer.watch().deadline(60 * SECOND).await.unwrap();
             let mut end = Some(last + 5);
             while let (true, Ok(count)) = (last < STEPS, stream.next().await.expect("it is never complete")) {
                 assert!(count >= last, "{count} after {last}");
                 last = count;
                 if end.take_if(|end| count >= *end).is_some() || count == STEPS {
-                    racer.as_ref().deactivate().await.unwrap();
+                    racer.as_ref().clone().deadline(60 * SECOND).deactivate().await.unwrap();
                 }
             }
         }
         becomes(async || racer.log().await.ok(), Some(vec!["end".into()])).await;
-        assert_eq!(racer.count().await, Ok(STEPS));
+        assert_eq!(racer.count().deadline(60 * SECOND).await, Ok(STEPS));
     };
     timeout(120 * SECOND, futures_util::future::join_all((0..8).map(race))).await.unwrap();
     assert_eq!(begun.names().len() as u64, 8 * STEPS);

@@ -44,8 +44,7 @@ impl<G: GrainState> Grain for Changes<G> {
                 ));
             }
         };
-        // A member of version 0.1.1 drops the sender when it rewrites a durable call.
-        let is_own = |sent: &StoredCall| sent.sender.as_ref().is_none_or(|sender| sender == context.identity());
+        let is_own = |sent: &StoredCall| sent.sender.as_ref() == Some(context.identity());
         method.check_caller(|| driver.running_call(is_own).unwrap_or(call.envelope().origin.metadata.is_own()))?;
         match (method.shape, &self.jobs) {
             (Shape::Change, _) => {}

@@ -178,7 +178,8 @@ impl Method {
         if !self.is_self_only || is_own() {
             return Ok(());
         }
-        Err(GrainError::permission_denied(format!("only the grain itself may call `{}`, through `me()`", self.name)))
+        Err(GrainError::permission_denied(format!("only the grain itself may call `{}`, through `me()`", self.name))
+            .into_denial())
     }
 
     /// Returns the method that handles a message.

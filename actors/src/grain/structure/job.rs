@@ -1,4 +1,4 @@
-//! What the function of a job calls, and the call that starts one.
+//! What the function of a job calls.
 
 use std::any::type_name;
 use std::fmt::{self, Display};
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gristmill_core::transaction::job::{MAX_JOURNAL_BYTES, MAX_STEPS, Request as JobRequest, Step};
-use gristmill_core::transaction::{StoredCall, StoredJob};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::timeout;
 
@@ -18,8 +17,8 @@ use super::state::Current;
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value};
 use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError};
-use crate::grain::durable::outgoing::{Captured, OutgoingCall};
 use crate::grain::durable::turn::{MAX_DUE, Turn};
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::{milliseconds, wall_clock};
@@ -31,8 +30,8 @@ pub struct Attempt {
     /// An id of this step of this job, which is the same in every attempt. Use it as the idempotency key for an
     /// external service.
     pub key: String,
-    /// The number of attempts that have failed since the job last recorded a step. Crashes and moves do not count. To
-    /// give up, return a value instead of an error.
+    /// The number of attempts that have failed since the job last recorded a step, including those that a concurrent
+    /// step has failed. Crashes and moves do not count. To give up, return a value instead of an error.
     pub failures: u32,
 }
 
@@ -44,45 +43,6 @@ pub struct StepError(GrainError);
 impl<E: Display> From<E> for StepError {
     fn from(error: E) -> Self {
         Self(GrainError::internal(format_args!("{error:#}")))
-    }
-}
-
-/// The start of a [`Job`], which a turn can [send](Turn::send), [schedule](Turn::after) and [cancel](Turn::cancel). It
-/// cannot be awaited. Each one that is sent starts a job of its own, even if an equal one is running.
-#[must_use = "a job does not start unless it is passed to `turn.send`"]
-#[derive(Debug)]
-pub struct JobCall {
-    request: Request<()>,
-    name: Option<[u8; 16]>,
-}
-
-impl JobCall {
-    pub(super) const fn new(request: Request<()>) -> Self {
-        Self { request, name: None }
-    }
-
-    /// Identifies the job by a name instead of by its arguments, for [`Turn::cancel_named`]. Several jobs may have the
-    /// same name.
-    pub fn named(self, name: &str) -> Self {
-        Self { name: Some(StoredCall::hash_of_name(name)), ..self }
-    }
-
-    /// Sets a value of the job's [`Metadata`], in place of an inherited one.
-    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
-        Self { request: self.request.with(key, value), ..self }
-    }
-}
-
-impl OutgoingCall for JobCall {
-    fn __capture(self) -> Captured {
-        let Captured { call, hash } = self.request.__capture();
-        let labelled = |call: StoredCall| {
-            let label = self.name.unwrap_or_else(|| hash(&call)).to_vec().into();
-            StoredCall { job: Some(Box::new(StoredJob { label, steps: 0 })), ..call }
-        };
-        let label =
-            |call: &StoredCall| call.job.as_ref().and_then(|job| job.label.first_chunk().copied()).unwrap_or_default();
-        Captured { call: call.map(labelled), hash: label }
     }
 }
 
@@ -114,7 +74,8 @@ impl<G: GrainState> Job<G> {
     /// Calls a change of any grain exactly once, and records its result or its refusal.
     ///
     /// It is a [step](Self::step) that uses its key as the [idempotency key](Request::once), so a failure is retried.
-    /// One that is [final](CallError::is_final), such as a denial, ends the job as a refusal does.
+    /// One that is [final](CallError::is_final), such as a denial, ends the job as a refusal does, unless its code is
+    /// `RESOURCE_EXHAUSTED`.
     ///
     /// # Errors
     /// The method has refused.
@@ -123,7 +84,7 @@ impl<G: GrainState> Job<G> {
             match request.once(attempt.key).await {
                 Ok(value) => Ok(Ok(value)),
                 Err(CallError::Refused(refusal)) => Ok(Err(refusal.encode()?)),
-                Err(error) if error.is_final() => Err(StepError(invalid(error))),
+                Err(error) if error.is_final() && !is_rate_limit(&error) => Err(StepError(invalid(error))),
                 Err(error) => Err(error.into()),
             }
         };
@@ -161,7 +122,8 @@ impl<G: GrainState> Job<G> {
     /// if the timeout passes first; with `Duration::MAX` it never does.
     ///
     /// It may miss a state that does not last. A change can also commit just after the timeout, so make a decision that
-    /// depends on both in an [`update`](Self::update). While a job only waits, its grain can be deactivated.
+    /// depends on both in an [`update`](Self::update). While a job only waits, its grain can be deactivated. A wait
+    /// that does not end at once counts as two steps, because it records its deadline too.
     pub async fn until<T: Value>(
         &self,
         name: &str,
@@ -339,6 +301,10 @@ impl<G> fmt::Debug for Job<G> {
 /// An error that ends the job, because a retry would repeat the work in vain.
 fn invalid(problem: impl Display) -> GrainError {
     GrainError::new(ErrorCode::InvalidArgument, problem.to_string())
+}
+
+fn is_rate_limit<E>(error: &CallError<E>) -> bool {
+    matches!(error, CallError::Failed(RequestError::Rejected(error)) if error.code.as_str() == "RESOURCE_EXHAUSTED")
 }
 
 pub(super) fn journal_is_full() -> GrainError {

@@ -45,6 +45,7 @@ impl<G: GrainState> JobHost<G> {
         let (mut jobs, mut lost) = (current.jobs.as_deref().cloned().unwrap_or_default(), Vec::new());
         let (admission, mut state) = (jobs.admit(&message, self.me), None);
         match &mut message.request {
+            // A wake-up.
             None => {
                 let (runners, runs, cluster) = (lock(&self.runners), lock(&self.runs), &self.reads.context.cluster);
                 let waits_until = |job: &_| runs.get(job)?.waits_until(current.revision);
@@ -57,7 +58,8 @@ impl<G: GrainState> JobHost<G> {
             Some(_) if admission == Admission::Stale => return Ok(reply(vec![message.job])),
             Some(Request::Update(step)) => {
                 let run = lock(&self.runs).get(&message.job).cloned();
-                let Some((update, run)) = run.and_then(|run| Some((lock(&run.update).take()?, run.clone()))) else {
+                let update = run.as_ref().and_then(|run| lock(&run.update).take_if(|(own, _)| own == step));
+                let Some((run, (_, update))) = run.zip(update) else {
                     return Err(GrainError::internal(format_args!("the update `{}` was undone", step.name)));
                 };
                 step.value = update(state.insert(G::clone(&current.state)), &view.0)?;

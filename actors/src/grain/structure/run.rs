@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{JobId, Journal, Position, Request, Runner};
+use gristmill_core::transaction::job::{JobId, Journal, Position, Request, Runner, Step};
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::sleep;
 
@@ -14,6 +14,7 @@ use crate::call::GrainError;
 use crate::grain::durable::turn::Turn;
 use crate::runtime::sync::lock;
 
+/// How long a halted attempt waits for a sign that its function still polls a step.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The closure of an update. It returns its encoded result.
@@ -26,8 +27,8 @@ pub(super) struct Run<G> {
     /// Each running step has at most one request. The runner sends them, so that a step which is dropped or no longer
     /// polled cannot leave the position in doubt.
     requests: mpsc::UnboundedSender<Queued<G>>,
-    /// The closure of the update that is being sent, until its turn takes it.
-    pub(super) update: Mutex<Option<Update<G>>>,
+    /// The update that is being sent, until its turn takes it. A delayed copy of an earlier one must not take it.
+    pub(super) update: Mutex<Option<(Step, Update<G>)>>,
     /// The result of that closure.
     pub(super) updated: Mutex<Bytes>,
     /// Wakes the work of all steps: see [`stalled`](Self::stalled).

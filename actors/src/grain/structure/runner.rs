@@ -129,7 +129,8 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
     let grain = own_grain(&reads.context);
     while let Some((request, update, done)) = queue.recv().await {
         let (is_update, is_step) = (update.is_some(), matches!(request, Request::Record(_) | Request::Update(_)));
-        *lock(&run.update) = update;
+        *lock(&run.update) =
+            if let Request::Update(step) = &request { update.map(|it| (step.clone(), it)) } else { None };
         let has_run = || is_update && lock(&run.update).is_none();
         let position = run.lock().position;
         let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request) };
@@ -142,6 +143,7 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
                     drop(done.send(std::mem::take(&mut *lock(&run.updated))));
                     break;
                 }
+                // The job was cancelled, or has another runner.
                 Ok(_) if !is_update => return,
                 // The grain has moved, but other steps can still be recorded.
                 Ok(_) if !has_run() => break run.halt(None),
@@ -156,6 +158,8 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
                 let failure = if error.is_final() { Request::Rejected } else { Request::Failed };
                 break run.halt(Some(failure(error.to_string())));
             }
+            let (node, identity) = (reads.context.cluster.instance(), &reads.context.identity);
+            warn_throttled!(node, %identity, %error, "a job cannot reach its grain; retrying");
             sleep(RETRY_DELAY).await;
         }
         run.lock().requests -= 1;

@@ -163,9 +163,9 @@ impl<G: GrainState> Supervisor<G> {
                     next = Instant::now();
                 }
                 () = sleep_until(next), if is_needed => {
-                    // After the silence, the next activation takes the jobs without a last heartbeat.
-                    let patience = if self.handles.is_empty() { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
-                    if reached.elapsed() > patience {
+                    // The last heartbeat only saves the next activation from waiting for its timeout.
+                    let limit = if self.handles.is_empty() { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
+                    if reached.elapsed() > limit {
                         return;
                     }
                     heartbeats.push(heartbeat(self.handles.keys().cloned().collect()));

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 pub use super::codec::Codec;
 pub use super::definition::{DeclaredIndex, Format, Method, Shape, no_method};
 use super::definition::{GrainState, Job, View};
-use super::job::JobCall;
+use super::job_call::JobCall;
 use super::request::{AsCluster, ReadRequest, Request};
 use super::stream::StreamRequest;
 pub use super::testing::{has_sent, name_text, test_view};

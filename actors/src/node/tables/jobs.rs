@@ -1,3 +1,5 @@
+//! The part of jobs that belongs to the node.
+
 use tokio::sync::watch;
 
 use crate::runtime::counts::Counts;

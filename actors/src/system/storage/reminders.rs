@@ -20,7 +20,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::unknown::{UnknownReminders, is_unknown};
-use crate::call::PERMISSION_DENIED;
 use crate::call::request_error::RequestError;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
@@ -182,7 +181,7 @@ async fn deliver(
     let (node, next) = (Arc::clone(cluster.node()), next_occurrence(&reminder));
     let call = GrainRef::for_one_call(cluster, grain.clone()).deadline(LEASE_DURATION).idempotent();
     let mut delivered = call.request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
-    if matches!(&delivered, Err(RequestError::Rejected(error)) if error.code.as_str() == PERMISSION_DENIED) {
+    if matches!(&delivered, Err(RequestError::Rejected(error)) if error.is_denial()) {
         // The first call is not marked as the grain's own, because older members reject that.
         delivered = call.own().request_encoded(&reminder.method, reminder.encode_to_vec().into()).await;
     }

@@ -49,6 +49,18 @@ async fn a_job_resumes_if_its_old_member_dies_after_a_move() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_runner_that_cannot_reach_its_grain_loses_the_job() {
+    let (mut cluster, _, outside) = start(builder()).await;
+    let moved = join(&mut cluster, &outside, vec![step("a", 60)]).await;
+    // Both still reach member 0, so neither is evicted.
+    cluster.partition([1], [2]);
+    becomes(async || outside.begun().len() > 40, true).await;
+    cluster.heal();
+    await_end(&cluster).await;
+    assert_eq!(moved.log().await.unwrap(), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_step_finishes_within_the_grace_period() {
     let (mut cluster, _, outside) = start(builder()).await;
     let old = cluster.add_member_with(|config| config.kind(outside.kind())).await;
@@ -72,7 +84,7 @@ async fn a_step_finishes_within_the_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn the_last_host_records_its_step_before_it_stops() {
     let (mut cluster, worker, outside) = start(builder()).await;
-    worker.start(vec![step("a", 8), step("b", 0)]).await.unwrap();
+    worker.start(vec![step("a", 6), step("b", 0)]).await.unwrap();
     outside.await_begun(1).await;
     cluster.shutdown(1).await.unwrap();
     assert_eq!(outside.begun(), ["a"], "no further step begins");

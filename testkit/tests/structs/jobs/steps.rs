@@ -139,6 +139,21 @@ async fn a_call_records_a_refusal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_outlasts_a_rate_limit_but_not_a_denial() {
+    let (mut cluster, worker, outside) = start(builder()).await;
+    let codes = Mutex::new(vec!["PERMISSION_DENIED", "", "RESOURCE_EXHAUSTED", "RESOURCE_EXHAUSTED"]);
+    let guarded =
+        outside.kind().intercept(move |call| match (call.method() == "take").then(|| codes.lock().unwrap().pop()) {
+            None | Some(Some("")) => Ok(()),
+            Some(code) => Err(gristmill::GrainError::new(ErrorCode::Other(code.unwrap().into()), "no")),
+        });
+    deploy(&mut cluster, guarded).await;
+    worker.start(vec![Action::Take(0), Action::Take(0)]).await.unwrap();
+    assert!(dead_letter(&cluster).await.refusal().contains("PERMISSION_DENIED"));
+    assert_eq!(worker.log().await.unwrap(), ["Ok(0)"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn steps_can_be_added_removed_and_moved() {
     let (cluster, worker, outside) = start(builder()).await;
     outside.world().failures.insert("c".into(), 1);

@@ -1,5 +1,6 @@
 //! `until` and `sleep`.
 
+use gristmill::durable::DurableCallStatus;
 use gristmill::monitoring::ClusterEvent;
 use tokio::time::Instant;
 
@@ -58,6 +59,8 @@ async fn a_job_that_only_waits_lets_its_grain_be_deactivated() {
     worker.signal(7).await.unwrap();
     sleep(100 * SECOND).await;
     assert_eq!(activations(&cluster, 1), (3, 3));
+    let scheduled = cluster.member(0).context().durable_calls(DurableCallStatus::Scheduled).page(10).await.unwrap();
+    assert!(scheduled.calls[0].remove().await.is_err(), "an operator cannot remove the wake-up");
     cluster.jump(DAY);
     await_end(&cluster).await;
     assert_eq!(worker.log().await.unwrap(), ["A", "Some(7)", "()", "B"]);
