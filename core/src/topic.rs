@@ -2,7 +2,8 @@
 //!
 //! A batch goes to all subscribers concurrently, so a slow or dead one does not delay the others. Each publication is
 //! answered exactly once, within the delivery timeout, with a list of the subscribers that did not receive it. Delivery
-//! is at most once: nothing is resent. Subscriptions do not outlive the topic; members renew theirs, grains do not.
+//! is at most once: nothing is resent. Subscriptions do not outlive this machine: members renew theirs, and its driver
+//! restores those of grains from storage.
 //!
 //! | subscriber | stands for | ends |
 //! | --- | --- | --- |
@@ -49,6 +50,8 @@ use crate::outbox::{Outbox, RequestId};
 use crate::time::Timestamp;
 
 mod config;
+#[doc(hidden)]
+pub mod log;
 mod wire;
 
 pub use config::Config;

@@ -1,0 +1,122 @@
+//! The messages and rows of stored topics. Fields are only ever added.
+//!
+//! | grain | collection, key | value |
+//! | --- | --- | --- |
+//! | topic | its record | [`Head`] |
+//! | topic | `subscribers`: kind, 0, name | [`Subscription`] |
+//! | topic | `log`: number | [`Entry`] |
+//! | subscriber | without a name: topic, 0, `S` | one byte, while it is subscribed |
+//! | subscriber | without a name: topic, 0, `P` | the number of the last message that it has handled |
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+use prost::Message;
+
+use crate::transaction::keys;
+
+/// The scheduled call by which a topic reactivates itself.
+pub const RESUME: &str = "resume";
+
+/// The record of a topic.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Head {
+    #[prost(uint64, tag = "1")]
+    pub(super) last: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) first_stored: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) end_of_stored: u64,
+}
+
+/// A subscribed grain. It is also the request to subscribe or unsubscribe.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Subscription {
+    /// The subscriber.
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    /// The method that handles the messages.
+    #[prost(string, tag = "2")]
+    pub method: String,
+    /// The key of the message in the method's arguments.
+    #[prost(string, tag = "3")]
+    pub argument: String,
+    /// The number of the last message before it subscribed.
+    #[prost(uint64, tag = "4")]
+    pub start: u64,
+}
+
+/// The request to publish.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Publish {
+    /// The JSON of each message.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub messages: Vec<Bytes>,
+    /// They are stored until each subscriber has handled them.
+    #[prost(bool, tag = "2")]
+    pub is_durable: bool,
+}
+
+/// A message of a topic.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Entry {
+    /// Its position in the topic.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Its JSON.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub message: Bytes,
+    /// It is stored until each subscriber has handled it.
+    #[prost(bool, tag = "3")]
+    pub is_durable: bool,
+    /// When the topic received it.
+    #[prost(uint64, tag = "4")]
+    pub published: u64,
+    /// The metadata of the publisher.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub metadata: BTreeMap<String, String>,
+    /// The trace context of the publisher; may be empty.
+    #[prost(string, tag = "6")]
+    pub trace: String,
+}
+
+/// The call that delivers a message to a subscriber.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Published {
+    /// The grain of the topic.
+    #[prost(message, required, tag = "1")]
+    pub topic: ClusterIdentity,
+    /// The message.
+    #[prost(message, required, tag = "2")]
+    pub entry: Entry,
+    /// The message that must have been handled before. 0 if the topic knows that none is missing.
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
+    /// See [`Subscription::method`].
+    #[prost(string, tag = "4")]
+    pub method: String,
+    /// See [`Subscription::argument`].
+    #[prost(string, tag = "5")]
+    pub argument: String,
+    /// If set, the handler does not run, and the message becomes a dead letter with this reason.
+    #[prost(string, optional, tag = "6")]
+    pub rejection: Option<String>,
+}
+
+/// The rows of a topic that hold its [`Subscription`]s.
+#[must_use]
+pub fn subscriber_rows(topic: &ClusterIdentity) -> Range<Bytes> {
+    keys::prefixed(keys::collection(topic, "subscribers"))
+}
+
+pub(super) fn subscriber_key(topic: &ClusterIdentity, grain: &ClusterIdentity) -> Bytes {
+    [&*keys::collection(topic, "subscribers"), grain.kind.as_bytes(), &[0], grain.identity.as_bytes()].concat().into()
+}
+
+pub(super) fn entry_key(topic: &ClusterIdentity, number: u64) -> Bytes {
+    [&*keys::collection(topic, "log"), &number.to_be_bytes()].concat().into()
+}
