@@ -66,6 +66,13 @@ pub enum DecodeError {
         /// The error from prost.
         source: prost::DecodeError,
     },
+    /// The JSON of a typed topic's message is not a value of the expected type.
+    #[error("invalid JSON: {problem}")]
+    #[non_exhaustive]
+    InvalidJson {
+        /// The error from serde.
+        problem: String,
+    },
 }
 
 impl<'a> Call<'a> {

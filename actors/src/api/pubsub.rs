@@ -1,8 +1,11 @@
 //! Publish and subscribe.
 //!
-//! Start at [`ClusterContext::publish`](crate::ClusterContext::publish) and
+//! Start at `Topic`, which needs the feature `serde` and a storage backend. For untyped topics, see
+//! [`ClusterContext::publish`](crate::ClusterContext::publish) and
 //! [`subscribe`](crate::ClusterContext::subscribe).
 
 pub use crate::system::topic::Subscription;
+#[cfg(feature = "serde")]
+pub use crate::system::topic::{OnFailure, PendingMessage, Producer, ProducerConfig, ProducerError, Topic};
 #[doc(inline)]
 pub use gristmill_core::topic::{DeliveryStatus, PublishReceipt, Subscriber};

@@ -186,7 +186,7 @@ impl From<DecodeError> for GrainError {
     fn from(error: DecodeError) -> Self {
         let code = match error {
             DecodeError::OtherMessage { .. } => ErrorCode::Unimplemented,
-            DecodeError::Malformed { .. } => ErrorCode::InvalidArgument,
+            DecodeError::Malformed { .. } | DecodeError::InvalidJson { .. } => ErrorCode::InvalidArgument,
         };
         Self::new(code, error.to_string())
     }

@@ -18,6 +18,12 @@ pub(crate) const CLOSE: &str = "+close";
 pub(crate) const STREAM: &str = "+stream";
 /// A message of a job to its grain, or the wake-up of the grain's jobs.
 pub(crate) const JOB: &str = gristmill_core::transaction::job::JOB;
+/// A message of a stored topic.
+pub(crate) const PUBLISHED: &str = "+published";
+/// The names of the replies to [`PUBLISHED`] whose handler has not run.
+pub(crate) const PASSED: &str = "+passed";
+pub(crate) const EARLY: &str = "+early";
+pub(crate) const UNSUBSCRIBED: &str = "+unsubscribed";
 /// Prompts the grain to scan for durable calls.
 pub(crate) const WAKE: &str = "+wake";
 /// Gives a turn to durable calls that have already been read.
@@ -43,6 +49,9 @@ pub(crate) struct KeyedCall {
 /// The kind of the grains that implement topics.
 pub(crate) const TOPIC_KIND: &str = "topic";
 
+/// The kind of the topics whose subscribers and messages are stored.
+pub(crate) const STORED_TOPIC_KIND: &str = "gristmill/topic";
+
 /// The kind whose owners sweep the slots of durable calls. Its grains answer the queries of clients.
 pub(crate) const SWEEPER_KIND: &str = "gristmill/watcher";
 
@@ -56,7 +65,7 @@ pub(crate) const WITNESS_KIND: &str = gristmill_core::membership::witness::KIND;
 pub(crate) const DRAINED: &str = "gristmill/drained";
 
 pub(crate) fn is_reserved(kind: &str) -> bool {
-    [TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
+    [TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, WITNESS_KIND, DRAINED].contains(&kind) || kind.starts_with(INDEXES)
 }
 
 #[cfg(test)]
@@ -65,7 +74,7 @@ mod tests {
 
     #[test]
     fn reserved_kinds_never_change() {
-        let golden = ["topic", "gristmill/watcher", "gristmill/index/", "gristmill/drained"];
-        assert_eq!([TOPIC_KIND, SWEEPER_KIND, INDEXES, DRAINED], golden);
+        let golden = ["topic", "gristmill/topic", "gristmill/watcher", "gristmill/index/", "gristmill/drained"];
+        assert_eq!([TOPIC_KIND, STORED_TOPIC_KIND, SWEEPER_KIND, INDEXES, DRAINED], golden);
     }
 }

@@ -15,7 +15,7 @@ use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, T
 
 pub(crate) use self::host::reachable;
 use crate::call::GrainError;
-use crate::call::reserved::{DRAINED, INDEXES, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
+use crate::call::reserved::{DRAINED, INDEXES, STORED_TOPIC_KIND, SWEEPER_KIND, TOPIC_KIND, WITNESS_KIND};
 use crate::call::trace::Propagator;
 use crate::grain::Kind;
 use crate::grain::intercept::{IncomingCall, Interceptor};
@@ -73,6 +73,7 @@ impl ClusterConfig {
                     max_state_size: DEFAULT_MAX_STATE_SIZE,
                     idempotency_retention: Duration::from_secs(24 * 60 * 60),
                     indexes: Vec::new(),
+                    intercepted: Vec::new(),
                 },
                 listen: "127.0.0.1:0".into(),
                 advertise: None,
@@ -433,7 +434,7 @@ impl ClusterConfigBuilder {
         for (index, kind) in config.kinds.iter().enumerate() {
             let name = kind.name().as_str();
             check("kind", name, is_name(name), NAME_RULE)?;
-            check("kind", name, name != TOPIC_KIND, "this name is reserved for topics")?;
+            check("kind", name, ![TOPIC_KIND, STORED_TOPIC_KIND].contains(&name), "this name is reserved for topics")?;
             check("kind", name, name != SWEEPER_KIND, "this name is reserved for durable calls")?;
             check("kind", name, !name.starts_with(INDEXES), "this name is reserved for indexes")?;
             check("kind", name, name != WITNESS_KIND, "this name is reserved for the witness")?;
@@ -465,6 +466,8 @@ impl ClusterConfigBuilder {
         validated("timing.retry", timing.retry.validate())?;
         validated("transport", config.transport.validate())?;
         config.kinds.iter_mut().for_each(|kind| kind.intercept_first(&interceptors.0));
+        let intercepted = config.kinds.iter().filter(|kind| kind.has_interceptors());
+        config.settings.intercepted = intercepted.map(|kind| kind.name().clone()).collect();
         config.kinds.push(topic::kind());
         if config.settings.storage.is_some() {
             config.kinds.push(Kind::new(SWEEPER_KIND, || Finder));
@@ -472,6 +475,12 @@ impl ClusterConfigBuilder {
         add_markers(&mut config)?;
         let has_room = !config.settings.witness || config.kinds.len() < Topology::MAX_KINDS;
         check("witness", true, has_room, "a member that uses it has at most 1,021 kinds and indexes")?;
+        // Last, so that it does not lower the limits above. A member without room leaves these topics to the others.
+        if config.settings.storage.is_some()
+            && config.kinds.len() + usize::from(config.settings.witness) < Topology::MAX_KINDS
+        {
+            config.kinds.push(topic::stored::kind());
+        }
         config.events = Events::new(event_buffer);
         config.health = Health::default();
         Ok(config)

@@ -7,6 +7,7 @@
 //! deadline and calls [`expire`](ActivationHandle::expire) when it passes.
 
 mod mailbox;
+mod published;
 mod task;
 #[cfg(test)]
 mod tests;

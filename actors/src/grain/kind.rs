@@ -200,6 +200,10 @@ impl Kind {
         &self.name
     }
 
+    pub(crate) fn has_interceptors(&self) -> bool {
+        !self.interceptors.is_empty()
+    }
+
     pub(crate) fn is_hosted(&self) -> bool {
         self.settings.hosted
     }

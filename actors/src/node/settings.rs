@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gristmill_core::membership::Downing;
 use gristmill_core::request::RetryPolicy;
-use gristmill_core::{gossip, membership};
+use gristmill_core::{KindName, gossip, membership};
 
 use crate::call::trace::Propagator;
 use crate::node::index::AnyIndex;
@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     pub(crate) max_state_size: usize,
     pub(crate) idempotency_retention: Duration,
     pub(crate) indexes: Vec<AnyIndex>,
+    /// The kinds that have interceptors.
+    pub(crate) intercepted: Vec<KindName>,
 }
 
 /// The action that a member takes after its eviction.

@@ -1,6 +1,7 @@
 //! Runs the transaction [`Machine`] of an activation: holds it behind a mutex and performs its effects.
 
 mod io;
+mod published;
 mod read;
 #[cfg(feature = "serde")]
 mod snapshots;

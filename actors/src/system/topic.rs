@@ -3,16 +3,25 @@
 //! A topic is a grain. Its [`TopicActor`](actor::TopicActor) drives [`gristmill_core::topic`] and tracks the nodes and
 //! grains that subscribe. The [`DeliveryActor`] of each node tracks the local streams. It renews the node's
 //! subscriptions periodically and after each topology change, so that a topic recovers them after it was deactivated,
-//! moved or lost with its member. Subscriptions of grains are not renewed: they end when the topic moves.
+//! moved or lost with its member. The subscriptions of [`grains`] are stored instead.
+//!
+//! A typed topic is a grain of another kind, which is [`stored`] and can deliver each message exactly once. It reaches
+//! its streams through an untyped topic.
 
 mod actor;
 mod batch;
 mod delivery;
+mod dispatcher;
+mod grains;
+#[cfg(feature = "serde")]
+mod producer;
 mod publisher;
 mod queue;
+pub(crate) mod stored;
+#[cfg(feature = "serde")]
+mod typed;
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,11 +45,16 @@ use tokio::time::{Instant, timeout};
 pub(crate) use self::actor::MAX_BYTES;
 pub(crate) use self::actor::kind;
 pub(crate) use self::delivery::DeliveryActor;
+#[cfg(feature = "serde")]
+pub use self::producer::{OnFailure, PendingMessage, Producer, ProducerConfig, ProducerError};
+#[cfg(feature = "serde")]
+pub use self::typed::Topic;
 use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{DecodeError, NamedMessage};
 use crate::node::context::ClusterContext;
 use crate::node::{DeliveryMessage, Node, Published};
+use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member where an unresponsive one must not delay the outcome.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,6 +63,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) const CONFIG: Config = Config::lan();
+
+/// The type name of the messages of a typed topic.
+const JSON: &str = "json";
 
 /// The capacity of a stream. When it is full, the topic and its publishers wait.
 pub(crate) const SUBSCRIBER_BUFFER: usize = 1_024;
@@ -63,22 +80,25 @@ pub struct Subscription<M> {
     messages: mpsc::Receiver<Published>,
     topic: String,
     node: Arc<Node>,
-    message: PhantomData<fn() -> M>,
+    decode: Decode<M>,
 }
 
-impl<M: NamedMessage + Default> Subscription<M> {
+type Decode<M> = fn(Published) -> Result<M, DecodeError>;
+
+impl<M> Subscription<M> {
     /// Returns the next message, or an error if it is not of type `M`. Returns `None` once the node shuts down or
     /// rejoins. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<M, DecodeError>> {
-        self.messages.recv().await.map(decode)
+        self.messages.recv().await.map(self.decode)
     }
 }
 
-impl<M: NamedMessage + Default> Stream for Subscription<M> {
+impl<M> Stream for Subscription<M> {
     type Item = Result<M, DecodeError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut().messages.poll_recv(cx).map(|message| message.map(decode))
+        let this = self.get_mut();
+        this.messages.poll_recv(cx).map(|message| message.map(this.decode))
     }
 }
 
@@ -118,12 +138,15 @@ impl ClusterContext {
     where
         M: NamedMessage + Default,
     {
-        let topic = topic.into();
+        self.subscribe_with(topic.into(), decode).await
+    }
+
+    async fn subscribe_with<M>(&self, topic: String, decode: Decode<M>) -> Result<Subscription<M>, RequestError> {
         let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
         let node = self.node();
         let delivery = node.parts().map(|parts| &parts.delivery).ok_or(RequestError::NotRunning)?;
         // If an error follows, dropping this unsubscribes.
-        let subscription = Subscription { messages, topic, node: Arc::clone(node), message: PhantomData };
+        let subscription = Subscription { messages, topic, node: Arc::clone(node), decode };
         let topic = subscription.topic.clone();
         let added = delivery.ask(|added| DeliveryMessage::Subscribe { topic, sender, added });
         added.await.ok_or(RequestError::NotRunning)?;
@@ -162,28 +185,41 @@ impl ClusterContext {
 
     /// Subscribes a grain to a topic. The grain receives each message as a call whose reply is ignored.
     ///
+    /// The subscription is stored, and lasts until the grain is [unsubscribed](Self::unsubscribe_grain). If no member
+    /// has a storage backend with transactions, it ends when the topic moves, and this method logs a warning.
+    ///
     /// # Errors
-    /// Fails if the topic cannot be reached; see [`RequestError`].
+    /// Fails if the topic or the storage backend cannot be reached; see [`RequestError`].
     pub async fn subscribe_grain(
         &self,
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        let grain = grain.into();
+        let (topic, grain) = (topic.into(), grain.into());
         grain.validate()?;
-        self.set_subscribed(&topic.into(), grain_subscriber(grain), true).await
+        if !grains::store(self, &topic, &grain, true).await? {
+            warn_throttled!(
+                self.node(),
+                topic,
+                %grain,
+                "this subscription will end when the topic moves: to store it, give the members a storage backend"
+            );
+        }
+        self.set_subscribed(&topic, grain_subscriber(grain), true).await
     }
 
     /// Unsubscribes a grain from a topic.
     ///
     /// # Errors
-    /// Fails if the topic cannot be reached; see [`RequestError`].
+    /// Fails if the topic or the storage backend cannot be reached; see [`RequestError`].
     pub async fn unsubscribe_grain(
         &self,
         topic: impl Into<String>,
         grain: impl Into<ClusterIdentity>,
     ) -> Result<(), RequestError> {
-        self.set_subscribed(&topic.into(), grain_subscriber(grain.into()), false).await
+        let (topic, grain) = (topic.into(), grain.into());
+        grains::store(self, &topic, &grain, false).await?;
+        self.set_subscribed(&topic, grain_subscriber(grain), false).await
     }
 
     /// Publishes a message to every subscriber of a topic on any node, with at-most-once delivery.

@@ -36,7 +36,10 @@ use gristmill::network::{
     Address as _, BoxFuture as _, Certificates as _, InvalidTransportConfig as _, Listener as _, MemoryHost as _,
     MemoryNetwork as _, Network as _, Secret as _, Stream as _, TcpNetwork as _, TransportConfig as _,
 };
-use gristmill::pubsub::{DeliveryStatus as _, PublishReceipt as _, Subscriber as _, Subscription as _};
+use gristmill::pubsub::{
+    DeliveryStatus as _, OnFailure as _, PendingMessage as _, Producer as _, ProducerConfig as _, ProducerError as _,
+    PublishReceipt as _, Subscriber as _, Subscription as _, Topic as _,
+};
 use gristmill::query::{Find as _, FindError as _, Index as _, Key as _, Page as _, TupleKey as _};
 use gristmill::storage::SqliteStorage as _;
 use gristmill::storage::{

@@ -19,6 +19,7 @@ mod reads;
 mod streams;
 mod tables;
 mod threads;
+mod topics;
 mod values;
 mod versions;
 

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::JOB;
+use crate::call::reserved::{JOB, PUBLISHED};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -36,6 +36,9 @@ impl<G: Grain> Cell<G> {
         match &*message.message {
             TICKET => self.handle_ticket(driver).await,
             KEYED => self.handle_keyed(driver, message).await.unwrap_or_else(|error| self.refuse(error)),
+            PUBLISHED => {
+                Box::pin(self.handle_published(driver, message)).await.unwrap_or_else(|error| self.refuse(error))
+            }
             WAKE => {
                 driver.wake(message.data.decode().unwrap_or_default());
                 InternalStep::Done

@@ -32,7 +32,7 @@ pub(crate) struct OpenTurn {
     pub(crate) trace_link: Option<Box<str>>,
     /// The number of consecutive durable calls in the trace, including this one.
     pub(crate) trace_depth: u32,
-    id: Option<u128>,
+    pub(super) id: Option<u128>,
     key: Option<IdempotencyKey>,
     /// An error that prevents the turn from committing.
     problem: Option<GrainError>,

@@ -18,7 +18,7 @@ use gristmill_transport::Lane;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::call::outcome::Outcome;
-use crate::call::reserved::{TOPIC_KIND, is_reserved};
+use crate::call::reserved::{STORED_TOPIC_KIND, TOPIC_KIND, is_reserved};
 use crate::call::{ActivationHandle, Ended};
 use crate::grain::{GrainContext, Kind};
 use crate::node::context::ClusterContext;
@@ -263,8 +263,8 @@ impl Activator for Directory {
         self.with(node, |inner| {
             inner.apply(node, |directory, now, out| {
                 merge.into_iter().for_each(|version| directory.restart_handover(now, version, out));
-                // The library's own grains, such as topics, keep no stored state in memory.
-                activations = directory.discard(now, |kind| !is_reserved(kind), out);
+                // The library's other grains keep no stored state in memory.
+                activations = directory.discard(now, |kind| !is_reserved(kind) || kind == STORED_TOPIC_KIND, out);
             })
         });
         if activations > 0 {

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use gristmill_messages::cluster::{
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{Call, ErrorCode, GrainError, Reply};
@@ -25,7 +25,8 @@ use crate::grain::{Answer, GrainContext, HostedCall, Kind};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::timer::Timer;
 use crate::system::topic::queue::{DeliveryOutcome, SubscriberQueue, deliver};
-use crate::system::topic::{CONFIG, RESPONSE_TIMEOUT};
+use crate::system::topic::{CONFIG, RESPONSE_TIMEOUT, grains};
+use crate::telemetry::warn_throttled;
 
 /// The limit on the total size of the publications in flight. A single publication may exceed it.
 pub(crate) const MAX_BYTES: usize = 64 * 1024 * 1024;
@@ -44,6 +45,8 @@ pub(super) enum TopicMessage {
     /// A [`DeliveryReport`] is ready.
     Delivered,
     Timer(TimerEpoch),
+    /// The stored subscribers, which could not be read in time for the activation.
+    Loaded(Vec<Subscriber>),
     /// Stop if there are no subscribers.
     StopIfIdle,
 }
@@ -74,6 +77,8 @@ pub(super) struct TopicState {
     /// The version of the last topology that was applied.
     seen: TopologyVersion,
     is_owner: bool,
+    /// Until the stored subscribers are loaded: the grains that have unsubscribed, and may still be among them.
+    unsubscribed: Option<BTreeSet<Subscriber>>,
     timer: Timer,
     _idle_check: Timer,
 }
@@ -104,7 +109,10 @@ impl Actor for TopicActor {
     ) -> Result<TopicState, ActorProcessingErr> {
         let mut idle_check = Timer::default();
         idle_check.repeat(&myself, CONFIG.lease, || TopicMessage::StopIfIdle);
-        let subscribed = subscribed_members(&context).await;
+        let load = timeout(RESPONSE_TIMEOUT, grains::load(context.cluster(), &context.identity().identity));
+        let (members, grains) = tokio::join!(subscribed_members(&context), load);
+        let grains = grains.unwrap_or_else(|elapsed| Err(GrainError::internal(elapsed)));
+        let grains = grains.inspect_err(|error| load_later(&context, &myself, error)).ok();
         let (reporter, reports) = mpsc::unbounded_channel();
         let mut state = TopicState {
             reporter,
@@ -118,13 +126,11 @@ impl Actor for TopicActor {
             queues: BTreeMap::new(),
             seen: TopologyVersion::default(),
             is_owner: true,
+            unsubscribed: grains.is_none().then(BTreeSet::new),
             timer: Timer::default(),
             _idle_check: idle_check,
         };
-        for subscriber in subscribed {
-            let request = state.context.cluster().node().request_id();
-            state.step(&myself, Input::Subscribe { request, subscriber });
-        }
+        state.restore(&myself, members.into_iter().chain(grains.into_iter().flatten()));
         Ok(state)
     }
 
@@ -168,6 +174,10 @@ impl Actor for TopicActor {
                 }
             }
             TopicMessage::Timer(epoch) => state.step(&myself, Input::TimerFired(epoch)),
+            TopicMessage::Loaded(grains) => {
+                let unsubscribed = state.unsubscribed.take().unwrap_or_default();
+                state.restore(&myself, grains.into_iter().filter(|grain| !unsubscribed.contains(grain)));
+            }
             // Not left to `idle_after`, which would also stop a quiet topic that has subscribers.
             TopicMessage::StopIfIdle if state.topic.is_idle() => state.context.stop(),
             TopicMessage::StopIfIdle => {}
@@ -187,6 +197,21 @@ async fn subscribed_members(context: &GrainContext) -> Vec<Subscriber> {
         asked.is_ok_and(|(_, status)| status == DeliveryStatus::Delivered).then_some(subscriber)
     };
     join_all(view.members().iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+/// Keeps trying to read the stored subscribers. The topic serves its streams meanwhile, which need no storage.
+fn load_later(context: &GrainContext, myself: &ActorRef<TopicMessage>, error: &GrainError) {
+    let (cluster, topic, myself) = (context.cluster().clone(), context.identity().identity.clone(), myself.clone());
+    let node = cluster.instance();
+    warn_throttled!(node, topic, %error, "grains miss the messages of a topic until it can read its subscribers");
+    context.spawn(async move {
+        loop {
+            match grains::load(&cluster, &topic).await {
+                Ok(grains) => return drop(myself.cast(TopicMessage::Loaded(grains))),
+                Err(_) => sleep(RESPONSE_TIMEOUT).await,
+            }
+        }
+    });
 }
 
 enum TopicRequest {
@@ -224,6 +249,14 @@ impl TopicRequest {
 }
 
 impl TopicState {
+    /// Adds the subscribers of an earlier activation.
+    fn restore(&mut self, myself: &ActorRef<TopicMessage>, subscribers: impl Iterator<Item = Subscriber>) {
+        for subscriber in subscribers {
+            let request = self.context.cluster().node().request_id();
+            self.step(myself, Input::Subscribe { request, subscriber });
+        }
+    }
+
     /// Removes blocked members. It runs before each request, so that no member is served once it is blocked. Returns
     /// whether this member still owns the topic.
     fn follow_topology(&mut self, myself: &ActorRef<TopicMessage>) -> bool {
@@ -244,6 +277,12 @@ impl TopicState {
             && self.context.cluster().node().view.load().topology().is_blocked(member)
         {
             return answer.send(Err(GrainError::new(ErrorCode::FailedPrecondition, format!("{member} is blocked"))));
+        }
+        if let (TopicRequest::Unsubscribe(grain @ Subscriber::Grain(_)), Some(unsubscribed)) =
+            (&asked, &mut self.unsubscribed)
+            && unsubscribed.len() < CONFIG.max_subscribers
+        {
+            unsubscribed.insert(grain.clone());
         }
         let request = self.context.cluster().node().request_id();
         let taken = matches!(asked, TopicRequest::PublishMany(_)).then(BTreeMap::new);

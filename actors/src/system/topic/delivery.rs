@@ -226,7 +226,9 @@ async fn deliver_to_grain(
     publications: &[&[Published]],
 ) -> AcceptedCount {
     let Ok(Subscriber::Grain(grain)) = Subscriber::try_from(grain) else { return (0, DeliveryStatus::OtherError) };
-    let (grain, mut taken) = (cluster.grain(&*grain), 0);
+    // A message has no metadata, so an interceptor would deny it. The grain's own calls are not intercepted.
+    let is_intercepted = cluster.node().config.intercepted.iter().any(|kind| kind.as_str() == grain.kind);
+    let (grain, mut taken) = (if is_intercepted { cluster.grain(&*grain).own() } else { cluster.grain(&*grain) }, 0);
     let all = async {
         for &messages in publications {
             for message in messages {

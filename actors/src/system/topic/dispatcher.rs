@@ -1,0 +1,178 @@
+//! Carries out the steps of a stored topic: it calls the subscribers, and passes messages on to streams.
+
+use std::mem::take;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill_core::topic::DeliveryStatus::NoLongerReachable;
+use gristmill_core::topic::log::{Delivery, Entry, Event, Outcome, Published, Report, Source, Step};
+use gristmill_messages::cluster::{PubSubBatchTransport, PubSubEnvelope};
+use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
+use gristmill_storage::StorageError;
+use prost::Message as _;
+use smol_str::SmolStr;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{JSON, publisher};
+use crate::call::request_error::RequestError;
+use crate::call::reserved::{EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
+use crate::call::{Envelope, Origin, ReplyTo};
+use crate::grain::GrainContext;
+use crate::node::context::ClusterContext;
+use crate::request::GrainRef;
+use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+use crate::telemetry::warn_throttled;
+
+/// The call of the dispatcher to its own activation.
+pub(super) const STEP: &str = "step";
+
+/// How long a delivery waits for its answer. A handler that takes longer still runs to its end.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest wait for a step that is due at a time of the wall clock, which may jump.
+const MAX_SLEEP: Duration = Duration::from_secs(5);
+
+/// What the dispatcher and its grain hand to each other in a [`STEP`].
+#[derive(Default)]
+pub(super) struct Exchange {
+    /// At most one for each delivery in flight.
+    pub(super) reports: Vec<Report>,
+    pub(super) has_broadcast: bool,
+    pub(super) step: Step,
+}
+
+/// A task of the topic's grain. Its deliveries end with it.
+pub(super) struct Dispatcher {
+    cluster: ClusterContext,
+    topic: Arc<ClusterIdentity>,
+    activation: ActivationId,
+    /// The notification asks for a step.
+    shared: Arc<(Mutex<Exchange>, Notify)>,
+}
+
+impl Dispatcher {
+    pub(super) fn new(context: &GrainContext, shared: Arc<(Mutex<Exchange>, Notify)>) -> Self {
+        let (cluster, topic) = (context.cluster().clone(), Arc::clone(&context.identity));
+        Self { cluster, topic, activation: context.activation(), shared }
+    }
+
+    /// Returns when the topic is idle or its activation is ending.
+    pub(super) async fn run(self) {
+        let ((exchange, changed), mut tasks, mut next) = (&*self.shared, JoinSet::new(), None::<u64>);
+        loop {
+            let delay = Duration::from_millis(next.unwrap_or_default().saturating_sub(wall_clock())).min(MAX_SLEEP);
+            let first = tokio::select! {
+                () = changed.notified() => None,
+                () = sleep(delay), if next.is_some() => None,
+                Some(ended) = tasks.join_next() => Some(ended),
+            };
+            for ended in first.into_iter().chain(std::iter::from_fn(|| tasks.try_join_next())) {
+                match ended {
+                    Ok(Some(report)) => lock(exchange).reports.push(report),
+                    Ok(None) => lock(exchange).has_broadcast = true,
+                    // Without its report, the subscriber would get nothing more from this activation.
+                    Err(_) => return self.cluster.deactivate(self.activation),
+                }
+            }
+            if self.step().await.is_none() {
+                return self.cluster.deactivate(self.activation);
+            }
+            let step = take(&mut lock(exchange).step);
+            step.events.into_iter().for_each(|event| self.report(event));
+            if step.is_idle {
+                return;
+            }
+            next = step.next;
+            for delivery in step.deliveries {
+                let (cluster, topic) = (self.cluster.clone(), Arc::clone(&self.topic));
+                tasks.spawn(async move { Some(deliver(&cluster, &topic, &delivery).await) });
+            }
+            if !step.broadcast.is_empty() {
+                tasks.spawn(broadcast(self.cluster.clone(), streams_of(&self.topic), step.broadcast));
+            }
+        }
+    }
+
+    /// Runs a step as a turn. Its reply follows the commits of all earlier turns, so no message leaves before it is
+    /// stored.
+    async fn step(&self) -> Option<()> {
+        let (caller, answer) = oneshot::channel();
+        let (message, reply) = (SmolStr::new_static(STEP), ReplyTo::local(caller));
+        let call = Envelope { message, data: Payload::default(), origin: Origin::default(), reply };
+        self.cluster.activation_handle(self.activation)?.deliver_late(call).ok()?;
+        answer.await.ok()?.ok().map(drop)
+    }
+
+    fn report(&self, event: Event) {
+        let (node, topic) = (self.cluster.instance(), &self.topic.identity);
+        match event {
+            Event::Retried { grain, error, backoff, backlog } => {
+                node.telemetry.metrics.failed_stored_calls.add_one();
+                warn_throttled!(
+                    node,
+                    topic,
+                    %grain,
+                    error,
+                    backoff_ms = backoff,
+                    backlog,
+                    "a message of a topic will be delivered again"
+                );
+            }
+            Event::Missed { grain, error, count } => {
+                warn_throttled!(node, topic, %grain, error, count, "a subscriber has missed messages of a topic");
+            }
+        }
+    }
+}
+
+/// The untyped topic that passes the messages of a stored one on to streams.
+pub(super) fn streams_of(topic: &ClusterIdentity) -> String {
+    format!("gristmill/{}", topic.identity)
+}
+
+async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &Delivery) -> Report {
+    let rows = match (&delivery.source, cluster.storage()) {
+        (Source::Cached(_), _) => Ok(Vec::new()),
+        (Source::Stored { keys, limit, .. }, Some(storage)) => storage.first_rows(keys.clone(), *limit).await,
+        (Source::Stored { .. }, None) => Err(StorageError::NoStorage),
+    };
+    let calls = match rows.and_then(|rows| delivery.calls(topic, rows).map_err(StorageError::Malformed)) {
+        Ok(calls) => calls,
+        Err(error) => return delivery.unread(error.to_string()),
+    };
+    // Not idempotent: whether a message may be delivered again is the log's decision.
+    let grain = cluster.grain(&delivery.subscription.grain).deadline(DELIVERY_TIMEOUT);
+    let outcomes = join_all(calls.iter().map(|published| call(&grain, published))).await;
+    delivery.report(&calls, outcomes)
+}
+
+async fn call(grain: &GrainRef, published: &Published) -> Outcome {
+    match grain.request_encoded(PUBLISHED, published.encode_to_vec().into()).await {
+        Ok(reply) => match reply.name() {
+            EARLY => Outcome::Early,
+            UNSUBSCRIBED => Outcome::Unsubscribed,
+            PASSED => reply.data.decode().map_or_else(|error| Outcome::Failed(error.to_string()), Outcome::Passed),
+            _ => Outcome::Passed(published.entry.number),
+        },
+        Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
+        Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
+        Err(error) => Outcome::Unreached(error.to_string()),
+    }
+}
+
+/// Has no report, because streams receive a message at most once.
+async fn broadcast(cluster: ClusterContext, topic: String, entries: Vec<Arc<Entry>>) -> Option<Report> {
+    let envelope = |entry: &Arc<Entry>| PubSubEnvelope { message_data: entry.message.clone(), ..Default::default() };
+    let batch =
+        PubSubBatchTransport { type_names: vec![JSON.into()], envelopes: entries.iter().map(envelope).collect() };
+    let error = match publisher::publish(&cluster, topic.clone(), batch.encode_to_vec()).await {
+        Ok(receipt) => format!("{:?}", receipt.failed.iter().find(|(_, status)| *status != NoLongerReachable)?),
+        Err(error) => error.to_string(),
+    };
+    warn_throttled!(cluster.instance(), topic, error, "a stream may have missed messages of a topic");
+    None
+}

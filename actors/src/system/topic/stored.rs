@@ -1,0 +1,200 @@
+//! The grain of a stored topic. Its turns drive a [`Log`], and a task carries out the work of each step.
+
+use std::mem::take;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use gristmill_core::topic::log::{self, Entry, Log, MAX_SUBSCRIBERS, Publish, RESUME, SubscribeError, Subscription};
+use gristmill_core::transaction::{Due, Outgoing, StoredCall, Transaction};
+use gristmill_messages::ClusterIdentity;
+use gristmill_messages::cluster::Subscribers;
+use gristmill_storage::{Order, Sql, StorageError};
+use prost::Message as _;
+use tokio::sync::Notify;
+
+use super::dispatcher::{Dispatcher, Exchange, STEP};
+use super::{CONFIG, grain_subscriber};
+use crate::call::reserved::STORED_TOPIC_KIND;
+use crate::call::storage_error::read_error;
+use crate::call::trace::w3c;
+use crate::call::{Call, ErrorCode, GrainError, Reply, Running};
+use crate::grain::{DeactivationReason, Grain, GrainContext, Kind};
+use crate::persistence::effects::wake;
+use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+
+/// The methods of the grain. Durable calls store these names.
+pub(super) const SUBSCRIBE: &str = "subscribe";
+pub(super) const UNSUBSCRIBE: &str = "unsubscribe";
+pub(super) const PUBLISH: &str = "publish";
+/// A [`PUBLISH`] from outside a turn.
+pub(super) const ENQUEUE: &str = "enqueue";
+pub(super) const SUBSCRIBERS: &str = "subscribers";
+
+/// The code with which a full topic rejects a subscriber.
+pub(super) const FULL: &str = "RESOURCE_EXHAUSTED";
+
+/// The kind that members with a storage backend host.
+pub(crate) fn kind() -> Kind {
+    let mailbox = NonZeroUsize::new(CONFIG.max_publications).unwrap_or(NonZeroUsize::MAX);
+    Kind::new(STORED_TOPIC_KIND, StoredTopic::default).mailbox(mailbox)
+}
+
+#[derive(Default)]
+struct StoredTopic {
+    /// `None` if the backend has no transactions.
+    log: Option<Log>,
+    /// Set while the dispatcher runs. Its task keeps the grain from being idle.
+    dispatcher: Option<Arc<(Mutex<Exchange>, Notify)>>,
+}
+
+impl Grain for StoredTopic {
+    async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
+        let (driver, topic) = (context.driver().ok_or(StorageError::NoStorage)?, context.identity());
+        let record = driver.load().await.map_err(read_error)?.map(|record| record.data).unwrap_or_default();
+        let subscribers = match driver.read_rows(log::subscriber_rows(topic), Order::Ascending, MAX_SUBSCRIBERS).await {
+            Err(StorageError::NoTurns) => return Ok(()),
+            rows => rows.map_err(read_error)?,
+        };
+        let log = self.log.insert(Log::new(topic.clone(), record, subscribers).map_err(StorageError::Malformed)?);
+        if log.has_backlog() {
+            self.dispatch(context);
+        }
+        Ok(())
+    }
+
+    async fn receive(&mut self, call: Call<'_>, context: &GrainContext) -> Result<Reply, GrainError> {
+        let Some((driver, log)) = context.driver().zip(self.log.as_mut()) else {
+            return Err(GrainError::new(ErrorCode::Unimplemented, StorageError::NoTurns.to_string()));
+        };
+        if call.name() == SUBSCRIBERS {
+            let subscribers = log.subscribers().cloned().map(grain_subscriber).collect();
+            return Ok(Reply::encoded("", Subscribers { subscribers }.encode_to_vec().into()));
+        }
+        let (metadata, trace) = (Running::metadata().entries(), Running::trace());
+        let exchange = self.dispatcher.as_deref().map(|(exchange, _)| exchange);
+        let entry = Entry { metadata, trace, ..Entry::default() };
+        driver.begin_turn();
+        let next = driver.turn(|turn| match call.name() {
+            ENQUEUE => enqueue(context.identity(), &call, entry, &mut turn.transaction),
+            _ => apply(log, &call, entry, exchange, &mut turn.transaction),
+        });
+        match next.transpose()?.flatten() {
+            Some(Next::Nothing) => {}
+            Some(Next::Dispatch) => self.dispatch(context),
+            Some(Next::Rest) => self.dispatcher = None,
+            None => {
+                return Err(GrainError::unknown_call(
+                    context.identity(),
+                    context.cluster().address().as_str(),
+                    call.name(),
+                ));
+            }
+        }
+        Ok(Reply::encoded("", Bytes::new()))
+    }
+
+    /// Lets the next owner continue at once, instead of at the next [`RESUME`].
+    async fn on_deactivate(&mut self, _: DeactivationReason, context: &GrainContext) {
+        if self.log.as_ref().is_some_and(Log::has_backlog) {
+            let (cluster, topic) = (context.cluster().clone(), context.identity().clone());
+            context.cluster().node().runtime.spawn(async move { wake(cluster, topic, &Due::default()).await });
+        }
+    }
+}
+
+impl StoredTopic {
+    /// Asks for a step.
+    fn dispatch(&mut self, context: &GrainContext) {
+        let start = || {
+            let shared = Arc::default();
+            context.spawn(Dispatcher::new(context, Arc::clone(&shared)).run());
+            shared
+        };
+        self.dispatcher.get_or_insert_with(start).1.notify_one();
+    }
+}
+
+/// What a turn means for the dispatcher.
+enum Next {
+    Nothing,
+    Dispatch,
+    Rest,
+}
+
+/// Appends a publication to the topic's own inbox, so that it does not overtake a subscription there.
+fn enqueue(
+    topic: &ClusterIdentity,
+    call: &Call<'_>,
+    publisher: Entry,
+    turn: &mut Transaction<Sql>,
+) -> Result<Option<Next>, GrainError> {
+    let (call, traceparent) =
+        (StoredCall::new(topic, PUBLISH, call.data(), rand::random()), w3c::split(&publisher.trace).0);
+    let call = StoredCall { sent: wall_clock(), traceparent: traceparent.into(), metadata: publisher.metadata, ..call };
+    turn.push(Outgoing::Send(call)).map(|_| Some(Next::Nothing)).map_err(GrainError::internal)
+}
+
+/// Applies a call to the log. `None` if the method is unknown. `publisher` has what a message takes from the call.
+///
+/// A durable call must not fail here, because later ones would overtake it. So nothing is read from storage.
+fn apply(
+    log: &mut Log,
+    call: &Call<'_>,
+    publisher: Entry,
+    exchange: Option<&Mutex<Exchange>>,
+    turn: &mut Transaction<Sql>,
+) -> Result<Option<Next>, GrainError> {
+    let now = wall_clock();
+    match (call.name(), exchange) {
+        (PUBLISH, _) => {
+            let Publish { messages, is_durable } = call.decode_unnamed()?;
+            // A copy, so that a message in memory does not keep the buffer of a connection alive.
+            let entry =
+                |message: Bytes| Entry { message: Bytes::copy_from_slice(&message), is_durable, ..publisher.clone() };
+            log.publish(messages.into_iter().map(entry), now, turn).map_err(GrainError::internal)?;
+        }
+        (SUBSCRIBE, _) => {
+            return match log.subscribe(call.decode_unnamed()?, turn) {
+                Ok(()) => Ok(Some(Next::Nothing)),
+                Err(full @ SubscribeError::Full) => {
+                    Err(GrainError::new(ErrorCode::Other(FULL.into()), full.to_string()))
+                }
+                Err(error) => Err(GrainError::internal(error)),
+            };
+        }
+        (UNSUBSCRIBE, _) => {
+            log.unsubscribe(&call.decode_unnamed::<Subscription>()?.grain, turn).map_err(GrainError::internal)?;
+            // The subscriber may have been the last one to need some messages.
+            if exchange.is_none() {
+                return Ok(Some(Next::Nothing));
+            }
+        }
+        (RESUME, _) => {
+            log.resume(now, turn).map_err(GrainError::internal)?;
+            return Ok(Some(Next::Nothing));
+        }
+        (STEP, Some(exchange)) => {
+            let mut exchange = lock(exchange);
+            if take(&mut exchange.has_broadcast) {
+                log.broadcast_ended();
+            }
+            exchange.step = log.step(&mut exchange.reports, now, turn).map_err(GrainError::internal)?;
+            return Ok(Some(if exchange.step.is_idle { Next::Rest } else { Next::Nothing }));
+        }
+        _ => return Ok(None),
+    }
+    Ok(Some(Next::Dispatch))
+}
+
+/// The grain of the typed topic with this name.
+#[cfg(feature = "serde")]
+pub(super) fn typed(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new(STORED_TOPIC_KIND, format!("typed/{name}"))
+}
+
+/// The grain that stores the subscribers of the untyped topic with this name. It has no messages.
+pub(super) fn untyped(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new(STORED_TOPIC_KIND, format!("untyped/{name}"))
+}
