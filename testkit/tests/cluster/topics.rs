@@ -7,13 +7,15 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use gristmill::{
-    Call, ClusterContext, DeliveryStatus, Grain, GrainContext, GrainError, Kind, PublishReceipt, Reply, RequestError,
-    Subscriber, Subscription,
+    Call, ClusterActor, ClusterConfig, ClusterContext, DeliveryStatus, Grain, GrainContext, GrainError, Kind,
+    MemoryNetwork, MemoryStorage, PublishReceipt, Reply, RequestError, StorageError, Subscriber, Subscription, Timing,
 };
 use gristmill_testkit::{Probe, Say, TestCluster, Wait};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
+
+use crate::log::{capture_log, take_log};
 
 async fn next(room: &mut Subscription<Say>) -> String {
     room.next().await.unwrap().unwrap().text
@@ -352,4 +354,88 @@ async fn deactivating_topic_answers_in_flight_publications() {
         stream.next().await
     });
     assert_eq!(receipt.unwrap().delivered, 1);
+}
+
+// proves PS-5
+#[tokio::test(start_paused = true)]
+async fn grain_stays_subscribed_when_its_topic_moves_or_dies() {
+    let probe = Probe::new();
+    let mut cluster = TestCluster::builder().members(4).kind(probe.kind("test")).start().await;
+    let [stays, leaves] = [0, 1].map(|index| cluster.owned_by(0, "test").nth(index).unwrap());
+    let (context, mut turns) = (cluster.member(0).context().clone(), 0);
+    for owner in [1, 2, 3] {
+        let topic = cluster.owned_by(owner, "topic").next().unwrap();
+        context.subscribe_grain(&topic.identity, &stays).await.unwrap();
+        context.subscribe_grain(&topic.identity, &leaves).await.unwrap();
+        context.unsubscribe_grain(&topic.identity, &leaves).await.unwrap();
+        match owner {
+            1 => context.grain(&topic).deactivate().await.unwrap(),
+            2 => cluster.crash(owner).await,
+            _ => cluster.shutdown(owner).await.unwrap(),
+        }
+        cluster.eventually("all members agree", TestCluster::all_agree).await;
+        assert_eq!(publish(&context, &topic.identity, "").await, delivered(1));
+        turns += 1;
+        cluster.eventually("it has the message", |_| probe.turns(&stays) == turns).await;
+    }
+    assert_eq!(probe.turns(&leaves), 0);
+}
+
+// proves PS-5
+#[tokio::test(start_paused = true)]
+async fn topic_serves_streams_until_it_can_load_its_grains() {
+    capture_log();
+    let cluster = TestCluster::builder().kind(Probe::new().kind("test")).start().await;
+    let context = cluster.member(0).context();
+    context.subscribe_grain("room", ("test", "a")).await.unwrap();
+    let _room = context.subscribe::<Say>("room").await.unwrap();
+    cluster.storage().before(async |_| Err(StorageError::Unavailable("injected".into())));
+    context.grain(("topic", "room")).deactivate().await.unwrap();
+    assert_eq!(publish(context, "room", "").await, delivered(1));
+    assert!(take_log().contains("until it can read its subscribers"));
+    assert!(context.subscribe_grain("room", ("test", "b")).await.is_err());
+    cluster.storage().heal();
+    let began = Instant::now();
+    while publish(context, "room", "").await != delivered(2) {
+        assert!(began.elapsed() < Duration::from_secs(30), "the grain is never restored");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+// proves PS-5
+#[tokio::test(start_paused = true)]
+async fn one_member_with_storage_keeps_the_subscriptions() {
+    capture_log();
+    let (network, probe) = (MemoryNetwork::new(), Probe::new());
+    let config = |host: &str| {
+        let config = ClusterConfig::builder("test").listen(format!("{host}:1")).timing(Timing::test());
+        config.network(Arc::new(network.host(host))).kind(probe.kind("test"))
+    };
+    let (_first, context) = ClusterActor::start_member(config("a").build().unwrap()).await.unwrap();
+    context.subscribe_grain("room", ("test", "a")).await.unwrap();
+    assert!(take_log().contains("this subscription will end when the topic moves"));
+    assert_eq!(publish(&context, "room", "").await, delivered(1));
+
+    let second = config("b").seeds(["a:1"]).storage(MemoryStorage::new());
+    let _second = ClusterActor::start_member(second.build().unwrap()).await.unwrap();
+    while context.topology().members().len() < 2 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let mut names = (0..).map(|number| number.to_string());
+    let topic = names.find(|name| context.owner(("topic", name)).unwrap().id == context.id()).unwrap();
+    context.subscribe_grain(&topic, ("test", "a")).await.unwrap();
+    context.grain(("topic", &topic)).deactivate().await.unwrap();
+    assert_eq!(publish(&context, &topic, "").await, delivered(1));
+    assert!(!take_log().contains("this subscription will end"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn interceptor_does_not_see_the_messages_of_a_topic() {
+    let probe = Probe::new();
+    let kind = probe.kind("test").intercept(|_| Err(GrainError::permission_denied("no")));
+    let cluster = TestCluster::builder().members(2).kind(kind).start().await;
+    let (context, grain) = (cluster.member(0).context(), cluster.owned_by(1, "test").next().unwrap());
+    context.subscribe_grain("room", &grain).await.unwrap();
+    assert_eq!(publish(context, "room", "").await, delivered(1));
+    cluster.eventually("it has the message", |_| probe.turns(&grain) == 1).await;
 }
