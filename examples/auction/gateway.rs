@@ -65,7 +65,7 @@ async fn bid(cluster: Cluster, Path((name, key)): Path<(String, String)>, Json(b
 }
 
 async fn watch(cluster: Cluster, Path(name): Path<String>) -> Result<impl IntoResponse> {
-    let changes = cluster.subscribe(name).await.map_err(to_http)?;
+    let changes = AuctionClient::new(&cluster, name).watch().await.map_err(to_http)?;
     Ok(Sse::new(changes.map_ok(|()| Event::default().data("changed"))))
 }
 

@@ -1,5 +1,6 @@
 use std::time::{Duration, SystemTime};
 
+use futures_util::{Stream, StreamExt as _};
 use gristmill::{CallError, Collection, Turn, View, query::Index, storage::Sql};
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,6 @@ impl Auction {
         }
         self.ends = Some(turn.now() + duration);
         turn.after(duration).send(turn.me().settle());
-        turn.send(turn.me().announce());
         Ok(())
     }
 
@@ -44,7 +44,6 @@ impl Auction {
         }
         self.price = cents;
         Self::BIDDERS.insert(turn, &cents, &bidder);
-        turn.send(turn.me().announce());
         Ok(())
     }
 
@@ -52,6 +51,12 @@ impl Auction {
         Ok((self.clone(), Self::BIDDERS.descending(view, ..below, 20).await?))
     }
 
+    /// Tells a watcher to read again.
+    pub(crate) fn watch(&self, view: &View<Self>) -> impl Stream<Item = ()> {
+        view.changes().map(drop)
+    }
+
+    #[call(self_only)]
     async fn settle(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
         if let Some(buyer) = Self::BIDDERS.get(turn, &self.price).await? {
             let sale = Sql::new("INSERT INTO sales VALUES ($1, $2, $3)");
@@ -59,12 +64,6 @@ impl Auction {
         }
         self.ends = None;
         self.is_settled = true;
-        turn.send(turn.me().announce());
         Ok(())
-    }
-
-    /// Tells the watchers to read again. As a durable call, it runs after the change that sent it is committed.
-    async fn announce(&mut self, turn: &Turn<Self>) -> Result<(), CallError> {
-        Ok(turn.cluster().publish(turn.name(), ()).await.map(drop)?)
     }
 }
