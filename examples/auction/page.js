@@ -189,7 +189,7 @@ ui.more.onclick = () => { pages++; loadRunning(); };
 // A browser allows few connections to a server, so a hidden page gives up its event stream.
 document.onvisibilitychange = () => document.hidden ? disconnect() : connect();
 setInterval(showClock, 250);
-// A topic may lose a message, and announces only this lot.
+// The stream covers only this lot, and may be interrupted.
 setInterval(() => document.hidden || refresh(), 5000);
 choose(ui.lot.value);
 connect();
