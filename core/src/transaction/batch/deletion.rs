@@ -33,7 +33,7 @@ impl Deletion {
         Self { ranges }
     }
 
-    /// Removes the rows that were read. Calls of other grains that have a fallback count as rejected.
+    /// Removes the rows that were read. Calls and jobs of other grains that have a fallback count as rejected.
     pub(crate) fn scanned(
         &mut self,
         grain: &ClusterIdentity,
@@ -47,6 +47,7 @@ impl Deletion {
             }
         }
         let (schedule, mut events) = (Table::Schedule.of_grain(grain), Vec::new());
+        let jobs = keys::jobs(grain, &[b"C"]);
         for (key, value) in rows {
             let is_foreign =
                 Table::Due.has(&key) && !keys::parse_due(&key).is_some_and(|(_, of)| schedule.contains(&of));
@@ -58,7 +59,7 @@ impl Deletion {
             let can_move =
                 Table::Due.has(&key) || !value.is_empty() && (Table::Inbox.has(&key) || Table::DeadLetters.has(&key));
             changes.put(key.clone(), if can_move { RowChange::Remove } else { RowChange::Clear });
-            if Table::Inbox.has(&key) || Table::Schedule.has(&key) {
+            if Table::Inbox.has(&key) || Table::Schedule.has(&key) || key.starts_with(&jobs) {
                 let rejected = Entry::all(vec![(key, value)]).filter(|entry| needs_fallback(entry, grain));
                 events
                     .extend(rejected.map(|entry| retry::reject(changes, &entry, "the grain was deleted".into(), now)));

@@ -18,7 +18,7 @@ use crate::transaction::outcome::{Outcome, Verdict};
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewData, RowChange};
 use crate::transaction::stored::format::{Sequence, StoredCall};
-use crate::transaction::stored::keys::Table;
+use crate::transaction::stored::keys::{self, Table};
 
 /// The time slice for consecutive durable calls, in milliseconds, before they yield to other calls in the mailbox.
 const SLICE: u64 = 10;
@@ -207,7 +207,10 @@ impl<C, S, E: Clone> Machine<C, S, E> {
         batch.events.extend(events);
         if let Some(index_entries) = deletes {
             (batch.state, batch.deletion) = (Some(NewData::Cleared), Some(Box::new(Deletion::new(&self.grain))));
-            rows = index_entries.into_iter().map(|entry| (entry, RowChange::Clear)).collect();
+            // The job that deletes the grain has removed its own call.
+            let jobs = keys::jobs(&self.grain, &[b"C"]);
+            rows.retain(|key, change| key.starts_with(&jobs) && *change == RowChange::Clear);
+            rows.extend(index_entries.into_iter().map(|entry| (entry, RowChange::Clear)));
             calls.retain(|call| matches!(call, Outgoing::Send(call) if !call.is_for(&self.grain)));
         } else {
             batch.needs_record = (batch.needs_record || changes > 0) && state != Some(NewData::Cleared);
