@@ -7,7 +7,8 @@
 //! # Guarantees
 //! - A step begins only while a stored snapshot shows that its [`Runner`] has *claimed* the job. A [`Request`] is
 //!   accepted only from that runner, and only at the position at which it was made. So each step is recorded once, and
-//!   no runner that could have missed the record begins it again.
+//!   no runner that could have missed the record begins it again. The exception is an activation that overlaps with
+//!   the one that has recorded the step: its snapshot shows the claim until its next commit fails.
 //! - A runner outlives its activation. It finishes its running steps and records them through the next activation,
 //!   which waits for as long as the runner's member is alive and sends heartbeats.
 //! - While a grain has jobs, it has one scheduled call, the *wake-up*. That is due within [`WAKE_INTERVAL`], unless

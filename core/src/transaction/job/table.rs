@@ -191,6 +191,8 @@ impl Jobs {
     pub fn apply<S>(&mut self, Message { runner, job, position, request }: Message, turn: &mut JobTurn<'_, S>) {
         match request {
             Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
+            // A deletion sends the fallbacks of the jobs that it finds, but this one has not failed.
+            Some(Request::Update(_)) if turn.transaction.is_deletion() => self.remove(&job, turn),
             Some(Request::Record(step) | Request::Update(step)) => {
                 turn.put(keys::step(turn.grain, &job, position.steps), RowChange::Set(encoded(&step)));
                 let position = Position { steps: position.steps + 1, failures: 0 };
@@ -303,7 +305,8 @@ impl Jobs {
     fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
         let Some(Job { call, progress }) = self.jobs.get(id) else { return };
         let label = call.job.as_ref().map(|job| job.label.clone()).unwrap_or_default();
-        let job = Some(Box::new(StoredJob { label, steps: progress.position.steps }));
+        let steps = progress.position.steps;
+        let job = Some(Box::new(StoredJob { label, steps }));
         let (replacement, event) = retry::replace(StoredCall { job, ..StoredCall::clone(call) }, error, turn.now);
         turn.transaction.events.push(event);
         match replacement {
@@ -312,7 +315,8 @@ impl Jobs {
                 self.discard(id, turn);
             }
             Replacement::DeadLetter(key, row) => {
-                turn.put(key, row);
+                // An operator's command is conditional on the key, and must fail if the job has recorded more since.
+                turn.put([&key[..], &steps.to_be_bytes()].concat().into(), row);
                 self.remove(id, turn);
             }
         }
