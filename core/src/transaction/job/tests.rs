@@ -1,1 +1,300 @@
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec;
+use alloc::vec::Vec;
 
+use bytes::Bytes;
+use gristmill_messages::{ClusterIdentity, MemberId};
+
+use super::Admission::{Duplicate, New, Stale};
+use super::*;
+use crate::transaction::stored::format::encoded;
+use crate::transaction::{Entry, MAX_DEATHS, Outgoing, RowChange, StoredCall, StoredJob, Transaction};
+
+const NOW: u64 = 1_000_000;
+const ID: JobId = Bytes::from_static(b"0123456789abcdef");
+const LABEL: [u8; 16] = *b"the label of job";
+const OLD: Runner = Runner::new(MemberId::new(1), 7);
+const NEXT: Runner = Runner::new(MemberId::new(2), 8);
+
+/// The jobs of an activation, and what their turns have stored and sent.
+#[derive(Default)]
+struct Grain {
+    jobs: Jobs,
+    me: Runner,
+    now: u64,
+    rows: BTreeMap<Bytes, Bytes>,
+    wake_up: Option<u64>,
+    sent: Vec<StoredCall>,
+}
+
+impl Grain {
+    /// The activation `OLD`, which has started a job.
+    fn with(call: StoredCall) -> Self {
+        let mut this = Self { me: OLD, now: NOW, ..Self::default() };
+        this.turn(|jobs, turn| jobs.start(call, turn).unwrap());
+        this
+    }
+
+    fn moved(self) -> Self {
+        let (range, _) = Jobs::rows(&alice());
+        let rows = self.rows.range(range).map(|(key, value)| (key.clone(), value.clone())).collect();
+        Self { jobs: Jobs::load(&alice(), rows).unwrap(), me: NEXT, ..self }
+    }
+
+    fn turn(&mut self, change: impl FnOnce(&mut Jobs, &mut JobTurn<'_, ()>)) {
+        let (grain, mut transaction) = (&alice(), Transaction::default());
+        let turn = &mut JobTurn { grain, me: self.me, may_run: true, now: self.now, transaction: &mut transaction };
+        change(&mut self.jobs, turn);
+        for (key, change) in transaction.rows {
+            match change {
+                RowChange::Set(value) => self.rows.insert(key, value),
+                _ => self.rows.remove(&key),
+            };
+        }
+        for call in transaction.calls {
+            match call {
+                Outgoing::Schedule(_, call) => self.wake_up = Some(call.due),
+                Outgoing::Unschedule(id) if id != LABEL => self.wake_up = None,
+                Outgoing::Send(call) => self.sent.push(call),
+                Outgoing::Unschedule(_) | Outgoing::Cancel(..) => {}
+            }
+        }
+    }
+
+    /// A turn of the user.
+    fn change(&mut self, has_saved: bool, calls: Vec<Outgoing>) {
+        self.turn(|jobs, turn| {
+            turn.transaction.calls = calls;
+            if let Some(changed) = jobs.end_turn(has_saved, turn).unwrap() {
+                *jobs = changed;
+            }
+        });
+    }
+
+    fn request(&mut self, runner: Runner, steps: u32, request: Request) -> Admission {
+        let message = Message { runner, job: ID, position: Position { steps, failures: 0 }, request: Some(request) };
+        let admission = self.jobs.admit(&message, self.me);
+        if admission == New {
+            self.turn(|jobs, turn| jobs.apply(message, turn));
+        }
+        admission
+    }
+
+    fn wake_up(&mut self, waits_until: Option<u64>, is_alive: bool) {
+        let runners = Runners::new(self.me, NOW);
+        self.turn(|jobs, turn| runners.wake_up(jobs, |_| waits_until, &|_| is_alive, turn));
+    }
+
+    fn plan(&self, runners: &Runners, is_alive: bool) -> Plan {
+        runners.plan(&self.jobs, &BTreeSet::new(), self.now, &|_| is_alive)
+    }
+
+    fn dead_letter(&self) -> Entry {
+        let rows = self.rows.iter().filter(|(key, _)| key.starts_with(b"R"));
+        Entry::all(rows.map(|(key, value)| (key.clone(), value.clone())).collect()).next().unwrap()
+    }
+}
+
+fn alice() -> ClusterIdentity {
+    ClusterIdentity::new("chat", "alice")
+}
+
+fn call() -> StoredCall {
+    let job = Some(Box::new(StoredJob { label: Bytes::from_static(&LABEL), steps: 0 }));
+    StoredCall { id: ID, job, ..StoredCall::new(&alice(), "pay", "[]".into(), 0) }
+}
+
+fn step() -> Step {
+    Step { name: "debit".into(), number: 2, is_deadline: false, value: "42".into() }
+}
+
+fn record() -> Request {
+    Request::Record(step())
+}
+
+fn starts() -> Plan {
+    Plan { start: vec![ID], ..Plan::default() }
+}
+
+#[test]
+fn stored_rows_never_change() {
+    let mut grain = Grain::with(call());
+    grain.request(OLD, 0, Request::Record(Step { is_deadline: true, ..step() }));
+    let progress = "Jchat\0alice\0P0123456789abcdef";
+    let rows: [(&str, &[u8]); 3] = [
+        (
+            "Jchat\0alice\0C0123456789abcdef",
+            b"\x0a\x04chat\x12\x05alice\x1a\x03pay\x22\x02[]\x2a\x100123456789abcdef\
+              \xb2\x01\x12\x0a\x10the label of job",
+        ),
+        (progress, b"\x0a\x02\x08\x01\x12\x0b\x11\x01\0\0\0\0\0\0\0\x18\x07"),
+        ("Jchat\0alice\0S0123456789abcdef\0\0\0\0", b"\x0a\x05debit\x10\x02\x18\x01\x22\x0242"),
+    ];
+    assert_eq!(grain.rows, rows.map(|(key, value)| (key.into(), value.into())).into());
+
+    // A crash, and then a failure.
+    grain = grain.moved();
+    grain.wake_up(None, false);
+    grain.request(NEXT, 1, Request::Failed("timeout".into()));
+    assert_eq!(
+        grain.rows[progress.as_bytes()],
+        b"\x0a\x04\x08\x01\x10\x01\x18\xa8\x8c\x3d\x20\xc0\x84\x3d\x28\x01"[..]
+    );
+}
+
+#[test]
+fn messages_never_change() {
+    let (runner, position) = (Runner::new(MemberId::new(3 << 64 | 1), 7), Position { steps: 4, failures: 5 });
+    let head = b"\x0a\x14\x09\x03\0\0\0\0\0\0\0\x11\x01\0\0\0\0\0\0\0\x18\x07\x12\x02id\x1a\x04\x08\x04\x10\x05";
+    let requests: [(_, &[u8]); 7] = [
+        (Request::Claim(()), b"\x22\0"),
+        (Request::Record(step()), b"\x2a\x0d\x0a\x05debit\x10\x02\x22\x0242"),
+        (Request::Update(step()), b"\x32\x0d\x0a\x05debit\x10\x02\x22\x0242"),
+        (Request::Returned(()), b"\x3a\0"),
+        (Request::Rejected("no".into()), b"\x42\x02no"),
+        (Request::Failed("no".into()), b"\x4a\x02no"),
+        (Request::Heartbeat(Heartbeat { running: vec!["id".into()] }), b"\x52\x04\x0a\x02id"),
+    ];
+    for (request, tail) in requests {
+        let message = Message { runner, job: "id".into(), position, request: Some(request) };
+        assert_eq!(encoded(&message), [head, tail].concat());
+    }
+    assert_eq!(encoded(&Reply { lost: vec!["id".into()] }), "\x0a\x02id");
+}
+
+#[test]
+fn key_of_a_step_never_changes() {
+    assert_eq!(step().key(&ID), 0x4a82_1e5a_31a7_bb14_2280_84b7_9d4a_2da8);
+    assert_eq!(Step { value: Bytes::new(), ..step() }.key(&ID), step().key(&ID));
+}
+
+#[test]
+fn wake_up_never_changes() {
+    Grain::default().turn(|jobs, turn| {
+        jobs.start(call(), turn).unwrap();
+        let [Outgoing::Schedule(id, call)] = turn.transaction.calls() else { panic!("no wake-up") };
+        assert_eq!(u128::from_be_bytes(*id), 0xbe79_4a75_7eda_c6c2_40ea_648c_9f15_a1b8);
+        assert_eq!((&*call.method, call.message.len()), ("+job", 0));
+    });
+}
+
+#[test]
+fn journal_finds_steps_by_name_and_number() {
+    let mut journal = Journal::new(vec![(Bytes::new(), encoded(&Step { number: 1, ..step() }))]).unwrap();
+    let values = ["debit", "mail", "debit"].map(|name| {
+        let step = journal.next(name);
+        journal.take(&step)
+    });
+    assert_eq!(values, [None, None, Some("42".into())]);
+}
+
+#[test]
+fn journal_is_bounded() {
+    let mut journal = Journal::default();
+    assert!((0..MAX_STEPS).all(|_| journal.has_room() && journal.reserve(&step())));
+    assert!(!journal.has_room() && !journal.reserve(&step()));
+    assert!(!Journal::default().reserve(&Step { value: vec![0; MAX_JOURNAL_BYTES].into(), ..step() }));
+}
+
+#[test]
+fn only_the_runner_records_and_only_once() {
+    let mut grain = Grain::with(call()).moved();
+    assert_eq!(grain.request(NEXT, 0, record()), Stale);
+    assert_eq!(grain.request(OLD, 0, Request::Update(step())), Stale);
+    assert_eq!([0, 0, 2].map(|steps| grain.request(OLD, steps, record())), [New, Duplicate, Stale]);
+}
+
+#[test]
+fn end_of_a_job_leaves_nothing() {
+    let (mut returned, mut cancelled) = (Grain::with(call()), Grain::with(call()));
+    assert_eq!([returned.request(OLD, 0, record()), returned.request(OLD, 1, Request::Returned(()))], [New, New]);
+    assert_eq!(cancelled.request(OLD, 0, record()), New);
+    cancelled.change(false, vec![Outgoing::Cancel(LABEL, "pay".into())]);
+    for mut grain in [returned, cancelled] {
+        assert_eq!(grain.request(OLD, 1, record()), Stale);
+        assert_eq!(Runners::new(OLD, NOW).plan(&grain.jobs, &[ID].into(), NOW, &|_| true).abort, [ID]);
+        assert_eq!((grain.rows.len(), grain.wake_up), (0, None));
+    }
+}
+
+#[test]
+fn job_for_the_own_grain_starts_in_the_same_turn() {
+    let mut grain = Grain { me: OLD, now: NOW, ..Grain::default() };
+    let other = StoredCall { name: "bob".into(), ..call() };
+    grain.change(false, vec![Outgoing::Send(call()), Outgoing::Send(other.clone())]);
+    assert!(grain.jobs.is_claimed(&ID, OLD));
+    assert_eq!((grain.sent, grain.wake_up), (vec![other], Some(NOW + WAKE_INTERVAL)));
+}
+
+#[test]
+fn next_activation_waits_while_it_hears_the_runner() {
+    let (mut grain, mut runners) = (Grain::with(call()).moved(), Runners::new(NEXT, NOW));
+    grain.now += SILENCE + 1;
+    assert!(grain.plan(&runners, true).needs_wake_up);
+    runners.heard(OLD, NOW + 1);
+    assert_eq!(grain.plan(&runners, true), Plan { next: Some(grain.now + HEARTBEAT_INTERVAL), ..Plan::default() });
+    assert!(grain.plan(&runners, false).needs_wake_up);
+
+    let last = Message { runner: OLD, request: Some(Request::Heartbeat(Heartbeat::default())), ..Message::default() };
+    grain.turn(|jobs, turn| jobs.apply(last, turn));
+    assert_eq!(grain.plan(&runners, true), starts());
+    assert_eq!(grain.request(OLD, 0, record()), Stale);
+}
+
+#[test]
+fn failed_attempt_is_retried_after_a_backoff() {
+    let (mut grain, runners) = (Grain::with(call()), Runners::new(OLD, NOW));
+    assert_eq!([0, 0].map(|steps| grain.request(OLD, steps, Request::Failed("timeout".into()))), [New, Stale]);
+    assert_eq!(grain.plan(&runners, true), Plan { next: Some(NOW + 1_000), ..Plan::default() });
+    grain.now += 1_000;
+    assert_eq!(grain.plan(&runners, true), starts());
+}
+
+#[test]
+fn waiting_job_is_woken_at_its_deadline_or_by_a_save() {
+    let (mut grain, deadline) = (Grain::with(call()), NOW + 60_000);
+    grain.wake_up(Some(deadline), true);
+    grain.change(false, vec![]);
+    assert_eq!((grain.wake_up, grain.jobs.is_busy(), grain.jobs.is_claimed(&ID, OLD)), (Some(deadline), false, false));
+    grain.change(true, vec![]);
+    assert_eq!((grain.wake_up, grain.jobs.is_busy()), (Some(NOW + WAKE_INTERVAL), true));
+}
+
+#[test]
+fn rejected_job_sends_its_fallback() {
+    let or = StoredCall::new(&alice(), "undo", Bytes::new(), 1);
+    let mut grain = Grain::with(StoredCall { or: Some(Box::new(or.clone())), ..call() });
+    assert_eq!([grain.request(OLD, 0, record()), grain.request(OLD, 1, Request::Rejected("no".into()))], [New, New]);
+    assert_eq!((grain.rows.len(), grain.sent), (0, vec![StoredCall { sent: NOW, ..or }]));
+}
+
+#[test]
+fn dead_letter_keeps_its_steps_and_counts_them_in_its_key() {
+    let mut grain = Grain::with(call());
+    assert_eq!([grain.request(OLD, 0, record()), grain.request(OLD, 1, Request::Rejected("no".into()))], [New, New]);
+    let letter = grain.dead_letter();
+    assert_eq!(letter.key.slice(2..), "chat\0alice\x000123456789abcdef\0\0\0\x01");
+    assert!(letter.discard().iter().map(|(key, _)| key).eq(grain.rows.keys()));
+    assert_eq!(Grain::with(letter.call).jobs.get(&ID).unwrap().1, Position { steps: 1, failures: 0 });
+}
+
+#[test]
+fn job_that_keeps_crashing_becomes_a_dead_letter() {
+    let mut grain = Grain::with(call());
+    for member in 0..MAX_DEATHS {
+        assert_eq!(grain.request(grain.me, 0, Request::Claim(())), New);
+        grain.me = Runner::new(MemberId::new(10 + u128::from(member)), 1);
+        grain.wake_up(None, false);
+    }
+    assert!(grain.jobs.is_empty() && grain.dead_letter().call.refusal.starts_with("DEADLY"));
+}
+
+#[test]
+fn number_of_jobs_is_bounded() {
+    Grain::default().turn(|jobs, turn| {
+        let mut start = |id| jobs.start(StoredCall::new(&alice(), "pay", Bytes::new(), id as u128), turn);
+        assert!((0..MAX_JOBS).all(|id| start(id).is_ok()));
+        assert_eq!(start(MAX_JOBS), Err(JobError::TooMany));
+    });
+}
