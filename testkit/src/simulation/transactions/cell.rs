@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use gristmill_core::transaction::{self, Due, Machine};
 
+use super::host::Future;
 use super::reads::{Arrival, History, State};
 use super::storage::Statement;
 
@@ -51,7 +52,7 @@ pub(super) enum Mail {
     Ticket,
 }
 
-/// A client request.
+/// The request of a client or a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Request {
     /// Carries the latest state that had been acknowledged when it was sent.
@@ -61,6 +62,10 @@ pub(super) enum Request {
     ChangeInMemory,
     Turn,
     Keyed(usize),
+    /// The message of a runner, by its index among those of the world.
+    Job(usize),
+    /// A task of a job reads a snapshot. It has no place in the mailbox.
+    Snapshot(Future),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

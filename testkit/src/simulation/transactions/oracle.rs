@@ -11,7 +11,7 @@ use prost::bytes::Bytes;
 use super::storage::{Statement, Storage};
 
 /// The key prefix of the row that proves that a turn was stored. The turn's number follows.
-pub(super) const JOURNAL: u8 = b'J';
+pub(super) const JOURNAL: u8 = b'T';
 
 pub(super) const DAY: u64 = 24 * 60 * 60 * 1_000;
 
@@ -106,6 +106,15 @@ pub(super) fn number_of(call: &StoredCall) -> Option<usize> {
     usize::try_from(u128::from_be_bytes(*call.id.first_chunk()?)).ok()
 }
 
+/// The turns that a commit stores, in order.
+pub(super) fn turns_in(write: &Write<Statement>) -> Vec<usize> {
+    let journal = write.rows.iter().filter_map(|(key, _)| key.strip_prefix(&[JOURNAL])?.try_into().ok());
+    let mut turns: Vec<_> = journal.map(usize::from_be_bytes).collect();
+    turns.extend(write.statements.iter().map(|(turn, _)| *turn));
+    turns.dedup();
+    turns
+}
+
 fn call_in(key: &Bytes, value: &Bytes) -> Option<(usize, StoredCall)> {
     let has_calls = [Table::Inbox, Table::Schedule, Table::DeadLetters].iter().any(|table| table.has(key));
     let call = StoredCall::decode(value.clone()).ok().filter(|_| has_calls)?;
@@ -138,10 +147,7 @@ impl Oracle {
         storage: &Storage,
         now: u64,
     ) -> Result<Option<usize>, (&'static str, String)> {
-        let journal = write.rows.iter().filter_map(|(key, _)| key.strip_prefix(&[JOURNAL])?.try_into().ok());
-        let mut turns: Vec<_> = journal.map(usize::from_be_bytes).collect();
-        turns.extend(write.statements.iter().map(|(turn, _)| *turn));
-        turns.dedup();
+        let turns = turns_in(write);
         let deleted = turns.iter().map(|turn| &self.turns[*turn]).find(|turn| turn.deletes).map(|turn| turn.grain);
         let names = |turn: &Turn| {
             let name = |action: &Action| match *action {
@@ -187,7 +193,8 @@ impl Oracle {
     /// Checks the stored rows just after a grain with a record was deleted. New calls may have arrived.
     pub(super) fn deleted(&self, grain: usize, storage: &Storage) -> Checked {
         let grain = &self.grains[grain];
-        let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain)];
+        let jobs = keys::prefixed(keys::jobs(grain, &[]));
+        let ranges = [Table::Answers.of_grain(grain), Table::Schedule.of_grain(grain), keys::collections(grain), jobs];
         let is_own = |key: &Bytes| ranges.iter().any(|range| range.contains(key));
         let left = storage
             .rows

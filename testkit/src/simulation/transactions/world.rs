@@ -2,8 +2,13 @@
 
 mod activation;
 mod io;
+mod job_io;
+mod job_load;
+mod job_turns;
 mod legacy;
+mod runner;
 mod struct_grain;
+mod supervisor;
 mod turn;
 
 use std::collections::BTreeMap;
@@ -18,7 +23,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::io::{Owner, Query};
+use self::job_io::JobEvent;
+use self::job_load::JobWorld;
 use super::cell::{Caller, Cell, Input, Mail, Request};
+use super::jobs::WORKER;
 use super::oracle::{BROKEN, Checked, DAY, Oracle, RELAY, number_of};
 use super::storage::{Statement, Storage};
 use super::{Defect, Report};
@@ -29,6 +37,12 @@ const START: u64 = 1_800_000_000_000;
 
 /// How long clients send requests and faults happen.
 const FAULT_PHASE: u64 = 15_000;
+
+/// The same in a history with jobs, whose wake-ups and takeovers take ten seconds each.
+const FAULT_PHASE_WITH_JOBS: u64 = 40_000;
+
+/// One in this many histories has jobs.
+const JOB_SHARE: u64 = 5;
 
 /// The time limit for draining. A poison message and a skewed clock take a few minutes each.
 const DRAIN_TIMEOUT: u64 = 20 * 60 * 1_000;
@@ -55,6 +69,7 @@ pub(super) struct World {
     unanswered: BTreeMap<usize, usize>,
     last_read: [Option<u64>; 4],
     oracle: Oracle,
+    jobs: JobWorld,
     violation: Option<Violation>,
     storage: Storage,
     sweeps: Vec<Sweep>,
@@ -87,6 +102,12 @@ struct Faults {
     storage: f64,
     lost_wake: f64,
     late_wake: f64,
+    /// The work of a step fails.
+    step: f64,
+    /// The message of a runner or its reply is lost, repeated or delayed.
+    message: f64,
+    /// A task of a job stalls after it has read a snapshot.
+    stall: f64,
     /// Ten times a second.
     restart: f64,
     deactivation: f64,
@@ -136,6 +157,7 @@ enum Event {
     Answer(Owner, io::Answer),
     LateCommit(Write<Statement>),
     Operator(Write<Statement>),
+    Job(JobEvent),
 }
 
 impl World {
@@ -157,6 +179,7 @@ impl World {
             full_disk: draw(0.3, 0.03),
             late_wake: draw(0.4, 0.5),
             snapshot: draw(0.3, 0.05),
+            ..Faults::default()
         };
         let skew = [0, 0, 300, 300, 3_000, 120_000][random.random_range(0..6)];
         let process = |_| ProcessSlot {
@@ -183,6 +206,7 @@ impl World {
             unanswered: BTreeMap::new(),
             last_read: [None; 4],
             oracle: Oracle::new(skew.cast_unsigned()),
+            jobs: JobWorld::default(),
             violation: None,
             storage: Storage::default(),
             sweeps: Vec::new(),
@@ -193,6 +217,9 @@ impl World {
             report,
             logs,
         };
+        if defect.map_or(seed.is_multiple_of(JOB_SHARE), Defect::needs_jobs) {
+            world.enable_jobs();
+        }
         let mut slots: Vec<_> = world.oracle.grains.iter().map(keys::slot).collect();
         if world.random.random_bool(0.3) {
             slots.push(world.plant_legacy_rows());
@@ -210,8 +237,8 @@ impl World {
     pub(super) fn run(mut self) -> Report {
         self.schedule(0, Event::Disturb);
         self.schedule(0, Event::Tick);
-        self.run_until(START + FAULT_PHASE, |_| false);
-        self.is_faulty = false;
+        self.run_until(START + if self.jobs.is_enabled { FAULT_PHASE_WITH_JOBS } else { FAULT_PHASE }, |_| false);
+        (self.is_faulty, self.jobs.is_unattended) = (false, self.jobs.is_enabled);
         // Late commits are applied.
         self.run_until(self.now + io::MAX_LATENESS, |_| false);
         self.drain_inboxes();
@@ -219,6 +246,7 @@ impl World {
         self.has_snapshot = false;
         self.drain(|world| world.oracle.pending(|call| call.target != BROKEN).map(|call| format!("call {call}")));
         self.drain(|world| world.unanswered.first_key_value().map(|(key, _)| format!("the call with key {key}")));
+        self.drain_jobs();
         self.last_read = [None; 4];
         let is_stale = |world: &Self, grain: &usize| world.last_read[*grain] != Some(world.oracle.counts[*grain]);
         self.drain(|world| {
@@ -287,6 +315,9 @@ impl World {
     }
 
     fn send_read(&mut self, latency: u64, grain: usize) {
+        if grain == WORKER && self.jobs.is_unattended {
+            return;
+        }
         self.schedule(latency, Event::Deliver(grain, Mail::Request(Request::Read(self.oracle.answered[grain]))));
     }
 
@@ -298,6 +329,7 @@ impl World {
             cell.marked.iter().for_each(|call| self.oracle.calls[*call].chargeable_crashes += 1);
             cell.machine = None;
         }
+        self.jobs.hosts.retain(|cell, _| self.cells[*cell].process != process);
         self.restart(process);
     }
 
@@ -318,8 +350,12 @@ impl World {
 
     /// Runs until `left` reports no remaining work.
     fn drain(&mut self, left: impl Fn(&Self) -> Option<String>) {
+        self.drain_by("T7", left);
+    }
+
+    fn drain_by(&mut self, rule: &'static str, left: impl Fn(&Self) -> Option<String>) {
         self.run_until(self.now + DRAIN_TIMEOUT, |world| left(world).is_none());
-        self.check(left(self).map_or(Ok(()), |left| Err(("T7", format!("{left} is stuck")))));
+        self.check(left(self).map_or(Ok(()), |left| Err((rule, format!("{left} is stuck")))));
     }
 
     /// Runs until `end`, or until `is_done`, which is checked after each tick.
@@ -333,6 +369,7 @@ impl World {
             (self.now, has_ticked) = (self.now.max(time), matches!(event, Event::Tick));
             if let Some(cell) = self.dispatch(event) {
                 self.step(cell);
+                self.run_jobs(cell);
             }
         }
     }
@@ -343,10 +380,10 @@ impl World {
             Event::Disturb if self.is_faulty => self.disturb(),
             Event::Disturb => {}
             Event::Tick => self.tick(),
+            Event::Deliver(WORKER, Mail::Wake(due))
+                if self.has(Defect::NoWakeUp) && self.is_activating_wake_up(&due) => {}
             Event::Deliver(grain, mail) => {
-                // Some nodes still call an activation that others consider stopped.
-                let former = self.cells.iter().position(|cell| cell.grain == grain && cell.machine.is_some());
-                let cell = former.filter(|_| self.random.random_bool(0.5)).or_else(|| self.activate(grain))?;
+                let cell = self.route(grain)?;
                 self.deliver(cell, mail);
                 return Some(cell);
             }
@@ -371,12 +408,23 @@ impl World {
                 self.cells[cell].is_draining = true;
                 return Some(cell);
             }
-            Event::Operator(write) => _ = self.commit_at_once(&write),
+            Event::Operator(mut write) => {
+                self.inject_job_defect(&mut write);
+                self.commit_at_once(&write);
+            }
+            Event::Job(event) => return self.dispatch_job(event),
             Event::Query(owner, query) => self.execute(owner, query),
             Event::Answer(owner, answer) => return self.answer(owner, answer),
             Event::LateCommit(write) => self.report.late_commits += usize::from(self.commit_at_once(&write)),
         }
         None
+    }
+
+    /// The activation that receives a message.
+    fn route(&mut self, grain: usize) -> Option<usize> {
+        // Some nodes still call an activation that others consider stopped.
+        let former = self.cells.iter().position(|cell| cell.grain == grain && cell.machine.is_some());
+        former.filter(|_| self.random.random_bool(0.5)).or_else(|| self.activate(grain))
     }
 
     fn disturb(&mut self) {
@@ -406,12 +454,14 @@ impl World {
             if self.happens(self.faults.deactivation) {
                 self.schedule(0, Event::Drain(cell));
             } else if self.happens(self.faults.overlap) {
-                let lasts = self.random.random_range(0..3_000);
+                let lasts = self.random.random_range(0..if self.jobs.is_enabled { 20_000 } else { 3_000 });
                 self.current[grain] = None;
                 self.schedule(lasts, Event::Drain(cell));
             }
         }
-        if self.happens(self.faults.restart) {
+        // A job is handed over to a process that stays.
+        let is_last = self.jobs.is_enabled && self.processes.iter().filter(|process| !process.is_leaving).count() == 1;
+        if self.happens(self.faults.restart) && !is_last {
             self.processes[process].is_leaving = true;
             for cell in 0..self.cells.len() {
                 if self.cells[cell].process == process && self.cells[cell].machine.is_some() {
@@ -421,6 +471,7 @@ impl World {
         }
         if self.happens(self.faults.operator) {
             self.retry_failing_call();
+            self.command_dead_job();
         }
         self.has_snapshot ^= self.happens(self.faults.snapshot);
         if self.happens(self.faults.full_disk) {
@@ -447,9 +498,13 @@ impl World {
         self.schedule(pause, Event::Tick);
         for process in 0..self.processes.len() {
             let has_cells = self.cells.iter().any(|cell| cell.process == process && cell.machine.is_some());
-            if self.processes[process].is_leaving && !has_cells {
+            let has_jobs = self.jobs.hosts.keys().any(|cell| self.cells[*cell].process == process);
+            if self.processes[process].is_leaving && !has_cells && !has_jobs {
                 self.restart(process);
             }
+        }
+        if self.jobs.is_enabled {
+            self.tick_jobs();
         }
         for (key, grain) in self.unanswered.clone() {
             self.schedule(0, Event::Deliver(grain, Mail::Request(Request::Keyed(key))));

@@ -12,10 +12,13 @@ use prost::Message as _;
 use rand::RngExt as _;
 
 use super::io::{Owner, Query};
+use super::job_io::JobEvent;
+use super::job_turns::Rest;
 use super::turn::{MethodResult, journal, state};
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Phase, Request};
+use crate::simulation::transactions::jobs::WORKER;
 use crate::simulation::transactions::oracle::{BROKEN, RELAY, Turn, number_of};
 use crate::simulation::transactions::reads::State;
 use crate::simulation::transactions::storage::Statement;
@@ -129,23 +132,36 @@ impl World {
             (Load::Check(_) | Load::Resolve, _) => {}
         }
         self.handle(number, Input::Loaded(load, version));
-        if matches!(load, Load::Grain(_)) {
-            self.start_struct(number);
+        match load {
+            Load::Grain(_) if self.jobs.is_enabled && self.cells[number].grain == WORKER => {
+                self.cells[number].phase = Phase::Busy;
+                let latency = self.latency();
+                self.schedule(latency, Event::Job(JobEvent::Load(number)));
+            }
+            Load::Grain(_) => self.start_struct(number),
+            Load::Check(_) | Load::Resolve => {}
         }
     }
 
     /// Handles the completion of a turn's method.
     pub(super) fn end_turn(&mut self, number: usize, mut caller: Caller, call: Option<usize>) {
+        let update = match self.end_job_turn(number, caller) {
+            Rest::Nothing => return,
+            Rest::Method => None,
+            Rest::Update(update) => Some(update),
+        };
         let (Cell { grain, state, process, .. }, None) = (&self.cells[number], self.violation.as_ref()) else { return };
         if caller.request == Some(Request::ChangeInMemory) {
-            let outcome = self.draw_outcome(0);
+            let (outcome, mut transaction) = (self.draw_outcome(0), Box::default());
             self.cells[number].phase = Phase::Idle;
-            return self.end_change(number, caller, outcome, Box::default());
+            self.end_method(number, &outcome, &mut transaction);
+            return self.end_change(number, caller, outcome, transaction);
         }
         let key = if let Some(Request::Keyed(key)) = caller.request { Some(key) } else { None };
         let turn = Turn { grain: *grain, count: state.count, call, key, ..Turn::default() };
         let known = self.oracle.calls.len();
-        let MethodResult { outcome, transaction, turn } = self.run_method(turn, self.clock(*process));
+        self.jobs.oracle.actions.extend(update.map(|update| (self.oracle.turns.len(), vec![update.action])));
+        let MethodResult { outcome, mut transaction, turn } = self.run_method(turn, self.clock(*process));
         self.oracle.calls[known..].iter_mut().for_each(|call| call.cell = number);
         let (cell, has_succeeded) = (&mut self.cells[number], matches!(outcome, Outcome::Returned { .. }));
         (caller.turn, caller.is_final) =
@@ -157,6 +173,10 @@ impl World {
             self.reply(number, caller, Verdict::Confirmed);
         }
         if self.cells[number].history.is_some() {
+            if let Some(update) = update {
+                self.end_update(number, update, (turn, &outcome), &mut transaction);
+            }
+            self.end_method(number, &outcome, &mut transaction);
             return self.end_change(number, caller, outcome, transaction);
         }
         self.handle(number, Input::TurnEnded(caller, outcome, Some(transaction)));
@@ -191,7 +211,8 @@ impl World {
                     Input::Save(Caller { turn: Some(turn), ..caller }, state(count + 1), vec![journal(turn)]),
                 );
             }
-            Request::Turn | Request::ChangeInMemory => self.begin_turn(number, caller, None),
+            Request::Turn | Request::ChangeInMemory | Request::Job(_) => self.begin_turn(number, caller, None),
+            Request::Snapshot(_) => {}
             Request::Keyed(first) => {
                 let (cell, Some(first)) = (&self.cells[number], key(first)) else { return };
                 if !cell.machine.as_ref().is_some_and(|machine| machine.needs_lookup(&first)) {
@@ -209,7 +230,7 @@ impl World {
         }
     }
 
-    fn end_plain_turn(&mut self, number: usize, caller: Caller) {
+    pub(super) fn end_plain_turn(&mut self, number: usize, caller: Caller) {
         let now = self.machine_clock(self.cells[number].process);
         if self.cells[number].machine.as_mut().is_some_and(|machine| machine.end_plain_turn(|| now)) {
             return self.reply(number, caller, Verdict::Confirmed);
@@ -254,7 +275,10 @@ impl World {
             }
             Effect::RunTurn(call) => {
                 cell.mailbox.push_front(Mail::Ticket);
-                let (Some(call), process) = (number_of(&call), cell.process) else { return };
+                let (Some(call), process) = (number_of(&call), cell.process) else {
+                    // It starts a job, or is a wake-up.
+                    return self.begin_turn(number, Caller::default(), None);
+                };
                 let checked = self.oracle.begins(call, self.clock(process));
                 self.check(checked);
                 if self.oracle.calls[call].is_poison {
@@ -263,6 +287,9 @@ impl World {
                 self.begin_turn(number, Caller::default(), Some(call));
             }
             Effect::RunKeyed(caller) => self.begin_turn(number, caller, None),
+            Effect::Reply(Caller { request: Some(Request::Snapshot(future)), .. }, verdict) => {
+                self.answer_snapshot(number, future, &verdict);
+            }
             Effect::Reply(caller, verdict) if caller.arrival.is_some() => self.answer_read(number, caller, verdict),
             Effect::Reply(caller, verdict) => self.reply(number, caller, verdict),
             Effect::SetTimer(delay) => self.schedule(delay, Event::Input(number, Input::Timer)),
@@ -312,7 +339,8 @@ impl World {
                 }
                 self.schedule(0, Event::EndSave(number));
             }
-            Request::Keyed(_) | Request::Read(_) | Request::Turn | Request::ChangeInMemory => {}
+            Request::Job(call) => self.answer_message(number, call, &verdict),
+            Request::Keyed(_) | Request::Read(_) | Request::Turn | Request::ChangeInMemory | Request::Snapshot(_) => {}
         }
     }
 

@@ -180,6 +180,9 @@ impl World {
         let had_record = write.state.as_ref().is_some_and(|state| state.old.is_some());
         let deleted = deleted.map(|grain| grain.filter(|_| had_record));
         self.check(deleted.and_then(|grain| grain.map_or(Ok(()), |grain| self.oracle.deleted(grain, &self.storage))));
+        if self.jobs.is_enabled {
+            self.check_jobs(cell, write);
+        }
         Ok(())
     }
 
@@ -192,6 +195,7 @@ impl World {
     ) -> Result<(), CommitError<IsUnknown>> {
         let cell = if let Owner::Cell(cell) = owner { Some(cell) } else { None };
         self.inject_defect(&mut write);
+        self.inject_job_defect(&mut write);
         // On a full disk, only commits without new state succeed.
         let has_data = write.state.as_ref().is_some_and(|state| matches!(state.new, NewState::Record(_)));
         if self.is_faulty && self.now < self.full_until && has_data {
@@ -233,7 +237,7 @@ impl World {
         }
     }
 
-    fn latency(&mut self) -> u64 {
+    pub(super) fn latency(&mut self) -> u64 {
         let longest = if self.happens(0.05) { MAX_LATENCY } else { 8 };
         self.random.random_range(0..longest)
     }

@@ -9,6 +9,7 @@ use rand::RngExt as _;
 use super::{Event, World};
 use crate::simulation::transactions::Defect;
 use crate::simulation::transactions::cell::{Caller, Cell, Input, IsUnknown, Mail, Request};
+use crate::simulation::transactions::jobs::WORKER;
 use crate::simulation::transactions::reads::{History, State};
 use crate::simulation::transactions::storage::Statement;
 
@@ -31,6 +32,9 @@ impl World {
 
     /// Puts mail into the mailbox. A read of a loaded struct grain bypasses it, also while the activation drains.
     pub(super) fn deliver(&mut self, number: usize, mail: Mail) {
+        if self.cells[number].grain == WORKER {
+            self.jobs.last_mail = self.now;
+        }
         let (is_queued, cell) = (self.has(Defect::QueuedRead), &mut self.cells[number]);
         match (mail, &cell.history) {
             (Mail::Request(request @ Request::Read(_)), Some(history)) if !is_queued => {
@@ -147,7 +151,7 @@ impl World {
         self.cells[number].machine.iter_mut().for_each(|machine| machine.set_snapshot(Snapshot::new(state)));
     }
 
-    fn snapshot(&self, number: usize) -> Option<State> {
+    pub(super) fn snapshot(&self, number: usize) -> Option<State> {
         self.cells[number].machine.as_ref().and_then(Machine::snapshot)?.get().copied()
     }
 }

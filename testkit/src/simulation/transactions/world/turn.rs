@@ -64,6 +64,7 @@ impl World {
             let is_kept = matches!(action, Action::Send(call) if self.oracle.calls[call].target != grain);
             turn.actions.extend((!turn.deletes || is_kept).then_some(action));
         }
+        self.draw_job_actions(&turn, clock, &mut transaction);
         let outcome = self.draw_outcome(number);
         if let Some(call) = turn.call.map(|call| &mut self.oracle.calls[call]) {
             call.has_failed |= matches!(outcome, Outcome::Failed(_));

@@ -1,0 +1,130 @@
+//! Starts and aborts the attempts of jobs and hands them over, as the supervisor of `gristmill` does.
+
+use gristmill_core::transaction::job::{HEARTBEAT_INTERVAL, Heartbeat, JobId, Message, Request, SILENCE};
+use rand::RngExt as _;
+
+use super::World;
+use crate::simulation::transactions::Defect;
+use crate::simulation::transactions::host::{Host, Output, Run, RunPhase, Supervisor};
+use crate::simulation::transactions::reads::State;
+
+/// How long running steps continue while their grain cannot be reached.
+const MAX_UNREACHABLE: u64 = 10 * 60 * 1_000;
+
+impl World {
+    /// Runs the supervisor of an activation and its attempts until all of them have to wait.
+    pub(super) fn run_jobs(&mut self, cell: usize) {
+        let Some(mut host) = self.jobs.hosts.remove(&cell) else { return };
+        loop {
+            host.runs.values_mut().for_each(|run| self.run_attempt(cell, host.me, run));
+            let Some(next) = self.supervise(cell, &mut host) else { break };
+            host.supervisor = next;
+        }
+        let is_supervised = !matches!(host.supervisor, Supervisor::Unstarted | Supervisor::Stopped);
+        if is_supervised || self.cells[cell].machine.is_some() {
+            self.jobs.hosts.insert(cell, host);
+        }
+    }
+
+    /// Returns `None` if the supervisor has to wait.
+    fn supervise(&mut self, cell: usize, host: &mut Host) -> Option<Supervisor> {
+        let is_leaving = self.processes[self.cells[cell].process].is_leaving;
+        if is_leaving && host.grace.is_none() && !self.jobs.oracle.is_fault_free {
+            let grace = self.random.random_range(0..20_000);
+            host.grace = Some(self.sleep(cell, grace));
+        }
+        Some(match host.supervisor {
+            Supervisor::Unstarted | Supervisor::Stopped => return None,
+            Supervisor::Reading(_) | Supervisor::Watching { .. }
+                if is_leaving || self.cells[cell].machine.is_none() =>
+            {
+                self.hand_over(cell, host)
+            }
+            Supervisor::Reading(read) if self.has(Defect::EarlyJob) && !self.is_ready(read) && host.runs.is_empty() => {
+                self.plan(cell, host, self.snapshot(cell)?)
+            }
+            Supervisor::Reading(read) => match self.snapshot_of(cell, read)? {
+                Some(state) => self.plan(cell, host, state),
+                None => self.hand_over(cell, host),
+            },
+            Supervisor::Watching { revision, wake_up: Some(reply), timer } => match self.output(reply)? {
+                Output::Reply(Ok(_)) => Supervisor::Reading(self.read_snapshot(cell)),
+                _ => Supervisor::Watching { revision, wake_up: None, timer },
+            },
+            Supervisor::Watching { revision, wake_up: None, timer } => {
+                let is_due = self.has_changed(cell, revision) || timer.is_some_and(|timer| self.is_ready(timer));
+                (is_due || forget(host)).then(|| Supervisor::Reading(self.read_snapshot(cell)))?
+            }
+            Supervisor::HandingOver(timer) => {
+                for (reply, is_last) in host.heartbeats.extract_if(.., |it| self.is_ready(it.0)).collect::<Vec<_>>() {
+                    match self.output(reply) {
+                        Some(Output::Reply(Ok(_))) if is_last => return Some(Supervisor::Stopped),
+                        Some(Output::Reply(Ok(lost))) => {
+                            host.reached = self.now;
+                            abort(host, &lost);
+                        }
+                        _ => {}
+                    }
+                }
+                if host.grace.is_some_and(|grace| self.is_ready(grace)) {
+                    host.runs.values_mut().for_each(|run| run.phase = RunPhase::Ended);
+                }
+                (forget(host) || self.is_ready(timer)).then(|| self.send_heartbeat(cell, host))?
+            }
+        })
+    }
+
+    fn plan(&mut self, cell: usize, host: &mut Host, state: State) -> Supervisor {
+        let (running, now) = (host.runs.keys().cloned().collect(), self.clock(self.cells[cell].process));
+        let is_alive = |id| self.processes.iter().any(|process| process.id == id);
+        let plan = host.runners.plan(&self.jobs.tables[state.jobs], &running, now, &is_alive);
+        self.log(|| format!("cell {cell} has {plan:?}"));
+        abort(host, &plan.abort);
+        for job in plan.start {
+            let position = self.jobs.tables[state.jobs].get(&job).map(|(_, position)| position).unwrap_or_default();
+            host.runs.insert(job.clone(), self.start_attempt(cell, job, position));
+        }
+        let wake_up = plan.needs_wake_up.then(|| self.send_message(cell, &Message::default()));
+        let timer = plan.next.map(|next| self.sleep(cell, next - now));
+        Supervisor::Watching { revision: state.revision, wake_up, timer }
+    }
+
+    fn hand_over(&mut self, cell: usize, host: &mut Host) -> Supervisor {
+        self.log(|| format!("cell {cell} hands over its jobs"));
+        host.reached = self.now;
+        host.runs.values_mut().for_each(|run| _ = run.halt(None));
+        if self.has(Defect::AbortOnMove) {
+            host.runs.clear();
+        }
+        // Otherwise a heartbeat would activate a grain that was deactivated because it is idle.
+        let is_needed = host.has_claims || host.runs.values().any(Run::is_busy);
+        host.sends_heartbeats = is_needed && !self.has(Defect::NoHeartbeat);
+        self.send_heartbeat(cell, host)
+    }
+
+    fn send_heartbeat(&mut self, cell: usize, host: &mut Host) -> Supervisor {
+        let is_last = host.runs.is_empty();
+        // After the silence, the next activation takes the jobs without a last heartbeat.
+        let patience = if is_last { SILENCE } else { MAX_UNREACHABLE };
+        let is_over = if host.sends_heartbeats { self.now - host.reached > patience } else { is_last };
+        if is_over {
+            host.runs.clear();
+            return Supervisor::Stopped;
+        }
+        if host.sends_heartbeats {
+            let request = Some(Request::Heartbeat(Heartbeat { running: host.runs.keys().cloned().collect() }));
+            let reply = self.send_message(cell, &Message { runner: host.me, request, ..Message::default() });
+            host.heartbeats.push((reply, is_last));
+        }
+        Supervisor::HandingOver(self.sleep(cell, HEARTBEAT_INTERVAL))
+    }
+}
+
+fn abort(host: &mut Host, jobs: &[JobId]) {
+    host.runs.values_mut().filter(|run| jobs.contains(&run.id)).for_each(|run| run.phase = RunPhase::Ended);
+}
+
+/// Forgets the attempts that have ended. Returns whether there were any.
+fn forget(host: &mut Host) -> bool {
+    host.runs.extract_if(.., |_, run| run.phase == RunPhase::Ended).count() > 0
+}
