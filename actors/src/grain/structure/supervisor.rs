@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use gristmill_core::transaction::job::{
-    HEARTBEAT_INTERVAL, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners, SILENCE,
+    HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners,
 };
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -164,7 +164,7 @@ impl<G: GrainState> Supervisor<G> {
                 }
                 () = sleep_until(next), if is_needed => {
                     // The last heartbeat only saves the next activation from waiting for its timeout.
-                    let limit = if self.handles.is_empty() { Duration::from_millis(SILENCE) } else { MAX_UNREACHABLE };
+                    let limit = if self.handles.is_empty() { Duration::from_millis(HEARTBEAT_TIMEOUT) } else { MAX_UNREACHABLE };
                     if reached.elapsed() > limit {
                         return;
                     }

@@ -12,7 +12,7 @@ use super::table::{JobTurn, Jobs, WAKE_INTERVAL};
 pub const HEARTBEAT_INTERVAL: u64 = 1_000;
 
 /// A runner that has sent no heartbeat for this long loses its jobs.
-pub const SILENCE: u64 = 10_000;
+pub const HEARTBEAT_TIMEOUT: u64 = 10_000;
 
 /// What an activation knows about the runners of earlier activations.
 #[derive(Debug)]
@@ -107,6 +107,6 @@ impl Runners {
         if runner.member() != self.me.member() && !is_alive(runner.member()) {
             return Some(Loss::Crashed);
         }
-        (now.abs_diff(*self.heard.get(&runner).unwrap_or(&self.activated)) > SILENCE).then_some(Loss::Silent)
+        (now.abs_diff(*self.heard.get(&runner).unwrap_or(&self.activated)) > HEARTBEAT_TIMEOUT).then_some(Loss::Silent)
     }
 }

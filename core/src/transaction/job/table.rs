@@ -75,7 +75,7 @@ pub struct JobTurn<'a, S> {
     pub transaction: &'a mut Transaction<S>,
 }
 
-/// The verdict on the request of a runner.
+/// The result of validating the request of a runner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     /// It is to be [applied](Jobs::apply).
@@ -172,7 +172,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Judges a request that concerns one job, on the activation `me`.
+    /// Validates a request that concerns one job, on the activation `me`.
     #[must_use]
     pub fn admit(&self, Message { runner, job, position, request }: &Message, me: Runner) -> Admission {
         // A runner that has lost its activation cannot know what has happened to a free job.

@@ -230,7 +230,7 @@ fn job_for_the_own_grain_starts_in_the_same_turn() {
 #[test]
 fn next_activation_waits_while_it_hears_the_runner() {
     let (mut grain, mut runners) = (Grain::with(call()).moved(), Runners::new(NEXT, NOW));
-    grain.now += SILENCE + 1;
+    grain.now += HEARTBEAT_TIMEOUT + 1;
     assert!(grain.plan(&runners, true).needs_wake_up);
     runners.heard(OLD, NOW + 1);
     assert_eq!(grain.plan(&runners, true), Plan { next: Some(grain.now + HEARTBEAT_INTERVAL), ..Plan::default() });

@@ -1,6 +1,6 @@
 //! Starts and aborts the attempts of jobs and hands them over, as the supervisor of `gristmill` does.
 
-use gristmill_core::transaction::job::{HEARTBEAT_INTERVAL, Heartbeat, JobId, Message, Request, SILENCE};
+use gristmill_core::transaction::job::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Message, Request};
 use rand::RngExt as _;
 
 use super::World;
@@ -105,7 +105,7 @@ impl World {
     fn send_heartbeat(&mut self, cell: usize, host: &mut Host) -> Supervisor {
         let is_last = host.runs.is_empty();
         // After the silence, the next activation takes the jobs without a last heartbeat.
-        let patience = if is_last { SILENCE } else { MAX_UNREACHABLE };
+        let patience = if is_last { HEARTBEAT_TIMEOUT } else { MAX_UNREACHABLE };
         let is_over = if host.sends_heartbeats { self.now - host.reached > patience } else { is_last };
         if is_over {
             host.runs.clear();
