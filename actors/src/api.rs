@@ -1,14 +1,14 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: requests, streams, message names, grain identities, and the reasons for which a call was not
-/// delivered.
+/// Details of calls: requests, streams, metadata, message names, grain identities, and the reasons for which a call was
+/// not delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
 pub mod calls {
     #[cfg(feature = "serde")]
     pub use crate::call::call_error::{Never, Refusal};
-    pub use crate::call::metadata::MetadataValue;
+    pub use crate::call::metadata::{MetadataKey, MetadataValue};
     pub use crate::call::request_error::{NotRunning, Undelivered};
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
@@ -34,7 +34,7 @@ pub mod discovery {
     };
 }
 
-/// Durable calls (a transactional outbox), scheduled calls, the steps of jobs, and dead letters.
+/// Durable calls (a transactional outbox), scheduled calls, jobs, and dead letters.
 ///
 /// A grain sends them through its [`Turn`](crate::Turn).
 /// [`ClusterContext::durable_calls`](crate::ClusterContext::durable_calls) lists those that are pending.
@@ -42,7 +42,7 @@ pub mod durable {
     pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
     pub use crate::grain::durable::turn::{Later, Sent};
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::{Attempt, JobCall, StepError};
+    pub use crate::grain::structure::{Job, JobCall, StepContext, StepError};
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;

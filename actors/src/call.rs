@@ -26,7 +26,7 @@ pub(crate) use self::activation::{
     ActivationHandle, ActivationStatus, Answered, Ended, Envelope, Refused, ReplyTo, Unanswered,
 };
 pub use self::error::{ErrorCode, GrainError};
-use self::metadata::{Metadata, MetadataValue};
+use self::metadata::{MetadataKey, MetadataValue};
 pub(crate) use self::reserved::{DELETE, KEYED, KeyedCall, TICKET, WAKE};
 pub(crate) use self::running::{Deadline, EarlierCommits, Origin, Running};
 use self::trace::w3c;
@@ -120,9 +120,9 @@ impl<'a> Call<'a> {
         self.0
     }
 
-    /// Returns a value of the call's [`Metadata`]. `None` if it is missing or has another type.
+    /// Returns a value of the call's [metadata](MetadataKey). `None` if it is missing or has another type.
     #[must_use]
-    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub fn metadata<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         self.0.origin.metadata.get(key)
     }
 

@@ -47,7 +47,7 @@ use tokio::time::Instant;
 pub use self::hosted::{Answer, HostedCall};
 pub use self::kind::Kind;
 pub use self::settings::OnPanic;
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::outcome::Outcome;
 use crate::call::storage_error::read_error;
 use crate::call::trace::{CallSpan, Relation, Side};
@@ -186,10 +186,10 @@ impl GrainContext {
         SystemTime::UNIX_EPOCH + since_1970()
     }
 
-    /// Returns a value of the [`Metadata`] of the call that is being handled. `None` if it is missing or has another
-    /// type, and in a spawned task. A hosted actor uses [`Call::metadata`].
+    /// Returns a value of the [metadata](MetadataKey) of the call that is being handled. `None` if it is missing or has
+    /// another type, and in a spawned task. A hosted actor uses [`Call::metadata`].
     #[must_use]
-    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub fn metadata<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         Running::metadata().get(key)
     }
 

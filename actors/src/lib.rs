@@ -58,8 +58,8 @@
 //! | use your own SQL tables | [`Turn::execute`], [`Turn::query`] and [`View::query`] |
 //! | schedule work | [`Turn::after`], which survives restarts; [`GrainContext::timer`] within one activation |
 //! | stream a reply, or watch a grain | [`calls::ReplyStream`], [`View::changes`] |
-//! | run long work in recorded steps | [`Job`] |
-//! | pass a tenant along, and check permissions | [`Metadata`], [`Kind::intercept`] |
+//! | run long work in recorded steps | [`durable::Job`] |
+//! | pass a tenant along, and check permissions | [`calls::MetadataKey`], [`Kind::intercept`] |
 //! | find grains by their state | [`query`] |
 //! | delete a grain | [`Turn::delete_grain`], [`GrainRef::delete`] |
 //! | use protobuf messages or activation hooks | [`#[grain]`](macro@grain#trait-grains) on a trait, with [`State`] and [`Rows`] |
@@ -122,7 +122,6 @@ pub use self::api::{
 };
 #[cfg(feature = "serde")]
 pub use self::call::call_error::CallError;
-pub use self::call::metadata::Metadata;
 pub use self::call::request_error::RequestError;
 pub use self::call::{Call, ErrorCode, GrainError, Reply};
 pub use self::cluster::config::{ClusterConfig, ClusterConfigBuilder, ConfigError};
@@ -135,7 +134,7 @@ pub use self::grain::durable::turn::Turn;
 #[doc(hidden)]
 pub use self::grain::generated;
 #[cfg(feature = "serde")]
-pub use self::grain::structure::{Collection, Job, View};
+pub use self::grain::structure::{Collection, View};
 pub use self::grain::{Grain, GrainContext, Kind};
 pub use self::node::context::ClusterContext;
 pub use self::node::settings::Timing;

@@ -35,7 +35,7 @@ use self::attempt::Expect;
 pub(crate) use self::flush::{flush_connections, reject_or_flush};
 pub(crate) use self::message::{Encoded, Outgoing, Typed};
 pub(crate) use self::redeliver::serve_backlog;
-use crate::call::metadata::{Metadata, MetadataValue, Values};
+use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::request_error::{RequestError, Undelivered};
 use crate::call::trace::w3c;
@@ -198,10 +198,10 @@ impl GrainRef {
         self
     }
 
-    /// Sets a value of the [`Metadata`] of each call, in place of an inherited one.
+    /// Sets a value of the [metadata](MetadataKey) of each call, in place of an inherited one.
     #[must_use]
     #[expect(clippy::needless_pass_by_value, reason = "as for the arguments of a call")]
-    pub fn with<T: MetadataValue>(mut self, key: Metadata<T>, value: T) -> Self {
+    pub fn with<T: MetadataValue>(mut self, key: MetadataKey<T>, value: T) -> Self {
         self.metadata.set(key, &value);
         self
     }

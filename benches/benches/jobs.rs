@@ -21,8 +21,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use gristmill::durable::Job;
 use gristmill::storage::PostgresStorage;
-use gristmill::{ClusterActor, ClusterConfig, Job, Kind, Turn};
+use gristmill::{ClusterActor, ClusterConfig, Kind, Turn};
 use gristmill_benches::{compare_calls, run};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

@@ -33,8 +33,8 @@ use axum::extract::Request;
 use axum::http::HeaderName;
 use axum::http::request::Parts;
 use axum::routing::post;
-use gristmill::calls::MetadataValue;
-use gristmill::{ClusterContext, Metadata, ProtoService};
+use gristmill::calls::{MetadataKey, MetadataValue};
+use gristmill::{ClusterContext, ProtoService};
 pub use tonic;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{self, HealthServer};
@@ -117,10 +117,11 @@ impl Gateway {
     /// a value that an authentication layer has put into the request's extensions. `value` must not block.
     ///
     /// ```
-    /// use gristmill::{ClusterContext, Metadata};
+    /// use gristmill::calls::MetadataKey;
+    /// use gristmill::ClusterContext;
     /// use gristmill_grpc::Gateway;
     ///
-    /// const TENANT: Metadata<String> = Metadata::new("tenant");
+    /// const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
     ///
     /// struct Session {
     ///     tenant: String,
@@ -132,7 +133,7 @@ impl Gateway {
     /// ```
     pub fn metadata<T: MetadataValue + 'static>(
         mut self,
-        key: Metadata<T>,
+        key: MetadataKey<T>,
         value: impl Fn(&Parts) -> Option<T> + Send + Sync + 'static,
     ) -> Self {
         self.mappings.add(key, move |request| Ok(value(request)));
@@ -143,7 +144,7 @@ impl Gateway {
     /// ASCII, or UTF-8 if the name ends with `-bin`. A repeated or malformed value fails with `INVALID_ARGUMENT`.
     ///
     /// A client can send any value. Base access rights on it only if a proxy that you trust sets the header.
-    pub fn header<T: MetadataValue + 'static>(mut self, key: Metadata<T>, name: &str) -> Self {
+    pub fn header<T: MetadataValue + 'static>(mut self, key: MetadataKey<T>, name: &str) -> Self {
         match HeaderName::try_from(name) {
             Ok(name) => self.mappings.add(key, move |request| metadata::header(request, &name)),
             Err(_) => _ = self.invalid_header.get_or_insert_with(|| name.into()),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
-use gristmill::calls::MetadataValue;
-use gristmill::{GrainRef, Metadata};
+use gristmill::GrainRef;
+use gristmill::calls::{MetadataKey, MetadataValue};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
@@ -21,7 +21,7 @@ type Mapping = dyn Fn(&Parts, GrainRef) -> Result<GrainRef, Status> + Send + Syn
 impl Mappings {
     pub(crate) fn add<T: MetadataValue + 'static>(
         &mut self,
-        key: Metadata<T>,
+        key: MetadataKey<T>,
         value: impl Fn(&Parts) -> Result<Option<T>, Status> + Send + Sync + 'static,
     ) {
         let mapping = move |request: &Parts, grain: GrainRef| match value(request)? {

@@ -41,10 +41,10 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::request::Parts;
 use futures_util::FutureExt as _;
-use gristmill::calls::MetadataValue;
+use gristmill::ClusterContext;
+use gristmill::calls::{MetadataKey, MetadataValue};
 use gristmill::generated::contract::Contract;
 use gristmill::hosting::GrainState;
-use gristmill::{ClusterContext, Metadata};
 
 use crate::method::Method;
 pub use crate::method::MountError;
@@ -92,7 +92,7 @@ impl Api {
     /// so use it for rights only if a proxy of yours sets it.
     pub fn metadata<T: MetadataValue + 'static>(
         mut self,
-        key: Metadata<T>,
+        key: MetadataKey<T>,
         value: impl Fn(&Parts) -> Option<T> + Send + Sync + 'static,
     ) -> Self {
         self.settings.metadata.push(Arc::new(move |request, grain| match value(request) {

@@ -15,8 +15,10 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, request};
 use axum::response::Response;
 use futures_util::{Stream, stream};
+use gristmill::calls::MetadataKey;
+use gristmill::durable::Job;
 use gristmill::hosting::IncomingCall;
-use gristmill::{CallError, GrainError, Job, Kind, Metadata, View};
+use gristmill::{CallError, GrainError, Kind, View};
 use gristmill_http::Api;
 use gristmill_testkit::TestCluster;
 use schemars::JsonSchema;
@@ -26,7 +28,7 @@ use tower::ServiceExt as _;
 
 use crate::grains::{Account, Card, Declined};
 
-const TENANT: Metadata<String> = Metadata::new("tenant");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
 
 #[derive(Default, Clone, Serialize, Deserialize, JsonSchema)]
 struct Probe {}

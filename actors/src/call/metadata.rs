@@ -16,9 +16,10 @@ pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
 ///
 #[cfg_attr(feature = "serde", doc = "```")]
 #[cfg_attr(not(feature = "serde"), doc = "```ignore")]
-/// use gristmill::{CallError, Metadata, Turn};
+/// use gristmill::calls::MetadataKey;
+/// use gristmill::{CallError, Turn};
 ///
-/// const USER: Metadata<String> = Metadata::new("user");
+/// const USER: MetadataKey<String> = MetadataKey::new("user");
 ///
 /// #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 /// pub struct Page {
@@ -39,13 +40,13 @@ pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
 ///
 /// The direct calls, durable calls and jobs that a method sends inherit its metadata. A call has at most 4 KiB of it.
 /// Any node can set any value, so metadata is as trustworthy as the nodes of the cluster.
-pub struct Metadata<T> {
+pub struct MetadataKey<T> {
     name: &'static str,
     value: PhantomData<fn(T) -> T>,
 }
 
-/// The type of a [`Metadata`] value: any serde type, or only `String` without the feature `serde`. It is sent as its
-/// JSON, without quotes if that is a string. This trait is sealed.
+/// The type of a [metadata](MetadataKey) value: any serde type, or only `String` without the feature `serde`. It is
+/// sent as its JSON, without quotes if that is a string. This trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the value of metadata",
     label = "needs `#[derive(Serialize, Deserialize)]`, and the feature `serde` of gristmill"
@@ -88,7 +89,7 @@ impl Text for String {
     }
 }
 
-impl<T: MetadataValue> Metadata<T> {
+impl<T: MetadataValue> MetadataKey<T> {
     /// Declares a key. Durable calls store its name, so do not change that.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
@@ -96,7 +97,7 @@ impl<T: MetadataValue> Metadata<T> {
     }
 }
 
-impl<T> Metadata<T> {
+impl<T> MetadataKey<T> {
     /// The name of the key.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -104,17 +105,17 @@ impl<T> Metadata<T> {
     }
 }
 
-impl<T> Clone for Metadata<T> {
+impl<T> Clone for MetadataKey<T> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<T> Copy for Metadata<T> {}
+impl<T> Copy for MetadataKey<T> {}
 
-impl<T> fmt::Debug for Metadata<T> {
+impl<T> fmt::Debug for MetadataKey<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Metadata").field(&self.name).finish()
+        f.debug_tuple("MetadataKey").field(&self.name).finish()
     }
 }
 
@@ -157,7 +158,7 @@ impl Values {
     }
 
     /// A value of another type counts as missing, which must grant no permissions.
-    pub(crate) fn get<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub(crate) fn get<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         let value = T::__from_text(self.0.as_ref()?.entries.get(key.name)?);
         if value.is_none() {
             tracing::warn!(name = key.name, "ignoring metadata that is not a `{}`", std::any::type_name::<T>());
@@ -165,7 +166,7 @@ impl Values {
         value
     }
 
-    pub(crate) fn set<T: MetadataValue>(&mut self, key: Metadata<T>, value: &T) {
+    pub(crate) fn set<T: MetadataValue>(&mut self, key: MetadataKey<T>, value: &T) {
         Arc::make_mut(self.0.get_or_insert_default()).entries.insert(key.name.into(), value.__to_text());
     }
 
@@ -218,7 +219,7 @@ mod tests {
     #[test]
     fn wrapped_call_never_changes() {
         let mut values = Values::default();
-        values.set(Metadata::new("t"), &String::from("acme"));
+        values.set(MetadataKey::new("t"), &String::from("acme"));
         let wrapped = values.wrap("pay", &Bytes::from("{}").into());
         assert_eq!(*wrapped, *b"\x0a\x09\x0a\x01t\x12\x04acme\x12\x03pay\x1a\x02{}");
     }

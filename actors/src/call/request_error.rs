@@ -91,7 +91,7 @@ pub enum RequestError {
         /// A description, which names the argument.
         problem: String,
     },
-    /// The [metadata](crate::Metadata) of the call, with what it inherits, is too large. Nothing was sent.
+    /// The [metadata](crate::calls::MetadataKey) of the call, with what it inherits, is too large. Nothing was sent.
     #[error("the metadata has {bytes} bytes, but the limit is {limit}")]
     #[non_exhaustive]
     MetadataTooLarge {

@@ -8,7 +8,7 @@ use prost::Message;
 
 /// A [`KeyedCall`].
 pub(crate) const KEYED: &str = "+once";
-/// A call with [metadata](crate::Metadata). It may contain a [`KeyedCall`], and is unwrapped when it arrives.
+/// A call with [metadata](crate::calls::MetadataKey). It may contain a [`KeyedCall`], and is unwrapped when it arrives.
 pub(crate) const WITH: &str = "+with";
 /// Pulls a batch of a stream, or renews the stream.
 pub(crate) const PULL: &str = "+pull";

@@ -9,7 +9,7 @@ use gristmill_core::placement::DeactivationReason;
 use gristmill_messages::ClusterIdentity;
 use tokio::time::Instant;
 
-use crate::call::metadata::{Metadata, MetadataValue, Values};
+use crate::call::metadata::{MetadataKey, MetadataValue, Values};
 use crate::call::outcome::Outcome;
 use crate::call::{
     ActivationHandle, ActivationStatus, DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Refused,
@@ -41,9 +41,9 @@ impl IncomingCall<'_> {
         self.method
     }
 
-    /// Returns a value of the call's [`Metadata`]. `None` if it is missing or has another type.
+    /// Returns a value of the call's [metadata](MetadataKey). `None` if it is missing or has another type.
     #[must_use]
-    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub fn metadata<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         self.metadata.get(key)
     }
 }

@@ -36,7 +36,7 @@ mod testing;
 
 pub use self::collection::{Collection, CollectionReader};
 pub use self::definition::{GrainState, Job, View};
-pub use self::job::{Attempt, StepError};
+pub use self::job::{StepContext, StepError};
 pub use self::job_call::JobCall;
 pub use self::request::{AsCluster, ReadRequest, Request};
 pub use self::stream::{ReplyStream, StreamRequest};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
+use gristmill::calls::MetadataKey;
 use gristmill::hosting::IncomingCall;
 use gristmill::{
-    Cluster, ClusterActor, ClusterConfig, GrainContext, GrainError, Kind, MemoryNetwork, MemoryStorage, Metadata,
-    ProtoService,
+    Cluster, ClusterActor, ClusterConfig, GrainContext, GrainError, Kind, MemoryNetwork, MemoryStorage, ProtoService,
 };
 use gristmill_grpc::{Gateway, GatewayError};
 use tonic::Status;
@@ -15,9 +15,9 @@ use tonic::service::Routes;
 use crate::streams::open;
 use crate::summary;
 
-const TENANT: Metadata<String> = Metadata::new("tenant");
-const USER: Metadata<String> = Metadata::new("user");
-const LEVEL: Metadata<u8> = Metadata::new("level");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
+const USER: MetadataKey<String> = MetadataKey::new("user");
+const LEVEL: MetadataKey<u8> = MetadataKey::new("level");
 
 #[gristmill::grain]
 trait Desk {

@@ -70,7 +70,7 @@ pub(super) fn expand(block: &Block) -> TokenStream {
             async fn __job(
                 __method: usize,
                 __call: ::gristmill::Call<'_>,
-                __context: &::gristmill::Job<Self>,
+                __context: &::gristmill::durable::Job<Self>,
                 __services: &Self::Services,
             ) -> ::core::result::Result<::gristmill::Reply, #error> #assumed {
                 let __turn = #support::turn_of_job(__context);

@@ -3,17 +3,17 @@
 
 use gristmill::calls::{
     AsCluster as _, DecodeError as _, EncodedStream as _, InvalidId as _, InvalidIdentity as _, KindName as _,
-    MessageStream as _, MetadataValue as _, NamedMessage as _, Never as _, NotDeliveredReason as _, NotRunning as _,
-    ProtoService as _, ReadRequest as _, Refusal as _, ReplyStream as _, Request as _, StreamRequest as _,
-    Undelivered as _, Unresolved as _,
+    MessageStream as _, MetadataKey as _, MetadataValue as _, NamedMessage as _, Never as _, NotDeliveredReason as _,
+    NotRunning as _, ProtoService as _, ReadRequest as _, Refusal as _, ReplyStream as _, Request as _,
+    StreamRequest as _, Undelivered as _, Unresolved as _,
 };
 use gristmill::discovery::{
     ClusterProvider as _, Discovery as _, MemoryProvider as _, ProviderError as _, ProviderFuture as _, SeedNodes as _,
     StaticList as _,
 };
 use gristmill::durable::{
-    Attempt as _, DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _,
-    JobCall as _, Later as _, OutgoingCall as _, RefusedCall as _, Sent as _, StepError as _,
+    DurableCall as _, DurableCallPage as _, DurableCallStatus as _, DurableCalls as _, GrainCall as _, Job as _,
+    JobCall as _, Later as _, OutgoingCall as _, RefusedCall as _, Sent as _, StepContext as _, StepError as _,
 };
 use gristmill::hosting::{
     ActivationEpoch as _, ActivationId as _, Answer as _, DeactivationReason as _, GrainState as _, HostedCall as _,

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gristmill::durable::{Attempt, StepError};
+use gristmill::durable::{Job, StepContext, StepError};
 use gristmill::storage::{Sql, StorageError};
-use gristmill::{Job, Kind, Turn};
+use gristmill::{Kind, Turn};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -83,7 +83,13 @@ impl Outside {
         becomes(async || self.begun().len(), steps).await;
     }
 
-    async fn work(&self, job: &Job<Worker>, name: &str, seconds: u64, attempt: Attempt) -> Result<String, StepError> {
+    async fn work(
+        &self,
+        job: &Job<Worker>,
+        name: &str,
+        seconds: u64,
+        attempt: StepContext,
+    ) -> Result<String, StepError> {
         self.world().begun.push((name.into(), attempt.key));
         for second in 1..=seconds {
             sleep(SECOND).await;
@@ -169,7 +175,7 @@ impl Worker {
                     ("log".into(), futures_util::future::join_all(steps).await.concat())
                 }
                 Action::Try(limit) => {
-                    let work = |attempt: Attempt| async move {
+                    let work = |attempt: StepContext| async move {
                         if attempt.failures < limit {
                             outside.work(job, "try", 0, attempt).await
                         } else {

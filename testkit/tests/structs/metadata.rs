@@ -3,16 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use futures_util::{Stream, StreamExt as _, stream};
+use gristmill::calls::MetadataKey;
+use gristmill::durable::Job;
 use gristmill::hosting::IncomingCall;
-use gristmill::{CallError, ErrorCode, GrainContext, GrainError, Job, Kind, Metadata, RequestError, Turn, View};
+use gristmill::{CallError, ErrorCode, GrainContext, GrainError, Kind, RequestError, Turn, View};
 use gristmill_testkit::TestCluster;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::{SECOND, becomes, builder, deploy, failure};
 
-const TENANT: Metadata<String> = Metadata::new("tenant");
-const USER: Metadata<User> = Metadata::new("user");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
+const USER: MetadataKey<User> = MetadataKey::new("user");
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct User {
@@ -149,7 +151,7 @@ async fn each_context_reads_typed_values() {
         let user = User { id: 7, is_admin: true };
         assert_eq!(desk.user().with(USER, user.clone()).await, Ok(Some(user)));
         assert_eq!(desk.user().await, Ok(None));
-        assert_eq!(desk.user().with(Metadata::new("user"), 7).await, Ok(None), "a value of another type");
+        assert_eq!(desk.user().with(MetadataKey::new("user"), 7).await, Ok(None), "a value of another type");
         let mut stream = desk.tenants().with(TENANT, "42".into()).await.unwrap();
         assert_eq!(stream.next().await, Some(Ok(Some("42".into()))));
     }

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
-use gristmill::durable::StepError;
+use gristmill::calls::MetadataKey;
+use gristmill::durable::{Job, StepError};
 use gristmill::hosting::{IncomingCall, OnPanic};
 use gristmill::network::TransportConfig;
 use gristmill::storage::StorageError;
-use gristmill::{CallError, ErrorCode, GrainError, Job, Kind, Metadata, RequestError, Turn, View};
+use gristmill::{CallError, ErrorCode, GrainError, Kind, RequestError, Turn, View};
 use gristmill_testkit::storage::StorageOperation;
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{SECOND, becomes, builder, deploy, failure, rows};
 
-const TENANT: Metadata<String> = Metadata::new("tenant");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Racer {

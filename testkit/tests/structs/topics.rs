@@ -5,11 +5,12 @@ mod producer;
 
 use std::sync::{Arc, Mutex};
 
+use gristmill::calls::MetadataKey;
 use gristmill::durable::{DurableCall, DurableCallStatus};
 use gristmill::hosting::IncomingCall;
 use gristmill::pubsub::Topic;
 use gristmill::storage::{GrainStorage as _, Order, StorageError};
-use gristmill::{CallError, ClusterContext, ErrorCode, GrainError, Kind, Metadata, RequestError, Turn};
+use gristmill::{CallError, ClusterContext, ErrorCode, GrainError, Kind, RequestError, Turn};
 use gristmill_testkit::TestCluster;
 use gristmill_testkit::storage::StorageOperation;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ use crate::{SECOND, becomes, builder, failure};
 const NEWS: Topic<u32> = Topic::durable("news");
 const GOSSIP: Topic<u32> = Topic::at_most_once("gossip");
 const TEXTS: Topic<String> = Topic::durable("texts");
-const TENANT: Metadata<String> = Metadata::new("tenant");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
 const KIND: &str = "gristmill/topic";
 
 const fn topic(is_durable: bool) -> Topic<u32> {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use super::definition::{GrainState, View};
 use super::state::Current;
 use crate::call::call_error::CallError;
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::storage_error::changed_nothing;
 use crate::call::{ErrorCode, GrainError, Running, json};
 use crate::grain::GrainContext;
@@ -108,9 +108,9 @@ impl<G> View<G> {
         self.0.cluster()
     }
 
-    /// Returns a value of the [`Metadata`] of the call. `None` if it is missing or has another type.
+    /// Returns a value of the [metadata](MetadataKey) of the call. `None` if it is missing or has another type.
     #[must_use]
-    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub fn metadata<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         self.0.metadata(key)
     }
 }

@@ -225,7 +225,8 @@ pub struct View<G>(pub(super) Turn<G>);
 /// ```
 /// use std::time::Duration;
 ///
-/// use gristmill::{Job, Turn};
+/// use gristmill::durable::Job;
+/// use gristmill::Turn;
 ///
 /// # async fn charge(key: &str, cents: u64) -> std::io::Result<String> { Ok(String::new()) }
 /// #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
@@ -241,7 +242,7 @@ pub struct View<G>(pub(super) Turn<G>);
 ///
 ///     async fn pay(job: &Job<Self>, cents: u64) {
 ///         job.sleep("grace period", Duration::from_secs(600)).await;
-///         let receipt = job.step("charge", |attempt| async move { Ok(charge(&attempt.key, cents).await?) }).await;
+///         let receipt = job.step("charge", |step| async move { Ok(charge(&step.key, cents).await?) }).await;
 ///         job.update("paid", move |order, _| order.receipt = Some(receipt)).await;
 ///     }
 /// }

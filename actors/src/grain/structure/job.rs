@@ -16,7 +16,7 @@ use super::run::{Busy, Wait, ending};
 use super::state::Current;
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value};
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::durable::turn::{MAX_DUE, Turn};
@@ -26,7 +26,7 @@ use crate::runtime::clock::{milliseconds, wall_clock};
 /// The argument of a [step](Job::step)'s work.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Attempt {
+pub struct StepContext {
     /// An id of this step of this job, which is the same in every attempt. Use it as the idempotency key for an
     /// external service.
     pub key: String,
@@ -49,13 +49,13 @@ impl<E: Display> From<E> for StepError {
 impl<G: GrainState> Job<G> {
     /// Runs `work` until it succeeds, and records its result. A recorded step never runs again.
     ///
-    /// The work runs at least once: after a crash it is repeated, with the same [key](Attempt::key). If it fails, this
-    /// method does not return. The attempt ends, and the job is retried after a backoff that doubles from one second
-    /// to ten minutes. To handle an error instead, return it as a value, as in `Ok(Err(declined))`.
+    /// The work runs at least once: after a crash it is repeated, with the same [key](StepContext::key). If it fails,
+    /// this method does not return. The attempt ends, and the job is retried after a backoff that doubles from one
+    /// second to ten minutes. To handle an error instead, return it as a value, as in `Ok(Err(declined))`.
     ///
     /// The work has no timeout. If the grain moves, it continues on its member.
     /// If it begins another step, update or wait, the job ends as if it had refused.
-    pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(Attempt) -> F) -> T
+    pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(StepContext) -> F) -> T
     where
         F: Future<Output = Result<T, StepError>>,
     {
@@ -65,7 +65,7 @@ impl<G: GrainState> Job<G> {
         }
         let busy = self.begin().await;
         let (key, failures) = (format!("{:032x}", step.key(&self.run.id)), self.run.lock().position.failures);
-        match self.run.work(async { work(Attempt { key, failures }).await }).await {
+        match self.run.work(async { work(StepContext { key, failures }).await }).await {
             Ok(value) => self.record(busy, step, value).await,
             Err(StepError(error)) => self.fail(Some(busy), name, error).await,
         }
@@ -80,8 +80,8 @@ impl<G: GrainState> Job<G> {
     /// # Errors
     /// The method has refused.
     pub async fn call<T: Value, E: Refusal>(&self, name: &str, request: Request<T, E>) -> Result<T, E> {
-        let work = |attempt: Attempt| async move {
-            match request.once(attempt.key).await {
+        let work = |step: StepContext| async move {
+            match request.once(step.key).await {
                 Ok(value) => Ok(Ok(value)),
                 Err(CallError::Refused(refusal)) => Ok(Err(refusal.encode()?)),
                 Err(error) if error.is_final() && !is_rate_limit(&error) => Err(StepError(invalid(error))),
@@ -279,9 +279,10 @@ impl<G> Job<G> {
         self.view.cluster()
     }
 
-    /// Returns a value of the [`Metadata`] that the job was started with. `None` if it is missing or has another type.
+    /// Returns a value of the [metadata](MetadataKey) that the job was started with. `None` if it is missing or has
+    /// another type.
     #[must_use]
-    pub fn metadata<T: MetadataValue>(&self, key: Metadata<T>) -> Option<T> {
+    pub fn metadata<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         self.view.metadata(key)
     }
 }

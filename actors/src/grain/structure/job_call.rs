@@ -3,7 +3,7 @@
 use gristmill_core::transaction::{StoredCall, StoredJob};
 
 use super::request::Request;
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::grain::durable::outgoing::{Captured, OutgoingCall};
 
 /// The start of a [`Job`](super::Job), which a turn can [send](crate::Turn::send), [schedule](crate::Turn::after) and
@@ -28,8 +28,8 @@ impl JobCall {
         Self { name: Some(StoredCall::hash_of_name(name)), ..self }
     }
 
-    /// Sets a value of the job's [`Metadata`], in place of an inherited one.
-    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+    /// Sets a value of the job's [metadata](MetadataKey), in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: MetadataKey<V>, value: V) -> Self {
         Self { request: self.request.with(key, value), ..self }
     }
 }

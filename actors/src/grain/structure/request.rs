@@ -16,7 +16,7 @@ use super::definition::View;
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::arguments::{self, Arguments, Names};
 use crate::call::json::{self, Value};
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply};
 use crate::grain::GrainContext;
@@ -137,8 +137,8 @@ impl<T, E> Request<T, E> {
         self.with_options(GrainRef::idempotent)
     }
 
-    /// Sets a value of the call's [`Metadata`], in place of an inherited one.
-    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+    /// Sets a value of the call's [metadata](MetadataKey), in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: MetadataKey<V>, value: V) -> Self {
         self.with_options(|grain| grain.with(key, value))
     }
 
@@ -223,8 +223,8 @@ impl<T, E> ReadRequest<T, E> {
         Self(self.0.deadline(timeout))
     }
 
-    /// Sets a value of the read's [`Metadata`], in place of an inherited one.
-    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+    /// Sets a value of the read's [metadata](MetadataKey), in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: MetadataKey<V>, value: V) -> Self {
         Self(self.0.with(key, value))
     }
 

@@ -13,7 +13,7 @@ use futures_util::Stream;
 use super::request::ReadRequest;
 use crate::call::call_error::{CallError, Never, Refusal};
 use crate::call::json::Value;
-use crate::call::metadata::{Metadata, MetadataValue};
+use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::request::stream::EncodedStream;
 
@@ -54,8 +54,8 @@ impl<T, E> StreamRequest<T, E> {
         Self { unsent: self.unsent.map(|request| request.deadline(timeout)), ..self }
     }
 
-    /// Sets a value of the call's [`Metadata`], in place of an inherited one.
-    pub fn with<V: MetadataValue>(self, key: Metadata<V>, value: V) -> Self {
+    /// Sets a value of the call's [metadata](MetadataKey), in place of an inherited one.
+    pub fn with<V: MetadataValue>(self, key: MetadataKey<V>, value: V) -> Self {
         Self { unsent: self.unsent.map(|request| request.with(key, value)), ..self }
     }
 }

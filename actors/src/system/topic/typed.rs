@@ -169,7 +169,7 @@ impl<M> fmt::Debug for Topic<M> {
 
 impl<G> Turn<G> {
     /// Publishes a message when this turn commits. If the turn fails, no subscriber sees it. The messages of one grain
-    /// keep their order, and their handlers inherit the [`Metadata`](crate::Metadata) of this turn.
+    /// keep their order, and their handlers inherit the [metadata](crate::calls::MetadataKey) of this turn.
     ///
     /// It counts as one [durable call](Self::send), however many subscribers the topic has.
     pub fn publish<M: Value>(&self, topic: &Topic<M>, message: &M) {

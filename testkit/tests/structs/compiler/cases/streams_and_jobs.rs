@@ -1,5 +1,7 @@
 use futures_util::{Stream, StreamExt as _, stream};
-use gristmill::{CallError, Job, Metadata, Turn, View};
+use gristmill::calls::MetadataKey;
+use gristmill::durable::Job;
+use gristmill::{CallError, Turn, View};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, thiserror::Error, Serialize, Deserialize)]
@@ -12,7 +14,7 @@ pub struct Other;
 
 pub struct Plain;
 
-pub const PLAIN: Metadata<Plain> = Metadata::new("plain");
+pub const PLAIN: MetadataKey<Plain> = MetadataKey::new("plain");
 //^ `Plain`
 
 #[derive(Default, Clone, Serialize, Deserialize)]
