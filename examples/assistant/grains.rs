@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use futures_util::{Stream, StreamExt as _, future::try_join_all};
+use gristmill::durable::{Job, StepContext};
 use gristmill::query::{FindError, Index};
-use gristmill::{CallError, Collection, Job, Turn, View, durable::Attempt};
+use gristmill::{CallError, Collection, Turn, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -175,12 +176,12 @@ impl Chat {
 
     /// Asks the model. In a rolling restart, the step finishes where it runs; after a crash it is repeated.
     async fn answer(job: &Job<Self>, services: &Services, question: u64) {
-        let ask_model = |attempt: Attempt| async move {
-            if attempt.failures >= MODEL_ATTEMPTS {
+        let ask_model = |step: StepContext| async move {
+            if step.failures >= MODEL_ATTEMPTS {
                 return Ok(None);
             }
             let messages = job.me().history(question + 1).await?;
-            let mut completion = services.complete(&attempt.key, messages, MAX_TOKENS).await?;
+            let mut completion = services.complete(&step.key, messages, MAX_TOKENS).await?;
             let mut reply = Reply::default();
             while completion.read_into(&mut reply).await? {
                 // A lost update is replaced by the next one, and is no reason to ask the model again.
@@ -203,7 +204,7 @@ impl Chat {
         let close = |approval: &mut Approval| *approval.approved.get_or_insert(false);
         let payment = if job.update("close", move |chat, _| chat.approval.as_mut().is_some_and(close)).await {
             // Every attempt has the same key. It never gives up: only the provider knows whether it has paid.
-            job.step("pay", |attempt| async move { Ok(services.refund(&attempt.key, cents).await?) }).await
+            job.step("pay", |step| async move { Ok(services.refund(&step.key, cents).await?) }).await
         } else {
             Payment::NotApproved
         };

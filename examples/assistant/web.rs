@@ -2,8 +2,9 @@
 
 use axum::http::{header::COOKIE, request::Parts};
 use axum::{Json, Router, response::Html, routing::get};
+use gristmill::calls::MetadataKey;
 use gristmill::hosting::IncomingCall;
-use gristmill::{ClusterContext, GrainError, Metadata};
+use gristmill::{ClusterContext, GrainError};
 use gristmill_http::{Api, MountError};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -11,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::grains::{Chat, Tenant};
 
 /// The caller's tenant. Calls and jobs inherit it, so no method needs it as an argument.
-const TENANT: Metadata<String> = Metadata::new("tenant");
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
 
 /// The only access check: a tenant may call its own grains.
 pub(crate) fn own_tenant(call: &IncomingCall<'_>) -> Result<(), GrainError> {

@@ -116,7 +116,9 @@ impl Worker {
     }
 
     fn start_unnamed(&mut self, turn: &Turn<Self>, grain: String, actions: Vec<Action>, count: usize) {
-        (0..count).for_each(|_| drop(turn.send(WorkerClient::new(turn, &grain).run(actions.clone()))));
+        for _ in 0..count {
+            turn.send(WorkerClient::new(turn, &grain).run(actions.clone()));
+        }
     }
 
     fn start_or(&mut self, turn: &Turn<Self>, actions: Vec<Action>) {

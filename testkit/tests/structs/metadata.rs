@@ -59,7 +59,7 @@ impl Desk {
         let other = DeskClient::new(job, to);
         job.sleep("move", 100 * SECOND).await;
         let Ok(_) = job.call("call", other.note(format!("job of {}", job.metadata(TENANT).unwrap()))).await;
-        job.update("update", move |_, turn| drop(turn.send(other.note("update".into())))).await;
+        job.update("update", move |_, turn| _ = turn.send(other.note("update".into()))).await;
     }
 
     fn schedule(&mut self, turn: &Turn<Self>) {

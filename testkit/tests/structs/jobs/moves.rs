@@ -36,7 +36,8 @@ async fn a_job_that_is_cancelled_after_a_move_is_dropped() {
     let moved = join(&mut cluster, &outside, vec![step("a", 20)]).await;
     moved.cancel(None).await.unwrap();
     await_end(&cluster).await;
-    assert_eq!((outside.world().finished.len(), moved.log().await), (39, Ok(vec![])));
+    assert_eq!(outside.world().finished.len(), 39);
+    assert_eq!(moved.log().await, Ok(vec![]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,7 +107,8 @@ async fn a_step_that_outlasts_the_grace_period_is_repeated() {
         cluster.add_member_with(|config| config.kind(outside.kind())).await;
     }
     await_end(&cluster).await;
-    assert_eq!((outside.world().finished.len(), worker.log().await.unwrap()), (1, vec!["A".into()]));
+    assert_eq!(outside.world().finished.len(), 1);
+    assert_eq!(worker.log().await.unwrap(), ["A"]);
 }
 
 #[tokio::test(start_paused = true)]
