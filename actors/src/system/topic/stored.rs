@@ -52,11 +52,13 @@ struct StoredTopic {
 impl Grain for StoredTopic {
     async fn on_activate(&mut self, context: &GrainContext) -> Result<(), GrainError> {
         let (driver, topic) = (context.driver().ok_or(StorageError::NoStorage)?, context.identity());
-        let record = driver.load().await.map_err(read_error)?.map(|record| record.data).unwrap_or_default();
+        // A backend without transactions may know only the application's kinds, so its error does not count.
+        let record = driver.load().await.map_err(read_error);
         let subscribers = match driver.read_rows(log::subscriber_rows(topic), Order::Ascending, MAX_SUBSCRIBERS).await {
             Err(StorageError::NoTurns) => return Ok(()),
             rows => rows.map_err(read_error)?,
         };
+        let record = record?.map(|record| record.data).unwrap_or_default();
         let log = self.log.insert(Log::new(topic.clone(), record, subscribers).map_err(StorageError::Malformed)?);
         if log.has_backlog() {
             self.dispatch(context);

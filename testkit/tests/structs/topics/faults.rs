@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt as _, stream};
-use gristmill::storage::MemoryStorage;
-use gristmill::{ClusterActor, ClusterConfig};
+use gristmill::storage::{GrainStorage, MemoryStorage, Record, StorageFuture};
+use gristmill::{ClusterActor, ClusterConfig, ClusterIdentity};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -162,4 +162,27 @@ async fn subscribing_fails_without_a_storage_backend() {
         assert_eq!(followed.is_err_and(|error| error.to_string().contains("no storage backend")), !has_storage);
         assert_eq!(GOSSIP.publish(&context, &1).await.is_ok(), has_storage);
     }
+}
+
+/// A backend without transactions that has a table for each of the application's kinds.
+#[derive(Debug)]
+struct TablePerKind;
+
+impl GrainStorage for TablePerKind {
+    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        let is_known = grain.kind == "reader";
+        Box::pin(async move { if is_known { Ok(None) } else { Err(StorageError::Failed("no such table".into())) } })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscribe_grain_works_with_any_custom_backend() {
+    let network = Arc::new(gristmill::network::MemoryNetwork::new().host("a"));
+    let config = ClusterConfig::builder("test").listen("a:1").network(network).storage(TablePerKind);
+    let config = config.kind(Kind::with::<Reader>(Arc::default())).build().unwrap();
+    let (_cluster, context) = ClusterActor::start_member(config).await.unwrap();
+    context.subscribe_grain("room", ("reader", "a")).await.unwrap();
+    assert_eq!(context.publish("room", 1_u64).await.unwrap().delivered, 1);
+    context.unsubscribe_grain("room", ("reader", "a")).await.unwrap();
+    assert_eq!(context.publish("room", 2_u64).await.unwrap().delivered, 0);
 }
