@@ -1,6 +1,7 @@
 //! Typed topics, with grains that publish and subscribe.
 
 mod faults;
+mod handlers;
 mod producer;
 
 use std::sync::{Arc, Mutex};

@@ -19,10 +19,9 @@ use tokio::time::sleep;
 use super::{JSON, publisher};
 use crate::call::request_error::RequestError;
 use crate::call::reserved::{EARLY, PASSED, PUBLISHED, UNSUBSCRIBED};
-use crate::call::{Envelope, Origin, ReplyTo};
+use crate::call::{Envelope, Origin, Reply, ReplyTo};
 use crate::grain::GrainContext;
 use crate::node::context::ClusterContext;
-use crate::request::GrainRef;
 use crate::runtime::clock::wall_clock;
 use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
@@ -146,12 +145,16 @@ async fn deliver(cluster: &ClusterContext, topic: &ClusterIdentity, delivery: &D
     };
     // Not idempotent: whether a message may be delivered again is the log's decision.
     let grain = cluster.grain(&delivery.subscription.grain).deadline(DELIVERY_TIMEOUT);
-    let outcomes = join_all(calls.iter().map(|published| call(&grain, published))).await;
-    delivery.report(&calls, outcomes)
+    let call = |published: &Published| grain.request_encoded(PUBLISHED, published.encode_to_vec().into());
+    let answers = join_all(calls.iter().map(call)).await;
+    let is_reached = answers.first().is_some_and(Result::is_ok);
+    let outcomes = calls.iter().zip(answers).map(|(published, answer)| outcome(published, answer, is_reached));
+    delivery.report(&calls, outcomes.collect())
 }
 
-async fn call(grain: &GrainRef, published: &Published) -> Outcome {
-    match grain.request_encoded(PUBLISHED, published.encode_to_vec().into()).await {
+/// `is_reached` is set if the first call of the delivery has succeeded.
+fn outcome(published: &Published, answer: Result<Reply, RequestError>, is_reached: bool) -> Outcome {
+    match answer {
         Ok(reply) => match reply.name() {
             EARLY => Outcome::Early,
             UNSUBSCRIBED => Outcome::Unsubscribed,
@@ -160,6 +163,10 @@ async fn call(grain: &GrainRef, published: &Published) -> Outcome {
         },
         Err(RequestError::Rejected(error)) if error.is_final() => Outcome::Refused(error.to_string()),
         Err(RequestError::Rejected(error)) => Outcome::Failed(error.to_string()),
+        // The window was longer than the mailbox. The message is sent again, even if it is not durable.
+        Err(error) if is_reached && !error.may_have_run() => Outcome::Early,
+        // A handler that never answers in time needs the backoff of one that fails. Later calls only waited for it.
+        Err(error) if published.after == 0 && error.may_have_run() => Outcome::Failed(error.to_string()),
         Err(error) => Outcome::Unreached(error.to_string()),
     }
 }
