@@ -36,6 +36,7 @@ mod postgres;
 mod retention;
 mod rows;
 mod tables;
+mod topics;
 mod values;
 
 use std::sync::Arc;
