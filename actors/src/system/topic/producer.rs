@@ -72,7 +72,8 @@ pub struct ProducerConfig {
 #[non_exhaustive]
 pub enum OnFailure {
     /// Sends it again, with a backoff of up to 5 s, until the topic accepts it. It is published once. An error that no
-    /// retry can cure, such as the shutdown of this node, stops the producer.
+    /// retry can cure, such as the shutdown of this node, stops the producer. It keeps retrying while no member has a
+    /// storage backend with transactions.
     #[default]
     Retry,
     /// Fails its messages, and continues with the next batch.
