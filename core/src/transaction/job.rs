@@ -13,7 +13,7 @@
 //!   which waits for as long as the runner's member is alive and sends heartbeats.
 //! - While a grain has jobs, it has one scheduled call, the *wake-up*. That is due within [`WAKE_INTERVAL`], unless
 //!   every job waits for a later time and has seen the stored state. So a job resumes without a caller after a crash,
-//!   and one that only waits lets its grain be deactivated.
+//!   and one that only waits lets its grain be deactivated. The wake-up also shows a failing job to operators.
 //!
 //! ```text
 //!          start, claim, record                  returned, cancelled ──► removed
@@ -24,6 +24,7 @@
 //!
 //! Source: the journal of Restate and the steps of DBOS. Steps are matched by name instead of by position.
 
+mod failures;
 mod journal;
 mod message;
 mod plan;
@@ -31,6 +32,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use self::failures::Failures;
 pub use self::journal::{Journal, MAX_JOURNAL_BYTES, MAX_STEPS};
 pub use self::message::{Heartbeat, JOB, JobId, Message, Position, Reply, Request, Runner, Step};
 pub use self::plan::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Plan, Runners};

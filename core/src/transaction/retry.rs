@@ -28,6 +28,10 @@ pub(super) fn backoff(failures: u32) -> u64 {
     (FIRST_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
 }
 
+pub(super) fn truncated(error: &str) -> &str {
+    error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default()
+}
+
 /// Whether the call has a fallback, and had waited for a day at this time.
 pub(super) fn is_expired(call: &StoredCall, time: u64) -> bool {
     call.or.is_some() && time.saturating_sub(call.waits_since()) > FALLBACK_TIMEOUT
@@ -41,7 +45,7 @@ pub(super) fn fail(changes: &mut Changes, entry: &Entry, error: String, now: u64
     let (mut call, target) = (entry.call.clone(), entry.call.target());
     call.failures = call.failures.saturating_add(1);
     let backoff = backoff(call.failures);
-    call.last_error = error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default().into();
+    call.last_error = truncated(&error).into();
     (call.next, call.sequence, call.running_on) = (now + backoff, Some(sequence), Default::default());
     // A scheduled call keeps its key, so that it can still be cancelled.
     let key = if entry.is_scheduled() { entry.key.clone() } else { Table::Schedule.key(&target, &[&call.id]) };

@@ -34,6 +34,8 @@ enum Action {
     Join(Vec<(String, u64)>),
     /// A step that gives up after so many failures.
     Try(u32),
+    /// Concurrent steps that give up after so many failures.
+    TryAll(Vec<String>, u32),
     /// A step that returns so many bytes.
     Large(usize),
     /// So many steps.
@@ -185,6 +187,13 @@ impl Worker {
                         }
                     };
                     ("log".into(), job.step("try", work).await)
+                }
+                Action::TryAll(names, limit) => {
+                    let work = async |name: &str, step: StepContext| {
+                        if step.failures < limit { outside.work(job, name, 0, step).await } else { Ok("-".into()) }
+                    };
+                    let steps = names.iter().map(|name| job.step(name, |step| work(name, step)));
+                    ("log".into(), futures_util::future::join_all(steps).await.concat())
                 }
                 Action::Large(bytes) => {
                     ("log".into(), job.step("large", async |_| Ok("x".repeat(bytes))).await.len().to_string())

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::definition::{GrainState, Job};
 use super::request::{AsCluster, Request};
-use super::run::{Busy, Wait, ending};
+use super::run::{Busy, Named, Wait, ending};
 use super::state::Current;
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value};
@@ -30,8 +30,8 @@ pub struct StepContext {
     /// An id of this step of this job, which is the same in every attempt. Use it as the idempotency key for an
     /// external service.
     pub key: String,
-    /// The number of attempts that have failed since the job last recorded a step, including those that a concurrent
-    /// step has failed. Crashes and moves do not count. To give up, return a value instead of an error.
+    /// How often the work of this step has failed, or was aborted by a panic of the job. Crashes and moves do not
+    /// count. To give up, return a value instead of an error.
     pub failures: u32,
 }
 
@@ -53,20 +53,25 @@ impl<G: GrainState> Job<G> {
     /// this method does not return. The attempt ends, and the job is retried after a backoff that doubles from one
     /// second to ten minutes. To handle an error instead, return it as a value, as in `Ok(Err(declined))`.
     ///
-    /// The work has no timeout. If the grain moves, it continues on its member.
-    /// If it begins another step, update or wait, the job ends as if it had refused.
+    /// The work has no timeout. If the grain moves, it continues on its member. The job ends as if it had refused if
+    /// the work begins another step, update or wait, or if a concurrent one has the same name.
     pub async fn step<T: Value, F>(&self, name: &str, work: impl FnOnce(StepContext) -> F) -> T
     where
         F: Future<Output = Result<T, StepError>>,
     {
-        let step = self.next(name).await;
+        let (step, _named) = self.next(name).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
         let busy = self.begin().await;
-        let (key, failures) = (format!("{:032x}", step.key(&self.run.id)), self.run.lock().position.failures);
+        let (key, id) = (format!("{:032x}", step.key(&self.run.id)), step.id(&self.run.id));
+        let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
+        self.run.lock().unfinished.insert(id);
         match self.run.work(async { work(StepContext { key, failures }).await }).await {
-            Ok(value) => self.record(busy, step, value).await,
+            Ok(value) => {
+                self.run.lock().unfinished.remove(&id);
+                self.record(busy, step, value).await
+            }
             Err(StepError(error)) => self.fail(Some(busy), name, error).await,
         }
     }
@@ -104,7 +109,7 @@ impl<G: GrainState> Job<G> {
     /// It cannot refuse: an `Err` that it returns is a result like any other, and is committed. If it panics or its
     /// commit fails, the turn is undone and the job is retried.
     pub async fn update<T: Value>(&self, name: &str, change: impl FnOnce(&mut G, &Turn<G>) -> T + Send + 'static) -> T {
-        let step = self.next(name).await;
+        let (step, _named) = self.next(name).await;
         if let Some(value) = self.recorded(&step).await {
             return value;
         }
@@ -130,7 +135,7 @@ impl<G: GrainState> Job<G> {
         timeout: Duration,
         condition: impl Fn(&G) -> Option<T>,
     ) -> Option<T> {
-        let step = self.next(name).await;
+        let (step, _named) = self.next(name).await;
         // A list, because JSON cannot tell `Some(())` from `None`.
         let mut found: Vec<T> = match self.recorded(&step).await {
             Some(found) => found,
@@ -189,12 +194,17 @@ impl<G: GrainState> Job<G> {
         }
     }
 
-    async fn next(&self, name: &str) -> Step {
+    async fn next<'a>(&'a self, name: &'a str) -> (Step, Named<'a, G>) {
         // The outer step could neither finish after a move, nor keep the numbers of later steps in a replay.
         if self.run.abort_if_working() {
             return self.fail(None, name, invalid("it begins inside the work of another step: move it out")).await;
         }
-        self.run.lock().journal.next(name)
+        // Concurrent branches would get each other's results if a replay reached their steps in another order.
+        let Some(next) = self.run.next(name) else {
+            let problem = "another step with this name is running: give concurrent steps different names";
+            return self.fail(None, name, invalid(problem)).await;
+        };
+        next
     }
 
     async fn recorded<T: Value>(&self, step: &Step) -> Option<T> {

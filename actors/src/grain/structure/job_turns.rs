@@ -47,9 +47,15 @@ impl<G: GrainState> JobHost<G> {
         match &mut message.request {
             // A wake-up.
             None => {
+                let scheduled = self.reads.driver.running_call(StoredCall::clone);
                 let (runners, runs, cluster) = (lock(&self.runners), lock(&self.runs), &self.reads.context.cluster);
                 let waits_until = |job: &_| runs.get(job)?.waits_until(current.revision);
-                self.in_turn(|turn| runners.wake_up(&mut jobs, waits_until, &|member| cluster.is_alive(member), turn))?;
+                self.in_turn(|turn| {
+                    if let Some(call) = &scheduled {
+                        jobs.woken(call, turn);
+                    }
+                    runners.wake_up(&mut jobs, waits_until, &|member| cluster.is_alive(member), turn);
+                })?;
             }
             Some(Request::Heartbeat(heartbeat)) => {
                 lost.extend(heartbeat.running.iter().filter(|job| !jobs.is_claimed(job, message.runner)).cloned());

@@ -210,10 +210,13 @@ impl<T, E> OutgoingCall for Request<T, E> {
             ))),
             Ok(()) => Ok(stored_call(&self.grain, method, arguments.into())),
         };
-        let hash =
-            |call: &StoredCall| StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash();
-        Captured { call, hash }
+        Captured { call, hash: hash_by_value }
     }
+}
+
+/// The hash that calls with equal arguments share, however their JSON is ordered.
+pub(super) fn hash_by_value(call: &StoredCall) -> [u8; 16] {
+    StoredCall { message: json::canonical(&call.message).into(), ..call.clone() }.hash()
 }
 
 impl<T, E> ReadRequest<T, E> {

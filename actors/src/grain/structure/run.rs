@@ -1,12 +1,13 @@
 //! One attempt of a job, as its function, its runner, its supervisor and the turns of its grain share it.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gristmill_core::transaction::job::{JobId, Journal, Position, Request, Runner, Step};
+use gristmill_core::transaction::job::{Failures, JobId, Journal, Position, Request, Runner, Step};
 use tokio::sync::{Notify, SetOnce, mpsc, oneshot};
 use tokio::time::sleep;
 
@@ -40,6 +41,12 @@ pub(super) struct Run<G> {
 pub(super) struct RunState {
     pub(super) journal: Journal,
     pub(super) position: Position,
+    /// The failures of earlier attempts.
+    pub(super) failures: Option<Arc<Failures>>,
+    /// The ids of the steps whose work has begun and not succeeded.
+    pub(super) unfinished: BTreeSet<u64>,
+    /// The names of the steps, updates and waits that have not returned.
+    names: BTreeSet<String>,
     /// The number of steps that have begun and are not recorded yet.
     busy: usize,
     waits: Vec<Wait>,
@@ -70,6 +77,9 @@ pub(super) type Queued<G> = (Request, Option<Update<G>>, oneshot::Sender<Bytes>)
 /// Counts a running step, for which a halted attempt waits.
 pub(super) struct Busy<'a, G>(&'a Run<G>);
 
+/// Reserves the name of a step until the step returns.
+pub(super) struct Named<'a, G>(&'a Run<G>, &'a str);
+
 /// Counts a wait.
 pub(super) struct Waiting<'a, G>(&'a Run<G>, Wait);
 
@@ -82,6 +92,12 @@ impl<G> Run<G> {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, RunState> {
         lock(&self.state)
+    }
+
+    /// Numbers the next step with this name. Returns `None` while another one has the name.
+    pub(super) fn next<'a>(&'a self, name: &'a str) -> Option<(Step, Named<'a, G>)> {
+        let mut state = self.lock();
+        state.names.insert(name.into()).then(|| (state.journal.next(name), Named(self, name)))
     }
 
     /// Begins a step, unless the attempt has halted.
@@ -188,6 +204,12 @@ pub(super) fn ending(error: &GrainError) -> Request {
 impl<G> Drop for Busy<'_, G> {
     fn drop(&mut self) {
         self.0.lock().busy -= 1;
+    }
+}
+
+impl<G> Drop for Named<'_, G> {
+    fn drop(&mut self) {
+        self.0.lock().names.remove(self.1);
     }
 }
 

@@ -133,7 +133,9 @@ async fn send_requests<G: GrainState>(reads: &Reads<G>, run: &Run<G>, mut queue:
             if let Request::Update(step) = &request { update.map(|it| (step.clone(), it)) } else { None };
         let has_run = || is_update && lock(&run.update).is_none();
         let position = run.lock().position;
-        let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request) };
+        let has_failed = matches!(request, Request::Failed(_));
+        let failed_steps = if has_failed { run.lock().unfinished.iter().copied().collect() } else { Vec::new() };
+        let message = Message { runner: run.me, job: run.id.clone(), position, request: Some(request), failed_steps };
         loop {
             let error = match send(&grain, &message).await {
                 Ok(reply) if reply.lost.is_empty() => {

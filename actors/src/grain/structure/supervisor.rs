@@ -186,6 +186,7 @@ impl<G: GrainState> Supervisor<G> {
     fn start(&mut self, job: JobId, jobs: &Jobs) {
         let Some((call, position)) = jobs.get(&job) else { return };
         let (run, queue) = Run::new(job.clone(), self.host.me, position);
+        run.lock().failures = jobs.failures(&job).cloned();
         let run = Arc::new(run);
         lock(&self.host.runs).insert(job.clone(), Arc::clone(&run));
         self.handles.insert(job, self.tasks.spawn(attempt(Arc::clone(&self.host.reads), Arc::clone(call), run, queue)));

@@ -30,6 +30,8 @@ pub fn name_text<N: Value>(name: &N) -> String {
 /// Returns `true` if the turn has sent or scheduled an equal call, not counting fallbacks.
 pub fn has_sent<G>(turn: &Turn<G>, call: impl OutgoingCall) -> bool {
     let Ok((call, hash)) = call.__capture().checked() else { return false };
+    // The hash of a job may be that of its name.
+    let hash = if call.job.is_some() { super::request::hash_by_value } else { hash };
     let is_equal = |outgoing: &Outgoing| match outgoing {
         Outgoing::Send(sent) | Outgoing::Schedule(_, sent) => hash(sent) == hash(&call),
         Outgoing::Cancel(..) | Outgoing::Unschedule(_) => false,

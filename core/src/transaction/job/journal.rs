@@ -80,4 +80,10 @@ impl Step {
     pub fn key(&self, job: &JobId) -> u128 {
         u128::from_be_bytes(hash_128(&[job, self.name.as_bytes(), &self.number.to_be_bytes()]))
     }
+
+    /// The id under which the failures of this step of a job are counted.
+    #[must_use]
+    pub fn id(&self, job: &JobId) -> u64 {
+        (self.key(job) >> 64) as u64
+    }
 }

@@ -66,6 +66,9 @@ pub struct Message {
     /// What the sender asks for.
     #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10")]
     pub request: Option<Request>,
+    /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
+    #[prost(fixed64, repeated, tag = "11")]
+    pub failed_steps: Vec<u64>,
 }
 
 /// What a runner asks of its grain.

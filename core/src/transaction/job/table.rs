@@ -13,6 +13,7 @@ use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 use prost::Message as _;
 
+use super::failures::Failures;
 use super::message::{JOB, JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
 use crate::transaction::outcome::CallEvent;
@@ -39,6 +40,7 @@ pub struct Jobs {
 pub(super) struct Job {
     call: Arc<StoredCall>,
     pub(super) progress: Progress,
+    failures: Option<Arc<Failures>>,
 }
 
 /// The value of the row that changes with each step. Fields are only ever added.
@@ -101,7 +103,7 @@ impl Jobs {
     /// The rows that an activation loads after the version of its record, and a limit for their number.
     #[must_use]
     pub fn rows(grain: &ClusterIdentity) -> (Range<Bytes>, usize) {
-        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 2 * MAX_JOBS)
+        (keys::jobs(grain, &[b"C"])..keys::jobs(grain, &[b"Q"]), 3 * MAX_JOBS)
     }
 
     /// Decodes the [rows](Self::rows).
@@ -113,7 +115,9 @@ impl Jobs {
         let job = |row: &Bytes| {
             let call = StoredCall::decode(row.clone()).ok()?;
             let progress = Progress::decode(rows.get(&keys::jobs(grain, &[b"P", &call.id]))?.clone()).ok()?;
-            Some((call.id.clone(), Job { call: Arc::new(call), progress }))
+            let failures = rows.get(&keys::jobs(grain, &[b"F", &call.id])).cloned().map(Failures::decode);
+            let failures = failures.transpose().ok()?.map(Arc::new);
+            Some((call.id.clone(), Job { call: Arc::new(call), progress, failures }))
         };
         let malformed = |key: &Bytes| JobError::Malformed(format!("{}", key.escape_ascii()));
         let jobs = rows.range(calls).map(|(key, row)| job(row).ok_or_else(|| malformed(key)));
@@ -136,6 +140,12 @@ impl Jobs {
     #[must_use]
     pub fn get(&self, job: &JobId) -> Option<(&Arc<StoredCall>, Position)> {
         self.jobs.get(job).map(|job| (&job.call, job.progress.position))
+    }
+
+    /// The failures of a job, if it has any.
+    #[must_use]
+    pub fn failures(&self, job: &JobId) -> Option<&Arc<Failures>> {
+        self.jobs.get(job)?.failures.as_ref()
     }
 
     /// The jobs that a runner has claimed.
@@ -167,14 +177,14 @@ impl Jobs {
         let (position, runner) = (Position { steps, failures: 0 }, turn.may_run.then_some(turn.me));
         let progress = Progress { position, runner, ..Progress::default() };
         turn.put(keys::jobs(turn.grain, &[b"C", &id]), RowChange::Set(encoded(&call)));
-        self.jobs.insert(id.clone(), Job { call: Arc::new(call), progress });
+        self.jobs.insert(id.clone(), Job { call: Arc::new(call), progress, failures: None });
         self.change(&id, turn, |_| {});
         Ok(())
     }
 
     /// Validates a request that concerns one job, on the activation `me`.
     #[must_use]
-    pub fn admit(&self, Message { runner, job, position, request }: &Message, me: Runner) -> Admission {
+    pub fn admit(&self, Message { runner, job, position, request, .. }: &Message, me: Runner) -> Admission {
         // A runner that has lost its activation cannot know what has happened to a free job.
         let job = self.jobs.get(job).filter(|job| job.progress.runner.unwrap_or(me) == *runner);
         match (job.map(|job| job.progress.position), request) {
@@ -188,7 +198,8 @@ impl Jobs {
     }
 
     /// Applies a request that was [admitted](Self::admit). An update has its value by now.
-    pub fn apply<S>(&mut self, Message { runner, job, position, request }: Message, turn: &mut JobTurn<'_, S>) {
+    pub fn apply<S>(&mut self, message: Message, turn: &mut JobTurn<'_, S>) {
+        let Message { runner, job, position, request, failed_steps } = message;
         match request {
             Some(Request::Claim(())) => self.change(&job, turn, |progress| progress.runner = Some(runner)),
             // A deletion sends the fallbacks of the jobs that it finds, but this one has not failed.
@@ -202,7 +213,7 @@ impl Jobs {
             }
             Some(Request::Returned(())) => self.discard(&job, turn),
             Some(Request::Rejected(error)) => self.reject(&job, error, turn),
-            Some(Request::Failed(error)) => self.fail(&job, error, turn),
+            Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, turn),
             Some(Request::Heartbeat(heartbeat)) => {
                 let ended = self.claimed_by(runner).filter(|job| !heartbeat.running.contains(job));
                 for job in ended.cloned().collect::<Vec<_>>() {
@@ -223,14 +234,30 @@ impl Jobs {
         self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });
     }
 
-    /// Schedules the wake-up for a time, or within [`WAKE_INTERVAL`].
+    /// Begins the turn of a wake-up that is a scheduled call. If an operator has run it early, all backoffs end.
+    pub fn woken<S>(&mut self, call: &StoredCall, turn: &mut JobTurn<'_, S>) {
+        let now = turn.now;
+        let paused = self.jobs.iter().filter(|(_, job)| call.due > now && job.progress.retry_at > now);
+        for job in paused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.change(&job, turn, |progress| progress.retry_at = 0);
+        }
+    }
+
+    /// Schedules the wake-up for a time, or within [`WAKE_INTERVAL`]. It is listed as a failing call while a job fails,
+    /// with the attempts and the error of the job that has failed most often since its last step.
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
         let id = hash_128(&[JOB.as_bytes(), &[]]);
         self.is_watched = later.is_none() && !self.is_empty();
         if self.is_empty() {
             return turn.transaction.calls.push(Outgoing::Unschedule(id));
         }
-        let call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        let mut call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        let failing = self.jobs.values().filter(|job| job.progress.position.failures > 0);
+        if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
+            let error = job.failures.as_ref().map_or("", |failures| &failures.last_error);
+            call.failures = job.progress.position.failures;
+            call.last_error = format!("job `{}`: {error}", job.call.method);
+        }
         let (due, sender) = (later.unwrap_or(turn.now + WAKE_INTERVAL), Some(turn.grain.clone()));
         turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { sent: turn.now, due, sender, ..call }));
     }
@@ -288,22 +315,27 @@ impl Jobs {
         self.jobs.iter().filter(|(_, job)| has_label(job)).map(|(id, _)| id.clone()).collect()
     }
 
-    fn fail<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
-        let Some(Job { call, progress }) = self.jobs.get(id) else { return };
+    fn fail<S>(&mut self, id: &JobId, error: String, steps: &[u64], turn: &mut JobTurn<'_, S>) {
+        let Some(Job { call, progress, failures }) = self.jobs.get_mut(id) else { return };
         let (mut position, now) = (progress.position, turn.now);
         let failing_since = if position.failures == 0 { now } else { progress.failing_since };
         if call.or.is_some() && now.saturating_sub(failing_since) > FALLBACK_TIMEOUT {
             return self.reject(id, error, turn);
         }
         position.failures = position.failures.saturating_add(1);
+        let failures = Arc::make_mut(failures.get_or_insert_default());
+        failures.add(&error, steps);
+        turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Set(encoded(failures)));
         let (backoff, method) = (retry::backoff(position.failures), call.method.clone());
         turn.transaction.events.push(CallEvent::Retried { target: turn.grain.clone(), method, error, backoff });
+        // The change then schedules the wake-up again, with this failure.
+        self.is_watched = false;
         let retry_at = now + backoff;
         self.change(id, turn, |old| *old = Progress { position, runner: None, retry_at, failing_since, ..*old });
     }
 
     fn reject<S>(&mut self, id: &JobId, error: String, turn: &mut JobTurn<'_, S>) {
-        let Some(Job { call, progress }) = self.jobs.get(id) else { return };
+        let Some(Job { call, progress, .. }) = self.jobs.get(id) else { return };
         let label = call.job.as_ref().map(|job| job.label.clone()).unwrap_or_default();
         let steps = progress.position.steps;
         let job = Some(Box::new(StoredJob { label, steps }));
@@ -331,7 +363,9 @@ impl Jobs {
     }
 
     fn remove<S>(&mut self, id: &JobId, turn: &mut JobTurn<'_, S>) {
-        self.jobs.remove(id);
+        if self.jobs.remove(id).is_some_and(|job| job.failures.is_some()) {
+            turn.put(keys::jobs(turn.grain, &[b"F", id]), RowChange::Clear);
+        }
         for row in [b"C", b"P"] {
             turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);
         }

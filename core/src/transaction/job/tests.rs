@@ -73,7 +73,13 @@ impl Grain {
     }
 
     fn request(&mut self, runner: Runner, steps: u32, request: Request) -> Admission {
-        let message = Message { runner, job: ID, position: Position { steps, failures: 0 }, request: Some(request) };
+        let message = Message {
+            runner,
+            job: ID,
+            position: Position { steps, failures: 0 },
+            request: Some(request),
+            failed_steps: vec![9],
+        };
         let admission = self.jobs.admit(&message, self.me);
         if admission == New {
             self.turn(|jobs, turn| jobs.apply(message, turn));
@@ -141,6 +147,9 @@ fn stored_rows_never_change() {
         grain.rows[progress.as_bytes()],
         b"\x0a\x04\x08\x01\x10\x01\x18\xa8\x8c\x3d\x20\xc0\x84\x3d\x28\x01"[..]
     );
+    let failures = &grain.rows[b"Jchat\0alice\0F0123456789abcdef".as_slice()];
+    assert_eq!(failures, b"\x0a\x07timeout\x12\x0b\x09\x09\0\0\0\0\0\0\0\x10\x01".as_slice());
+    assert_eq!(grain.moved().jobs.failures(&ID).map(|failures| failures.of_step(9)), Some(1));
 }
 
 #[test]
@@ -157,9 +166,10 @@ fn messages_never_change() {
         (Request::Heartbeat(Heartbeat { running: vec!["id".into()] }), b"\x52\x04\x0a\x02id"),
     ];
     for (request, tail) in requests {
-        let message = Message { runner, job: "id".into(), position, request: Some(request) };
+        let message = Message { runner, job: "id".into(), position, request: Some(request), failed_steps: vec![] };
         assert_eq!(encoded(&message), [head, tail].concat());
     }
+    assert!(encoded(&Message { failed_steps: vec![9], ..Message::default() }).ends_with(b"\x5a\x08\x09\0\0\0\0\0\0\0"));
     assert_eq!(encoded(&Reply { lost: vec!["id".into()] }), "\x0a\x02id");
 }
 

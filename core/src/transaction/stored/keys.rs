@@ -11,6 +11,7 @@
 //! | the same, then a number of 4 bytes | the dead letter of a job that has recorded this many steps |
 //! | `C`, grain, name of the collection, key | a message in a collection of the grain |
 //! | `J`, grain, `C`, id of the call | [`StoredCall`](crate::transaction::StoredCall): a job that has not ended |
+//! | `J`, grain, `F`, id of the call | its [`Failures`](crate::transaction::job::Failures), if it has any |
 //! | `J`, grain, `P`, id of the call | its progress |
 //! | `J`, grain, `S`, id of the call, index of 4 bytes | [`Step`](crate::transaction::job::Step): a recorded step |
 //! | `I` … | an index entry |

@@ -4,6 +4,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
 use gristmill::ErrorCode;
+use gristmill::durable::DurableCallStatus;
 use gristmill::storage::RowChange;
 use gristmill_testkit::storage::StorageOperation;
 use tokio::time::Instant;
@@ -83,14 +84,61 @@ async fn a_step_can_give_up_and_the_next_starts_at_zero() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_concurrent_step_counts_its_own_failures() {
+    let (cluster, worker, outside) = start(builder()).await;
+    outside.world().failures.extend([("a".into(), u32::MAX), ("b".into(), 2), ("c".into(), u32::MAX)]);
+    worker.start(vec![Action::TryAll(["a", "b", "c"].map(String::from).into(), 3)]).await.unwrap();
+    outside.await_begun(2).await;
+    worker.as_ref().deactivate().await.unwrap();
+    await_end(&cluster).await;
+    assert_eq!(worker.log().await.unwrap(), ["-B-"]);
+    assert_eq!(["a", "b", "c"].map(|name| outside.begun().iter().filter(|it| *it == name).count()), [3; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_steps_with_one_name_end_the_job() {
+    let (cluster, worker, outside) = start(builder()).await;
+    worker.start(vec![Action::Join(vec![("a".into(), 5), ("a".into(), 1)])]).await.unwrap();
+    assert!(dead_letter(&cluster).await.refusal().contains("give concurrent steps different names"));
+    assert!(outside.begun().len() < 2 && worker.log().await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_sees_a_failing_job_and_can_retry_it() {
+    let (cluster, worker, outside) = start(builder()).await;
+    let failing =
+        async || cluster.member(0).context().durable_calls(DurableCallStatus::Failing).page(9).await.unwrap().calls;
+    outside.world().failures.insert("a".into(), 7);
+    worker.start(vec![step("a", 0), Action::Until(Duration::MAX)]).await.unwrap();
+    becomes(async || failing().await.first().map(|call| call.attempts()), Some(6)).await;
+    becomes(async || failing().await.first().map(|call| call.attempts()), Some(7)).await;
+    sleep(20 * SECOND).await;
+    let (call, begin) = (failing().await.remove(0), Instant::now());
+    assert_eq!((call.method(), call.last_error()), ("+job", Some("job `run`: INTERNAL: step `a`: injected")));
+    call.run_now().await.unwrap();
+    outside.await_begun(8).await;
+    assert!(begin.elapsed() < 20 * SECOND, "the backoff of 64 s has ended early");
+    becomes(async || failing().await.len(), 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_unit_test_finds_a_sent_job_by_its_arguments() {
+    let (cluster, _, _) = start(builder()).await;
+    let turn = cluster.member(1).turn_for::<Worker>("a").await;
+    Worker::default().start(&turn, vec![log("one")]);
+    let run = |line| turn.me().run(vec![log(line)]);
+    assert_eq!([run("one"), run("two"), run("two").named("job")].map(|job| turn.has_sent(job)), [true, false, false]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_lets_concurrent_steps_finish() {
     let (cluster, worker, outside) = start(builder()).await;
     outside.world().failures.insert("b".into(), 1);
-    worker.start(vec![Action::Join(vec![("a".into(), 5), ("b".into(), 1), ("a".into(), 3)])]).await.unwrap();
+    worker.start(vec![Action::Join(vec![("a".into(), 5), ("b".into(), 1), ("c".into(), 3)])]).await.unwrap();
     await_end(&cluster).await;
     assert_eq!(
         (outside.begun(), worker.log().await.unwrap()),
-        (["a", "b", "a", "b"].map(String::from).into(), vec!["ABA".into()])
+        (["a", "b", "c", "b"].map(String::from).into(), vec!["ABC".into()])
     );
 }
 

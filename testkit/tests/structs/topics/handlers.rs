@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use gristmill::Job;
+use gristmill::durable::Job;
 use gristmill::storage::Sql;
 
 use super::*;

@@ -57,6 +57,7 @@ impl World {
     /// Ends a turn that starts a job, is a wake-up, or handles the message of a runner.
     pub(super) fn end_job_turn(&mut self, cell: usize, mut caller: Caller) -> Rest {
         let durable = self.cells[cell].machine.as_ref().and_then(Machine::running_call);
+        let scheduled = durable.filter(|call| call.method == JOB).cloned();
         let (call, start) = match (caller.request, durable) {
             (Some(Request::Job(call)), _) => (Some(call), None),
             (_, Some(call)) if call.method == JOB => (None, None),
@@ -81,7 +82,12 @@ impl World {
         }
         self.in_turn(cell, &mut transaction, |world, turn| match start {
             Some(call) => drop(jobs.start(call, turn)),
-            None if message.request.is_none() => world.wake_up(cell, &mut jobs, turn),
+            None if message.request.is_none() => {
+                if let Some(call) = &scheduled {
+                    jobs.woken(call, turn);
+                }
+                world.wake_up(cell, &mut jobs, turn);
+            }
             None => jobs.apply(message, turn),
         });
         self.set_jobs(cell, jobs);

@@ -207,7 +207,13 @@ impl World {
         let Some(Sending { message, awaited, done }) = run.sending.take_if(|sending| self.is_ready(sending.awaited))
         else {
             let (request, closure, done) = run.queue.pop_front_if(|_| run.sending.is_none())?;
-            let message = Message { runner: me, job: run.id.clone(), position: run.position, request: Some(request) };
+            let message = Message {
+                runner: me,
+                job: run.id.clone(),
+                position: run.position,
+                request: Some(request),
+                ..Message::default()
+            };
             run.closure = closure;
             run.sending = Some(Sending { awaited: self.send_message(cell, &message), message, done });
             return Some(());
