@@ -23,7 +23,7 @@ const STREAMS: usize = 10_000;
 /// The documented cost of an idle stream, without the allocator's overhead.
 const MAX_IDLE_BYTES: usize = 10_000;
 
-/// Three batches of 64 KiB in buffers that may have twice that capacity, and the buffers of the connection.
+/// Four batches of 64 KiB in buffers that may have twice that capacity, and the buffers of the connection.
 const MAX_STOPPED_BYTES: usize = 1 << 20;
 
 /// The number of items that `endless` has produced.

@@ -22,7 +22,11 @@ use prost::Message;
 use crate::time::Timestamp;
 
 /// The number of items at which a batch is full.
-pub const MAX_BATCH_ITEMS: usize = 1_024;
+pub const MAX_BATCH_ITEMS: usize = 4_096;
+
+/// The number of items at which a batch is full once its stream was pending. Such items describe events or states, and
+/// grow stale while they wait.
+const MAX_WAITING_ITEMS: usize = 1_024;
 
 /// The size at which a batch is full. Its last item may exceed it.
 pub const MAX_BATCH_BYTES: usize = 64 * 1024;
@@ -106,7 +110,13 @@ impl<C> Producer<C> {
         }
     }
 
-    /// Whether the stream should be polled for another item.
+    /// Whether a stream that was pending should be polled again.
+    #[must_use]
+    pub const fn may_resume(&self) -> bool {
+        self.lengths.len() < MAX_WAITING_ITEMS
+    }
+
+    /// Whether a stream that is ready should be polled for another item.
     #[must_use]
     pub const fn has_room(&self) -> bool {
         self.end.is_none() && self.lengths.len() < MAX_BATCH_ITEMS && self.items.len() < self.max_bytes

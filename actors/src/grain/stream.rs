@@ -112,7 +112,8 @@ impl Outlet {
             }
             if let Some((caller, batch)) = producer.reply(now) {
                 caller.answer(Ok(Reply { message: SmolStr::default(), data: batch.into() }));
-                fill(producer, stream.as_mut(), &encode, &self, cx);
+                // Yields before it fills the next batch, so that the connection's task sends this one first.
+                cx.waker().wake_by_ref();
             }
             timer.as_mut().reset(self.node.clock.instant(producer.deadline()));
             if timer.as_mut().poll(cx).is_ready() {
@@ -132,6 +133,9 @@ fn fill<S: Stream>(
     Outlet { node, identity, .. }: &Outlet,
     cx: &mut Context<'_>,
 ) {
+    if !producer.may_resume() {
+        return;
+    }
     let polled = catch_unwind(AssertUnwindSafe(|| {
         while let Some(stream) = stream.as_mut().as_pin_mut().filter(|_| producer.has_room()) {
             match stream.poll_next(cx) {

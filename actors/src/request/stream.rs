@@ -1,7 +1,7 @@
-//! The reader's side of a streaming reply. A task pulls its batches, one ahead of the reader.
+//! The reader's side of a streaming reply. A task pulls its batches, up to two ahead of the reader.
 
 use std::fmt;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
@@ -142,32 +142,35 @@ impl Puller {
     /// Returns whether the grain may still have the stream.
     async fn pull_all(&self, reader: &mpsc::Sender<Box<Pulled>>) -> bool {
         for number in 1.. {
-            let place = loop {
-                match timeout(RENEWAL_INTERVAL, reader.reserve()).await {
-                    Ok(Ok(place)) => break place,
-                    Ok(Err(_)) => return true,
-                    // The next pull reports a failure.
-                    Err(_) => drop(self.call(PULL, 0).await),
+            // The pull does not wait for room, so that it is in flight while the reader decodes the previous batch.
+            let (last, is_open) = match self.call(PULL, number).await {
+                Ok(batch) if batch.end.is_some() => (Ok(batch), true),
+                Ok(batch) if batch.lengths.is_empty() => continue,
+                Ok(batch) => {
+                    self.deliver(reader, Box::new(Ok(batch))).await;
+                    continue;
                 }
-            };
-            match self.call(PULL, number).await {
-                Ok(batch) if batch.end.is_some() => {
-                    place.send(Box::new(Ok(batch)));
-                    break;
-                }
-                Ok(batch) if batch.lengths.is_empty() => {}
-                Ok(batch) => place.send(Box::new(Ok(batch))),
                 Err(RequestError::Rejected(error)) if error.code == ErrorCode::ReplyTooLarge => {
-                    place.send(Box::new(Err(RequestError::Rejected(error))));
-                    break;
+                    (Err(RequestError::Rejected(error)), true)
                 }
-                Err(error) => {
-                    place.send(Box::new(Err(interrupted(error))));
-                    return false;
-                }
-            }
+                Err(error) => (Err(interrupted(error)), false),
+            };
+            drop(reader.send(Box::new(last)).await);
+            return is_open;
         }
         true
+    }
+
+    /// Renews the stream until the reader has room for the batch.
+    async fn deliver(&self, reader: &mpsc::Sender<Box<Pulled>>, batch: Box<Pulled>) {
+        loop {
+            match timeout(RENEWAL_INTERVAL, reader.reserve()).await {
+                Ok(Ok(place)) => return place.send(batch),
+                Ok(Err(_)) => return pending().await, // `run` sees that the reader is gone
+                // The next pull reports a failure.
+                Err(_) => drop(self.call(PULL, 0).await),
+            }
+        }
     }
 
     async fn call(&self, name: &'static str, number: u64) -> Pulled {

@@ -152,17 +152,20 @@ async fn a_refusal_or_a_panic_is_the_last_item() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_reader_costs_three_batches_and_delays_no_call() {
+async fn a_stopped_reader_costs_four_batches_and_delays_no_call() {
     let (_cluster, feed, produced) = start(builder()).await;
-    for (padding, batch) in [(0, 1_024), (8 * 1_024, 8)] {
+    let closed = Arc::strong_count(&produced);
+    for (padding, batch) in [(0, 4_096), (8 * 1_024, 8)] {
+        // The last pull of the previous stream may still be in flight.
+        becomes(async || Arc::strong_count(&produced), closed).await;
         produced.store(0, SeqCst);
         let mut stream = feed.count(u64::MAX, padding).await.unwrap();
         stream.next().await.unwrap().unwrap();
         // Longer than the expiry of a stream, and than the idle timeout.
         sleep(100 * SECOND).await;
-        assert_eq!(produced.load(SeqCst), 3 * batch);
+        assert_eq!(produced.load(SeqCst), 4 * batch);
         assert_eq!((feed.set(0).await, feed.value().await), (Ok(()), Ok(0)));
-        for number in 1..5 * batch {
+        for number in 1..6 * batch {
             assert_eq!(stream.next().await.unwrap().unwrap().0, number as u64);
         }
     }

@@ -35,8 +35,8 @@ type Opening = Pin<Box<dyn Future<Output = Result<EncodedStream, RequestError>> 
 /// stream is complete. If the grain moves or its member fails, that error is [`RequestError::StreamInterrupted`]: call
 /// the method again, with arguments that say where to resume.
 ///
-/// The grain's side is polled only as fast as this one is read, apart from a buffer of three batches, each with up to
-/// 1,024 items or 64 KiB.
+/// The grain's side is polled only as fast as this one is read, apart from a buffer of four batches, each with up to
+/// 4,096 items or 64 KiB.
 #[must_use = "dropping it ends the stream"]
 pub struct ReplyStream<T, E = Never> {
     items: EncodedStream,
