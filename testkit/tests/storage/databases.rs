@@ -244,8 +244,10 @@ async fn load_balancer(port: u16) -> (u16, watch::Sender<()>) {
             tokio::spawn(async move {
                 let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
                 tokio::select! {
-                    _ = copy_bidirectional(&mut client, &mut server) => return,
+                    // A reply that arrives after the signal must not be forwarded.
+                    biased;
                     _ = silence.changed() => drop(server),
+                    _ = copy_bidirectional(&mut client, &mut server) => return,
                 }
                 drop(copy(&mut client, &mut sink()).await);
             });
