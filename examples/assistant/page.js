@@ -155,7 +155,7 @@ function connect() {
     chat.live = live;
     loadMessages();
   }, () => setText(ui.connection, 'Reconnecting…'));
-  // Each answer changes the budget, so this stream also tells of activity in other conversations.
+  // Each answer changes the budget, so this stream also signals activity in other conversations.
   watch(tenantPath, signal, ({ limit, used, reserved }) => {
     Object.assign(ui.meter, { max: limit, value: used + reserved });
     const suffix = reserved ? `, ${number(reserved)} reserved` : '';

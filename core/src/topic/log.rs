@@ -90,7 +90,7 @@ pub struct Log {
     broadcast: u64,
     is_broadcasting: bool,
     /// This activation has scheduled [`RESUME`], which has not run yet.
-    is_resumed: bool,
+    is_resume_scheduled: bool,
 }
 
 /// The work that follows a [`step`](Log::step).
@@ -139,7 +139,7 @@ impl Log {
             deliveries: 0,
             broadcast: last,
             is_broadcasting: false,
-            is_resumed: false,
+            is_resume_scheduled: false,
         })
     }
 
@@ -220,7 +220,7 @@ impl Log {
     /// # Errors
     /// The turn is full.
     pub fn resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        self.is_resumed = false;
+        self.is_resume_scheduled = false;
         self.schedule_resume(now, turn)
     }
 
@@ -315,8 +315,8 @@ impl Log {
     }
 
     fn schedule_resume<S>(&mut self, now: u64, turn: &mut Transaction<S>) -> Result<(), Limit> {
-        if self.has_backlog() && !self.is_resumed {
-            self.is_resumed = true;
+        if self.has_backlog() && !self.is_resume_scheduled {
+            self.is_resume_scheduled = true;
             let call =
                 StoredCall::new(&self.topic, RESUME, Bytes::new(), u128::from(now) << 64 | u128::from(self.last));
             let call = StoredCall { sent: now, due: now + RESUME_INTERVAL, sender: Some(self.topic.clone()), ..call };

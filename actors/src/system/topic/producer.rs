@@ -71,9 +71,9 @@ pub struct ProducerConfig {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OnFailure {
-    /// Sends it again, with a backoff of up to 5 s, until the topic accepts it. It is published once. An error that no
-    /// retry can cure, such as the shutdown of this node, stops the producer. It keeps retrying while no member has a
-    /// storage backend with transactions.
+    /// Sends it again, with a backoff of up to 5 s, until the topic accepts it. It is published once, unless
+    /// the retries outlast `idempotency_retention`. A permanent error, such as the shutdown of this node, stops the
+    /// producer. It keeps retrying while no member has a storage backend with transactions.
     #[default]
     Retry,
     /// Fails its messages, and continues with the next batch.

@@ -85,7 +85,7 @@ impl Grain for StoredTopic {
         match next.transpose()?.flatten() {
             Some(Next::Nothing) => {}
             Some(Next::Dispatch) => self.dispatch(context),
-            Some(Next::Rest) => self.dispatcher = None,
+            Some(Next::Idle) => self.dispatcher = None,
             None => {
                 return Err(GrainError::unknown_call(
                     context.identity(),
@@ -122,7 +122,7 @@ impl StoredTopic {
 enum Next {
     Nothing,
     Dispatch,
-    Rest,
+    Idle,
 }
 
 /// Appends a publication to the topic's own inbox, so that it does not overtake a subscription there.
@@ -183,7 +183,7 @@ fn apply(
                 log.broadcast_ended();
             }
             exchange.step = log.step(&mut exchange.reports, now, turn).map_err(GrainError::internal)?;
-            return Ok(Some(if exchange.step.is_idle { Next::Rest } else { Next::Nothing }));
+            return Ok(Some(if exchange.step.is_idle { Next::Idle } else { Next::Nothing }));
         }
         _ => return Ok(None),
     }

@@ -228,7 +228,7 @@ impl Jobs {
     pub(super) fn recover<S>(&mut self, job: &JobId, turn: &mut JobTurn<'_, S>) {
         let (deaths, now) = (self.jobs.get(job).map_or(0, |job| job.progress.deaths) + 1, turn.now);
         if deaths >= MAX_DEATHS {
-            return self.reject(job, "DEADLY: its process has ended while it was running".into(), turn);
+            return self.reject(job, "DEADLY: it has repeatedly crashed its process".into(), turn);
         }
         let retry_at = if deaths > 1 { now + retry::backoff(deaths - 1) } else { 0 };
         self.change(job, turn, |old| *old = Progress { runner: None, deaths, retry_at, ..*old });

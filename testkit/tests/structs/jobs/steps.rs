@@ -122,6 +122,15 @@ async fn an_operator_sees_a_failing_job_and_can_retry_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_gauge_of_failing_calls_counts_a_failing_job() {
+    let (cluster, worker, outside) = start(builder()).await;
+    outside.world().failures.insert("a".into(), u32::MAX);
+    worker.start(vec![step("a", 0)]).await.unwrap();
+    let gauges = || cluster.running().map(|member| member.context().metrics().unwrap().durable_calls_failing);
+    becomes(async || gauges().sum::<u64>(), 1).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_unit_test_finds_a_sent_job_by_its_arguments() {
     let (cluster, _, _) = start(builder()).await;
     let turn = cluster.member(1).turn_for::<Worker>("a").await;
