@@ -22,7 +22,7 @@ use dashmap::DashMap;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
-use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion};
+use gristmill_messages::{ActivationId, ClusterIdentity, MemberId, TopologyVersion, logging};
 use rustc_hash::FxBuildHasher;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -264,7 +264,7 @@ impl Node {
     /// Called once, when all actors are spawned.
     pub(crate) fn connect(&self, parts: Parts) {
         if self.parts.set(parts).is_err() {
-            tracing::error!("the system actors of a node were registered twice");
+            logging::error!("the system actors of a node were registered twice");
         }
     }
 
@@ -327,7 +327,7 @@ impl Node {
     pub(crate) fn set_isolated(&self, reason: Option<String>) {
         let event = if reason.is_some() { ClusterEvent::Isolated } else { ClusterEvent::IsolationEnded };
         if let Some(reason) = &reason {
-            tracing::warn!(reason, "this node is isolated");
+            logging::warn!(reason, "this node is isolated");
         }
         self.isolated.store(reason.map(Arc::new));
         self.telemetry.event(event);
@@ -355,7 +355,7 @@ impl Node {
     /// Redirects the holders of this instance to the next one. Called once per instance.
     pub(crate) fn succeeded_by(&self, next: &Arc<Self>) {
         if self.successor.set(Arc::clone(next)).is_err() {
-            tracing::error!("a node instance was given two successors");
+            logging::error!("a node instance was given two successors");
         }
         // Make grain references repeat their lookup, and end the backoff of waiting calls.
         self.pids.clear();

@@ -49,11 +49,11 @@ impl Telemetry {
     }
 }
 
-/// Like `tracing::warn!`, for a warning that can occur once per call. The first argument is the node.
+/// Like `logging::warn!`, for a warning that can occur once per call. The first argument is the node.
 macro_rules! warn_throttled {
     ($node:expr, $($event:tt)+) => {
         if $node.telemetry.warnings.admit() {
-            tracing::warn!($($event)+);
+            gristmill_messages::logging::warn!($($event)+);
         }
     };
 }

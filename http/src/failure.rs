@@ -6,6 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use gristmill::generated::contract::refusal;
 use gristmill::{CallError, ErrorCode, GrainError, RequestError};
+use gristmill_messages::logging;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -62,7 +63,7 @@ impl Failure {
             _ => Self::unavailable(),
         };
         let (kind, status) = (method.kind, failure.status.as_u16());
-        tracing::warn!(kind, method = method.name, status, %error, "an HTTP request failed");
+        logging::warn!(kind, method = method.name, status, %error, "an HTTP request failed");
         Self { may_have_committed, ..failure }
     }
 

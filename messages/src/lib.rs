@@ -9,6 +9,8 @@ extern crate alloc;
 mod hash;
 mod id;
 mod identity;
+#[doc(hidden)]
+pub mod logging;
 mod name;
 mod payload;
 

@@ -4,7 +4,7 @@ mod contents;
 mod target;
 
 use futures_util::future::try_join_all;
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 
 use self::contents::{Comparison, GrainCursor, compare, or_empty, reminders, rows_after};
 use crate::commit::{Commit, RowChange};
@@ -48,7 +48,7 @@ pub async fn copy_storage(from: &dyn GrainStorage, to: &dyn GrainStorage) -> Res
     }
     if let Some((_, members)) = members.or(target::registered_members(from).await?) {
         verify(from, to, appended).await?;
-        tracing::warn!("{members} may still be running on the source: its later writes are not in the copy");
+        logging::warn!("{members} may still be running on the source: its later writes are not in the copy");
     }
     Ok(copied)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gristmill_core::Address;
 use gristmill_core::session::{Opening, Refusal, RefusalKind};
+use gristmill_messages::logging;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -85,7 +86,7 @@ impl Node {
         }
         *count += 1;
         if *count <= MAX_LOGGED_PER_SECOND {
-            tracing::warn!(from, reason, "a connection was refused");
+            logging::warn!(from, reason, "a connection was refused");
         }
     }
 
@@ -107,7 +108,7 @@ async fn accept(mut listener: Box<dyn Listener>, mut node: Node) {
             match listener.accept().await {
                 Ok(stream) => Some((stream, handshakes.enter().await)),
                 Err(error) => {
-                    tracing::warn!(address = %listener.local_address(), %error, "cannot accept connections");
+                    logging::warn!(address = %listener.local_address(), %error, "cannot accept connections");
                     sleep(ACCEPT_BACKOFF).await;
                     None
                 }

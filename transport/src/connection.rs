@@ -38,6 +38,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use gristmill_core::session::Peer;
+use gristmill_messages::logging;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -463,12 +464,12 @@ async fn drive(shared: Arc<Shared>, stream: Stream, decoder: Decoder, handler: A
     let Peer { member: peer, lane, .. } = &shared.peer;
     match &reason {
         CloseReason::Requested(_) | CloseReason::ByPeer(_) => {
-            tracing::debug!(%peer, ?lane, %reason, "connection closed")
+            logging::debug!(%peer, ?lane, %reason, "connection closed")
         }
         CloseReason::Network(io::ErrorKind::InvalidData) => {
-            tracing::warn!(%peer, ?lane, "connection closed: its data was altered in transit")
+            logging::warn!(%peer, ?lane, "connection closed: its data was altered in transit")
         }
-        _ => tracing::info!(%peer, ?lane, %reason, "connection lost"),
+        _ => logging::info!(%peer, ?lane, %reason, "connection lost"),
     }
     handler.disconnected(&shared.peer, &reason);
     shared.ended.send_replace(true);

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gristmill_messages::Payload;
+use gristmill_messages::{Payload, logging};
 use prost::Message;
 
 /// The total size of the names and values of a call.
@@ -161,7 +161,7 @@ impl Values {
     pub(crate) fn get<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
         let value = T::__from_text(self.0.as_ref()?.entries.get(key.name)?);
         if value.is_none() {
-            tracing::warn!(name = key.name, "ignoring metadata that is not a `{}`", std::any::type_name::<T>());
+            logging::warn!(name = key.name, "ignoring metadata that is not a `{}`", std::any::type_name::<T>());
         }
         value
     }

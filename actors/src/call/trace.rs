@@ -7,6 +7,7 @@ pub(crate) mod w3c;
 use std::fmt::{Debug, Display};
 
 use gristmill_messages::ClusterIdentity;
+use gristmill_messages::logging::Escaped;
 use tracing::field::{Empty, display};
 use tracing::span::EnteredSpan;
 use tracing::{Span, info_span};
@@ -131,7 +132,7 @@ impl CallSpan {
         self.span.record("outcome", outcome.name());
         if outcome.is_failure() {
             // This also sets the status to "error".
-            self.span.record("otel.status_description", display(error));
+            self.span.record("otel.status_description", display(Escaped(error)));
         }
     }
 }

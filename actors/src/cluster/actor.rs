@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
-use gristmill_messages::MemberId;
+use gristmill_messages::{MemberId, logging};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -91,7 +91,7 @@ impl Actor for ClusterActor {
         let context = ClusterContext::new(Arc::clone(&instance.node));
         health.set(HealthPhase::Running(context.clone()));
         if context.topology().members().iter().map(|member| member.id).eq([context.id()]) {
-            tracing::info!("this node found no other member and formed a new cluster");
+            logging::info!("this node found no other member and formed a new cluster");
         }
         Ok(ClusterState {
             phase: NodePhase::Running(Box::new(instance)),

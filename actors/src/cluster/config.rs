@@ -10,6 +10,7 @@ use std::time::Duration;
 use gristmill_core::membership::Downing;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, KindName};
+use gristmill_messages::logging;
 use gristmill_storage::GrainStorage;
 use gristmill_transport::{Certificates, Network, Secret, Security, TcpNetwork, TransportConfig};
 
@@ -421,7 +422,7 @@ impl ClusterConfigBuilder {
         check("require_encryption", true, encrypts || !config.security.requires_encryption, rule)?;
         check("former_secret", "set", encrypts || config.security.former_secret.is_empty(), rule)?;
         if short_secret {
-            tracing::warn!("a secret shorter than 16 bytes can be guessed: generate one with `openssl rand -hex 16`");
+            logging::warn!("a secret shorter than 16 bytes can be guessed: generate one with `openssl rand -hex 16`");
         }
         let is_secure = is_local || insecure || custom_network || encrypts;
         check(

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use gristmill_core::Address;
+use gristmill_messages::logging;
 use ractor::ActorRef;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -134,14 +135,14 @@ fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
             Note::new(Subject::Grains, Level::Info, "was drained gracefully", format!("grains deactivated: {grains}"))
         }
         Err(error) => {
-            tracing::warn!(%error, "this member was not drained gracefully");
+            logging::warn!(%error, "this member was not drained gracefully");
             Note::new(Subject::Grains, Level::Warning, "was not drained gracefully", error)
         }
     });
 }
 
 fn report_failed_attempt(old: &Node, error: &StartError) {
-    tracing::warn!(%error, "failed to rejoin; retrying");
+    logging::warn!(%error, "failed to rejoin; retrying");
     // A fenced node already reports itself as unhealthy.
     if old.fenced().is_none() && old.isolated().is_none() {
         old.set_isolated(Some(error.to_string()));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use gristmill_core::placement::{DeactivationReason, Unresolved};
 use gristmill_core::request::NotDeliveredReason;
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use gristmill_storage::StorageError;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, SpawnErr, SupervisionEvent};
 use smol_str::SmolStr;
@@ -287,7 +287,7 @@ where
     fn drain(&self, reason: DeactivationReason) {
         self.mailbox.ending.begin(reason);
         if self.actor.drain().is_err() {
-            tracing::debug!("a hosted actor had already stopped when it was drained");
+            logging::debug!("a hosted actor had already stopped when it was drained");
         }
     }
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use gristmill_core::topology::Topology;
 use gristmill_core::transaction::keys::behind;
 use gristmill_core::{KindName, Member};
-use gristmill_messages::StableHasher;
+use gristmill_messages::{StableHasher, logging};
 use gristmill_storage::internal::has_state;
 use gristmill_storage::{Record, RowChange};
 use prost::Message;
@@ -209,7 +209,7 @@ pub(crate) fn entries<'a>(
         return BTreeSet::new();
     };
     let Some(state) = (first.decode)(record.data.clone()) else {
-        tracing::error!(index = %first.id, grain, "grain not indexed: its state cannot be decoded");
+        logging::error!(index = %first.id, grain, "grain not indexed: its state cannot be decoded");
         return BTreeSet::new();
     };
     entries_of_state(indexes, grain, &*state)
@@ -228,7 +228,7 @@ pub(crate) fn entries_of_state<'a>(
                 entries.extend(values.iter().map(|value| [&*index.prefix, value, grain.as_bytes()].concat().into()));
             }
             // One bad state must not block its grain or the index build.
-            Err(_) => tracing::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
+            Err(_) => logging::error!(index = %index.id, grain, "grain not indexed: the index function panicked"),
         }
     }
     entries

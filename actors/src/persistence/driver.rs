@@ -17,7 +17,7 @@ use gristmill_core::request::{Failure, NotDeliveredReason};
 use gristmill_core::transaction::{
     self, Due, Environment, Event, Machine, Scan, Snapshot, StoredAnswer, StoredCall, Verdict,
 };
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
+use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, logging};
 use gristmill_storage::internal::Priority;
 use gristmill_storage::{Sql, StorageError};
 use tokio::sync::{Notify, SetOnce, oneshot, watch};
@@ -308,11 +308,11 @@ impl Driver {
         let (node, identity) = (self.cluster.instance(), &self.grain);
         let error = match event {
             Event::Call(event) => return report(node, event),
-            Event::ScanFailed(error) => return tracing::warn!(%identity, %error, "failed to read durable calls"),
+            Event::ScanFailed(error) => return logging::warn!(%identity, %error, "failed to read durable calls"),
             Event::CommitFailed(error) => GrainError::from(after_activation(error)),
             Event::FoundStale => StorageError::StaleWriter.into(),
         };
-        tracing::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
+        logging::warn!(%identity, %error, "deactivating a grain because its memory may differ from the stored state");
         node.telemetry.failure(identity, "", Outcome::Failed, &error);
     }
 }

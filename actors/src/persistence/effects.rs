@@ -1,7 +1,7 @@
 //! Effects that are shared by the driver of an activation and the sweeper.
 
 use gristmill_core::transaction::{CallEvent, Due};
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use prost::Message as _;
 
 use crate::call::WAKE;
@@ -32,16 +32,16 @@ pub(crate) fn report(node: &Node, event: CallEvent) {
         }
         CallEvent::FellBack { target, method, error } => {
             metrics.refused_stored_calls.add_one();
-            tracing::debug!(%target, method, error, "a durable call was rejected; sending its fallback");
+            logging::debug!(%target, method, error, "a durable call was rejected; sending its fallback");
         }
         CallEvent::DeadLettered { target, sender, method, error } => {
-            let sender = sender.as_ref().map(tracing::field::display);
+            let sender = sender.as_ref().map(|sender| tracing::field::display(logging::Escaped(sender)));
             metrics.refused_stored_calls.add_one();
-            tracing::error!(%target, sender, method, error, "a durable call was rejected and is kept as a dead letter");
+            logging::error!(%target, sender, method, error, "a durable call was rejected and is kept as a dead letter");
         }
         CallEvent::CancelMissed { grain, call } => {
             metrics.missed_cancellations.add_one();
-            tracing::info!(%grain, call, "nothing was cancelled: no such call is scheduled and no such job is running");
+            logging::info!(%grain, call, "nothing was cancelled: no such call is scheduled and no such job is running");
         }
     }
 }

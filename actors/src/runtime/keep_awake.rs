@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// A fifth of the default probe timeout.
@@ -21,7 +22,7 @@ pub(crate) fn keep_awake<T: Send + Sync + 'static>(node: &Arc<T>) {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("keep awake".into()).spawn(wake) {
-            tracing::warn!(%error, "failed to start the keep-awake thread; a blocking grain may stall this node");
+            logging::warn!(%error, "failed to start the keep-awake thread; a blocking grain may stall this node");
         }
     }
 }

@@ -30,7 +30,8 @@ macro_rules! local_message {
                     }
 
                     fn from_bytes(_: Vec<u8>) -> Self {
-                        tracing::warn!("a {} cannot be received through ractor_cluster", stringify!($message));
+                        let name = stringify!($message);
+                        gristmill_messages::logging::warn!("a {name} cannot be received through ractor_cluster");
                         // ractor catches this and drops the message. Unlike `panic!`, it runs no panic hook.
                         std::panic::resume_unwind(Box::new(()))
                     }

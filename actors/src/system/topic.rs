@@ -36,7 +36,7 @@ use gristmill_messages::cluster::{
     UnsubscribeResponse, subscriber_identity,
 };
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ClusterIdentity, MemberId, full_name};
+use gristmill_messages::{ClusterIdentity, MemberId, full_name, logging};
 use gristmill_transport::Lane;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -152,7 +152,7 @@ impl ClusterContext {
         added.await.ok_or(RequestError::NotRunning)?;
         let agreed = timeout(node.config.request_timeout, self.agreed_topology()).await;
         if agreed.is_err() {
-            tracing::warn!(topic = subscription.topic, "subscribed while members see different topologies");
+            logging::warn!(topic = subscription.topic, "subscribed while members see different topologies");
         }
         self.set_subscribed(&subscription.topic, stream_subscriber(node.me.id), true).await?;
         Ok(subscription)

@@ -13,11 +13,11 @@ use gristmill_core::membership::{Evidence, Fence, QuarantineReason, RefusedBecau
 use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::{InvalidTopology, TopologyUpdated};
 use gristmill_core::{Member, MemberStatus, Timestamp};
+use gristmill_messages::logging::{debug, error, info, warn};
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::ReusableBoxFuture;
-use tracing::{debug, error, info, warn};
 
 use crate::runtime::sync::lock;
 use crate::telemetry::statistics::EventLog;

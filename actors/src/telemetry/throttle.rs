@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use tokio::time::Instant;
 
 use crate::runtime::sync::lock;
@@ -47,7 +48,7 @@ impl Throttle {
     pub(crate) fn log_suppressed(&self) {
         let count = std::mem::take(&mut lock(&self.0).suppressed);
         if count > 0 {
-            tracing::warn!(count, "more warnings about failed calls were suppressed");
+            logging::warn!(count, "more warnings about failed calls were suppressed");
         }
     }
 }

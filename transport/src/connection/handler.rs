@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::session::{Peer, Refusal};
-use gristmill_messages::Payload;
 use gristmill_messages::remote::RequestContext;
+use gristmill_messages::{Payload, logging};
 use smol_str::SmolStr;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Called when a connection from `remote` is refused or closes before its handshake completes.
     fn refused(&self, remote: &str, reason: &str) {
-        tracing::debug!(remote, reason, "handshake failed");
+        logging::debug!(remote, reason, "handshake failed");
     }
 
     /// Called once when the connection has closed, after the last request.

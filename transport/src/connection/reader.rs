@@ -2,6 +2,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use gristmill_messages::remote::frame::MessageType;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
@@ -97,7 +98,7 @@ fn handle_control(shared: &Shared, frame: Frame, received: Instant) -> Result<()
         Frame::Other(MessageType::DisconnectRequest(disconnect)) => return Err(CloseReason::ByPeer(disconnect.reason)),
         // The initiator performs the last check of the handshake.
         Frame::Other(MessageType::ConnectResponse(refusal)) if refusal.refusal != 0 => {
-            tracing::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refused this node");
+            logging::warn!(peer = %shared.peer.member, reason = refusal.detail, "a peer refused this node");
             return Err(CloseReason::ByPeer(refusal.detail));
         }
         Frame::PartsRead(parts) => shared.traffic.parts_acknowledged(parts, received),

@@ -3,6 +3,7 @@ use std::io;
 use std::time::Duration;
 
 use gristmill_core::Address;
+use gristmill_messages::logging;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
@@ -76,7 +77,7 @@ impl Listener for Tcp {
                     // A peer that has already disconnected is not a listener error.
                     Ok((stream, _)) => match split(stream) {
                         Ok(stream) => return Ok(stream),
-                        Err(error) => tracing::debug!(%error, "the accepted peer has already disconnected"),
+                        Err(error) => logging::debug!(%error, "the accepted peer has already disconnected"),
                     },
                     Err(error) if is_connection_error(&error) => {}
                     Err(error) => return Err(error),

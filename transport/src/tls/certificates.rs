@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use gristmill_messages::logging;
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -137,7 +138,7 @@ impl CertificateReloader {
             Ok(new) => (new, None),
             // The files may be partially written.
             Err(problem) => {
-                tracing::warn!(problem, "cannot reload the certificates");
+                logging::warn!(problem, "cannot reload the certificates");
                 (old, Some(problem))
             }
         };
@@ -168,7 +169,7 @@ impl Trust {
             return self.check_own().map(|()| Arc::clone(self));
         }
         let new = self.files.parse(&texts, self.listens)?;
-        tracing::info!(file = %self.files.certificate.display(), "reloaded the certificates");
+        logging::info!(file = %self.files.certificate.display(), "reloaded the certificates");
         Ok(Arc::new(new))
     }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use gristmill_core::transaction::NewData;
+use gristmill_messages::logging;
 use gristmill_storage::internal::has_state;
 use gristmill_storage::internal::state_too_large;
 use gristmill_storage::{Record, StorageError};
@@ -249,7 +250,7 @@ fn report_unloaded(state: &'static str) {
     static REPORTED: RwLock<BTreeSet<&str>> = RwLock::new(BTreeSet::new());
     let is_known = REPORTED.read().is_ok_and(|reported| reported.contains(state));
     if !is_known && REPORTED.write().is_ok_and(|mut reported| reported.insert(state)) {
-        tracing::error!(
+        logging::error!(
             state,
             "a State was read before it was loaded, so it has the default value instead of the stored one: \
              assign `State::load(context).await?` to it in on_activate"

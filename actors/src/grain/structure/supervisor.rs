@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use gristmill_core::transaction::job::{
     HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, Heartbeat, JobId, Jobs, Message, Request, Runner, Runners,
 };
+use gristmill_messages::logging;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -157,7 +158,7 @@ impl<G: GrainState> Supervisor<G> {
                 }
                 () = host.phase(JobPhase::Aborting), if !self.handles.is_empty() => {
                     let (identity, jobs) = (&host.reads.context.identity, self.handles.len());
-                    tracing::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
+                    logging::warn!(%identity, jobs, "the grace period has ended; the running steps will be repeated");
                     self.tasks.shutdown().await;
                     self.handles.clear();
                     next = Instant::now();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use gristmill_core::transaction::{
     IdempotencyKey, MAX_KEY_BYTES, NewData, Outcome, Rejection, Scan, StoredTrace, Transaction, keys,
 };
-use gristmill_messages::Payload;
+use gristmill_messages::{Payload, logging};
 use gristmill_storage::{Reminder, RowChange, Sql, StorageError};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
@@ -213,7 +213,7 @@ impl Driver {
         for reminder in reminders {
             let method = reminder.method.clone();
             if let Err(error) = self.storage.replace_reminder(&self.grain, &method, None, Some(reminder)).await {
-                tracing::warn!(
+                logging::warn!(
                     identity = %self.grain,
                     %method,
                     %error,
@@ -251,7 +251,7 @@ impl Driver {
         let outcome = match &answer {
             Ok(Reply { message, data }) => Outcome::Returned { name: message.as_str().into(), data: data.clone() },
             Err(error) if is_interrupted && !error.is_final() && error.code != ErrorCode::Panicked => {
-                tracing::warn!(identity = %self.grain, %error, "a turn failed because a storage read failed");
+                logging::warn!(identity = %self.grain, %error, "a turn failed because a storage read failed");
                 Outcome::Interrupted
             }
             Err(error) => outcome_of_error(error),

@@ -8,7 +8,7 @@ use gristmill_core::gossip::{
 use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{GossipRequest, GossipResponse};
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{MemberId, TopologyHash};
+use gristmill_messages::{MemberId, TopologyHash, logging};
 use gristmill_transport::Lane;
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
@@ -175,7 +175,7 @@ impl GossipState {
         }
         let (mut refused, mut changed) = (None, false);
         for event in out.drain_events() {
-            tracing::trace!(?event, "gossip");
+            logging::trace!(?event, "gossip");
             self.watchers.notify(&event);
             match event {
                 Event::Updated { .. } | Event::Removed { .. } => changed = true,
@@ -223,7 +223,7 @@ impl GossipState {
                         Err(error) => {
                             node.telemetry.metrics.failed_sends.add_one();
                             node.telemetry.metrics.gossip_failed_sends.add_one();
-                            tracing::trace!(?to, %error, "gossip request failed");
+                            logging::trace!(?to, %error, "gossip request failed");
                             Input::Failed { to, delta: id }
                         }
                     };

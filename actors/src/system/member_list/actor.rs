@@ -11,7 +11,7 @@ use gristmill_core::{Address, MemberStatus, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::TopologyRequest;
 use gristmill_messages::membership as wire;
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{MemberId, cluster};
+use gristmill_messages::{MemberId, cluster, logging};
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -219,8 +219,8 @@ impl MemberListState {
     fn report_outage(&self) {
         let reason = self.membership.witness_outage();
         match (self.node.witness_outage.swap(reason.map(|reason| Arc::new(reason.into()))), reason) {
-            (None, Some(reason)) => tracing::warn!(reason, "the witness is unavailable"),
-            (Some(_), None) => tracing::info!("the witness is available again"),
+            (None, Some(reason)) => logging::warn!(reason, "the witness is unavailable"),
+            (Some(_), None) => logging::info!("the witness is available again"),
             (None, None) | (Some(_), Some(_)) => {}
         }
     }
@@ -342,14 +342,14 @@ impl MemberListState {
             Event::Fenced(fence) => return self.fence(FenceReason::Partition(fence)),
             Event::Evicted { by } => {
                 if self.membership.is_unlisted() {
-                    tracing::warn!(
+                    logging::warn!(
                         "the witness no longer lists this member: it was evicted, or the database was restored"
                     );
                 }
                 return self.fence(FenceReason::DeclaredDead { by });
             }
             Event::SenderUnknown { member } => {
-                return tracing::debug!(?member, "ignored a message from a node that is not a member");
+                return logging::debug!(?member, "ignored a message from a node that is not a member");
             }
             Event::Joined | Event::NotStarted => return,
             Event::Isolated => {
@@ -417,13 +417,13 @@ fn log(event: &ClusterEvent) {
         ClusterEvent::MemberStatusChanged { member, from, to: MemberStatus::Up, .. }
             if *from != Some(MemberStatus::Suspect) =>
         {
-            tracing::info!(member = %member.id, address = %member.address, "a member has joined");
+            logging::info!(member = %member.id, address = %member.address, "a member has joined");
         }
         ClusterEvent::MemberStatusChanged { member, to: MemberStatus::Leaving, .. } => {
-            tracing::info!(member = %member.id, address = %member.address, "a member is leaving");
+            logging::info!(member = %member.id, address = %member.address, "a member is leaving");
         }
         ClusterEvent::MemberQuarantined { member, reason, .. } => {
-            tracing::info!(member = %member.id, address = %member.address, %reason, "a member was declared dead");
+            logging::info!(member = %member.id, address = %member.address, %reason, "a member was declared dead");
         }
         _ => {}
     }

@@ -5,7 +5,7 @@ use gristmill_core::topology::{InvalidTopology, Topology};
 use gristmill_core::{Address, Member, MemberStatus};
 use gristmill_messages::cluster::{ClusterTopology, TopologyRequest};
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{MemberId, TopologyHash};
+use gristmill_messages::{MemberId, TopologyHash, logging};
 use gristmill_transport::Lane;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
@@ -190,7 +190,7 @@ impl FollowerState {
                     self.node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
                 }
                 self.node.telemetry.metrics.failed_sends.add_one();
-                tracing::debug!(%reason, "failed to fetch the topology");
+                logging::debug!(%reason, "failed to fetch the topology");
                 if self.joined.is_none() {
                     let is_silent = self.answered_at.elapsed() >= self.node.config.timing.membership.isolated_after;
                     if is_silent && self.node.isolated().is_none() {

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::Address;
+use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{oneshot, watch};
 
@@ -133,7 +134,7 @@ impl Actor for ProviderActor {
         state.reporting.shutdown().await;
         let shutdown = tokio::time::timeout(SHUTDOWN_TIMEOUT, state.provider.shutdown(state.graceful)).await;
         if !matches!(shutdown, Ok(Ok(()))) {
-            tracing::warn!(?shutdown, "the provider did not shut down cleanly");
+            logging::warn!(?shutdown, "the provider did not shut down cleanly");
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use gristmill_core::Address;
+use gristmill_messages::logging;
 use gristmill_transport::Network;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -69,7 +70,7 @@ impl NameResolver {
                 return found.ok_or_else(|| ProviderError::Unknown(unknown.join(", ")));
             }
             if !unknown.is_empty() && !std::mem::replace(&mut has_warned, true) {
-                tracing::warn!(reason = unknown.join(", "), "no seed name resolves to an address yet");
+                logging::warn!(reason = unknown.join(", "), "no seed name resolves to an address yet");
             }
             sleep(interval).await;
         }

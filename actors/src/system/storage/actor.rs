@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use gristmill_core::ownership::STORAGE_TIMEOUT;
+use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -116,7 +117,7 @@ impl Actor for StorageActor {
         if state.node.config.witness && matches!(state.node.fenced(), Some(FenceReason::DeclaredDead { .. })) {
             let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &state.storage)).await;
             if !matches!(reported, Ok(Ok(()))) {
-                tracing::warn!(?reported, "failed to check whether another cluster has replaced this member's");
+                logging::warn!(?reported, "failed to check whether another cluster has replaced this member's");
             }
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use gristmill_storage::StorageError;
 use tokio::time::{sleep, timeout};
 
@@ -24,13 +25,13 @@ pub(crate) async fn check(node: &Node, storage: &Store) -> Result<(), String> {
         Ok(Ok(warnings)) => (Arc::new(warnings), Ok(())),
         Ok(Err(StorageError::Invalid(problem))) => (Arc::new(vec![problem.clone()]), Err(problem)),
         failed => {
-            tracing::debug!(?failed, "failed to check the configuration of the storage backend");
+            logging::debug!(?failed, "failed to check the configuration of the storage backend");
             return Ok(());
         }
     };
     let before = node.storage_warnings.swap(Arc::clone(&warnings));
     for warning in warnings.iter().filter(|warning| !before.contains(warning)) {
-        tracing::warn!("{warning}");
+        logging::warn!("{warning}");
     }
     works
 }

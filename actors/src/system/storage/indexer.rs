@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use gristmill_storage::internal::has_state;
 use gristmill_storage::{Order, RowChange, StorageError};
 use tokio::time::timeout;
@@ -77,7 +78,7 @@ impl Indexer {
                 Err(error)
                     if !failed && *error != StorageError::StaleWriter && !self.node.config.indexes.is_empty() =>
                 {
-                    tracing::warn!(%error, "failed to build an index; retrying");
+                    logging::warn!(%error, "failed to build an index; retrying");
                 }
                 _ => {}
             }
@@ -93,7 +94,7 @@ impl Indexer {
             if self.is_responsible(&index.id) && self.is_everywhere(&index.id) {
                 match self.build(index).await {
                     // A quick retry would only read all states again.
-                    Err(error @ StorageError::Invalid(_)) => tracing::warn!(%error, "an index cannot be built"),
+                    Err(error @ StorageError::Invalid(_)) => logging::warn!(%error, "an index cannot be built"),
                     result => built = built.and(result),
                 }
             }
@@ -103,7 +104,7 @@ impl Indexer {
             if self.is_responsible(&index) && !index.is_known(self.node.view.load().topology()) {
                 self.clear_entries(&index, &mut status).await?;
                 status.remove().await?;
-                tracing::info!(%index, "removed an index that no member uses");
+                logging::info!(%index, "removed an index that no member uses");
             }
         }
         built
@@ -122,7 +123,7 @@ impl Indexer {
                 Checkpoint::default()
             }
         };
-        tracing::info!(index = %index.id, after = last, "an index is being built");
+        logging::info!(index = %index.id, after = last, "an index is being built");
         // The page that they belong to is added again below.
         for entries in unverified.chunks(BUILD_BATCH) {
             status.build(entries.iter().map(|entry| (entry.clone(), RowChange::Clear)).collect()).await?;
@@ -131,7 +132,7 @@ impl Indexer {
             let mut names = self.storage.names(&index.id.kind, last.as_deref(), Order::Ascending, BUILD_BATCH).await?;
             if names.is_empty() {
                 status.complete().await?;
-                tracing::info!(index = %index.id, "an index is complete");
+                logging::info!(index = %index.id, "an index is complete");
                 break;
             }
             self.add(index, last, &names, &mut status).await?;

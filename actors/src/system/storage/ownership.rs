@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use gristmill_core::Outbox;
 use gristmill_core::membership::Downing;
 use gristmill_core::ownership::{Config, Effect, Environment, Event, Input, Ownership, STORAGE_TIMEOUT};
+use gristmill_messages::logging;
 use gristmill_storage::StorageError;
 use tokio::time::{Instant, sleep_until};
 
@@ -113,10 +114,10 @@ impl OwnershipDriver {
         for event in out.drain_events() {
             match event {
                 Event::Challenged(by) => {
-                    tracing::info!(%by, "checking whether the previous owners of the storage backend are alive");
+                    logging::info!(%by, "checking whether the previous owners of the storage backend are alive");
                 }
                 Event::Renamed(before) => {
-                    tracing::warn!(before, "the storage backend holds the data of a cluster with a different name");
+                    logging::warn!(before, "the storage backend holds the data of a cluster with a different name");
                 }
                 Event::Refused(owners) => return Err(StorageRefusal::InUse(owners.to_string())),
             }

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use gristmill_storage::internal::version;
 use gristmill_storage::{Reminder, StorageError};
 use prost::Message;
@@ -129,7 +129,7 @@ impl Actor for ReminderActor {
             ReminderMessage::Leased(Err(StorageError::NoReminders)) => return Ok(()),
             ReminderMessage::Leased(Err(error)) => {
                 if !replace(&mut state.is_failing, true) {
-                    tracing::warn!(%error, "reminders are paused until the storage backend responds");
+                    logging::warn!(%error, "reminders are paused until the storage backend responds");
                 }
             }
             ReminderMessage::Finish => {
@@ -159,7 +159,7 @@ async fn lease_due(actor: ActorRef<ReminderMessage>, storage: Store) {
     let leased = match timeout(RESPONSE_TIMEOUT, &mut due).await {
         Ok(leased) => leased,
         Err(_) => {
-            tracing::warn!("the storage backend has not responded for {RESPONSE_TIMEOUT:?}; reminders are delayed");
+            logging::warn!("the storage backend has not responded for {RESPONSE_TIMEOUT:?}; reminders are delayed");
             due.await
         }
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gristmill_core::Outbox;
 use gristmill_core::transaction::{CallEvent, Census, Due, Job, Request, Response, Sweeper, Upkeep, Write, keys};
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use gristmill_storage::internal::milliseconds;
 use gristmill_storage::{Commit, StorageError};
 use rand::RngExt as _;
@@ -118,7 +118,7 @@ impl<'a> SlotRunner<'a> {
                     // A stale write means that a grain or another member wrote first.
                     Ok(_) | Err(StorageError::StaleWriter) => self.is_failing = false,
                     Err(error) if !replace(&mut self.is_failing, true) => {
-                        tracing::warn!(%error, "durable calls are not swept until the storage backend responds");
+                        logging::warn!(%error, "durable calls are not swept until the storage backend responds");
                     }
                     Err(_) => {}
                 }

@@ -9,11 +9,11 @@ use gristmill_core::alarm::TimerEpoch;
 use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::topic::{self, DeliveryStatus, Effect, Event, Input, Subscriber, Topic};
 use gristmill_core::{Member, Outbox, RequestId};
-use gristmill_messages::TopologyVersion;
 use gristmill_messages::cluster::{
     PubSubBatchTransport, Publications, PublicationsResponse, PublishResponse, SubscribeRequest, SubscribeResponse,
     SubscriberIdentity, UnsubscribeRequest, UnsubscribeResponse,
 };
+use gristmill_messages::{TopologyVersion, logging};
 use prost::Message as _;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
@@ -321,9 +321,9 @@ impl TopicState {
         }
         for event in out.drain_events() {
             match event {
-                Event::Subscribed(subscriber) => tracing::debug!(?subscriber, "subscribed"),
+                Event::Subscribed(subscriber) => logging::debug!(?subscriber, "subscribed"),
                 Event::Unsubscribed(subscriber, reason) => {
-                    tracing::debug!(?subscriber, ?reason, "unsubscribed");
+                    logging::debug!(?subscriber, ?reason, "unsubscribed");
                     self.queues.remove(&subscriber);
                 }
             }

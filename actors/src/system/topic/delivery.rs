@@ -9,6 +9,7 @@ use gristmill_core::topic::Subscriber;
 use gristmill_messages::cluster::{
     DeliverBatchRequestTransport, DeliverBatchResponse, DeliveryStatus, SubscriberDeliveryReport, SubscriberIdentity,
 };
+use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
@@ -141,7 +142,7 @@ impl DeliveryState {
         let (cluster, topic) = (ClusterContext::new(Arc::clone(&self.node)), topic.to_owned());
         tokio::spawn(async move {
             if let Err(error) = cluster.set_subscribed(&topic, stream_subscriber(cluster.id()), subscribes).await {
-                tracing::debug!(%topic, subscribes, %error, "failed to reach a topic");
+                logging::debug!(%topic, subscribes, %error, "failed to reach a topic");
             }
             done();
         });

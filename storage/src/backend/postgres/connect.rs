@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
+use gristmill_messages::logging;
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
@@ -223,7 +224,7 @@ impl Connector {
             Ok(open) if second == SslMode::Disable => {
                 let (host, error) = (name(endpoint), failure.text);
                 self.fallback
-                    .call_once(|| tracing::warn!(host, error, "TLS failed: connected to PostgreSQL without it"));
+                    .call_once(|| logging::warn!(host, error, "TLS failed: connected to PostgreSQL without it"));
                 Ok(open)
             }
             Ok(open) => Ok(open),
@@ -273,7 +274,7 @@ async fn connect(config: &Config, handshake: &Handshake) -> Result<OpenConnectio
             let AsyncMessage::Notice(notice) = message else { continue };
             // This warning precedes the response if the wait was cancelled. Its text depends on the server's language.
             flag.fetch_or(notice.routine() == Some("SyncRepWaitForLSN"), Ordering::SeqCst);
-            tracing::debug!(%notice, "a notice from PostgreSQL");
+            logging::debug!(%notice, "a notice from PostgreSQL");
         }
     });
     Ok(OpenConnection { client, task: task.abort_handle(), is_unreplicated })

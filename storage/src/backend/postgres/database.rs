@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -84,7 +85,7 @@ impl Database {
         let mut response = response.await;
         if lease.is_unreplicated() {
             let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
-            tracing::error!("{text}");
+            logging::error!("{text}");
             response = Err(Failure { fault: Fault::UnknownOutcome(text.into()), closes_connection: true });
         }
         match &response {

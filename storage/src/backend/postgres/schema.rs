@@ -10,6 +10,7 @@ mod tables;
 
 use std::sync::Arc;
 
+use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
@@ -161,7 +162,7 @@ fn check_creation(found: &Row) -> Result<(), String> {
             Err(format!("{missing}{hint}. To create new ones, connect once without {other} in search_path"))
         }
         Some(_) => {
-            tracing::warn!("{missing}, so empty ones are created{hint}");
+            logging::warn!("{missing}, so empty ones are created{hint}");
             Ok(())
         }
         None => Ok(()),

@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_postgres::Row;
@@ -110,9 +111,9 @@ impl SnapshotMonitor {
         if is_old != state.horizon.is_some() {
             state.horizon = is_old.then(Horizon::default);
             if is_old {
-                tracing::info!("an old snapshot in PostgreSQL retains deleted rows, so maintenance is deferred");
+                logging::info!("an old snapshot in PostgreSQL retains deleted rows, so maintenance is deferred");
             } else {
-                tracing::info!("the old snapshot in PostgreSQL has ended");
+                logging::info!("the old snapshot in PostgreSQL has ended");
             }
         }
     }
@@ -139,7 +140,7 @@ impl SnapshotMonitor {
     /// Returns the last sequence number, and the row that begins with it.
     async fn read(&self, text: &'static str) -> Option<(u64, Row)> {
         let rows = self.database.run(Statement::read(text, Vec::new()).prepared()).await;
-        let failed = |error: &StorageError| tracing::debug!(%error, "failed to check for old snapshots");
+        let failed = |error: &StorageError| logging::debug!(%error, "failed to check for old snapshots");
         let row = rows.inspect_err(failed).ok()?.0.pop()?;
         Some((row.get::<_, i64>(0).cast_unsigned(), row))
     }

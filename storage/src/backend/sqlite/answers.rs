@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use gristmill_core::transaction::{IndexScan, Rows};
+use gristmill_messages::logging;
 use rusqlite::{Connection, Result, Row};
 
 use super::file;
@@ -33,11 +34,11 @@ pub(super) fn has_index(connection: &Connection) -> Result<bool> {
 pub(super) fn create_index(connection: Connection, path: &Path) {
     match try_create_index(&connection) {
         Ok(()) => {}
-        Err(error) if file::is_locked(&error) => tracing::info!(
+        Err(error) if file::is_locked(&error) => logging::info!(
             "{} is in use, so its stored replies are not indexed until a member opens it alone",
             path.display()
         ),
-        Err(error) => tracing::warn!("cannot index the stored replies: {}", file::describe_error(path, &error)),
+        Err(error) => logging::warn!("cannot index the stored replies: {}", file::describe_error(path, &error)),
     }
     // This releases the exclusive lock.
     drop(connection);

@@ -1,6 +1,7 @@
 //! Checks the [pragmas](https://sqlite.org/pragma.html) in a script. SQLite silently ignores unknown pragmas, and
 //! several others inside a transaction. Here each one either takes effect or is reported.
 
+use gristmill_messages::logging;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension as _, Result};
 
@@ -87,7 +88,7 @@ impl<'a> Pragma<'a> {
                     "PRAGMA {name} would affect all connections of the process: remove it"
                 )));
             }
-            _ if TUNING.contains(&name) => tracing::warn!("PRAGMA {name} applies only to the script that contains it"),
+            _ if TUNING.contains(&name) => logging::warn!("PRAGMA {name} applies only to the script that contains it"),
             _ => self.check_switch(is_last)?,
         }
         run_to_end(connection, self.text)

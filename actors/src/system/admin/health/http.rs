@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use gristmill_messages::logging;
 use gristmill_transport::{Listener, Stream};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::task::JoinSet;
@@ -34,7 +35,7 @@ pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health) {
                 open.spawn(timeout(CHECK_TIMEOUT, answer(stream, health.clone())));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept health checks");
+                logging::warn!(%error, "cannot accept health checks");
                 sleep(ACCEPT_BACKOFF).await;
             }
         }

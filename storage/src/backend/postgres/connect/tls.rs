@@ -16,6 +16,7 @@ mod x509;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use gristmill_messages::logging;
 use tokio_postgres::config::SslNegotiation;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
@@ -83,7 +84,7 @@ impl Tls {
         let file = |keyword, default| {
             let named = parameters.text(keyword).map(PathBuf::from);
             if let Some(file) = named.as_ref().filter(|file| mode != TlsMode::Disable && !file.exists()) {
-                tracing::warn!(file = %file.display(), "the file in {} does not exist", parameters.name(keyword));
+                logging::warn!(file = %file.display(), "the file in {} does not exist", parameters.name(keyword));
             }
             named.or_else(|| environment.tls_file(default))
         };

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use gristmill_messages::logging;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
@@ -73,7 +74,7 @@ impl OptionalObjects {
         for script in scripts {
             // The next check reports what is still missing.
             if let Err(error) = database.run(Script::new(&script)).await {
-                tracing::warn!(%error, "failed to create the optional functions or indexes of Gristmill");
+                logging::warn!(%error, "failed to create the optional functions or indexes of Gristmill");
             }
         }
         self.check(database).await.map(drop)

@@ -3,13 +3,15 @@
 use std::io;
 use std::path::Path;
 
+use gristmill_messages::logging;
+
 /// The password of the first line that matches the host, port, database and user.
 pub(super) fn find(file: &Path, key: [&str; 4]) -> Option<Vec<u8>> {
     let content = match read(file) {
         Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => {
-            tracing::warn!(file = %file.display(), %error, "the password file is ignored");
+            logging::warn!(file = %file.display(), %error, "the password file is ignored");
             return None;
         }
     };
