@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, COOKIE, HOST, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
@@ -46,6 +47,10 @@ impl User {
         Self { name: name.into(), role }
     }
 }
+
+/// Marks the response to an authenticated request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Authenticated;
 
 type Login = dyn Fn(&Parts) -> Option<User> + Send + Sync;
 
@@ -106,7 +111,7 @@ pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, n
         return ApiError::new(StatusCode::FORBIDDEN, why).into_response();
     }
     request.extensions.insert(user);
-    next.run(Request::from_parts(request, body)).await
+    (Extension(Authenticated), next.run(Request::from_parts(request, body)).await).into_response()
 }
 
 fn authorize_command(user: &User, headers: &HeaderMap) -> Result<(), &'static str> {

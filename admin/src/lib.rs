@@ -30,21 +30,20 @@ mod document;
 mod error;
 mod metrics;
 mod routes;
+mod server;
 mod state;
 mod view;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::http::request::Parts;
 use gristmill::ClusterConfig;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 use crate::access::Access;
 pub use crate::access::{Role, User};
+pub use crate::server::Server;
 use crate::state::AdminState;
 
 /// The admin server's builder. It serves on a [dedicated port](Self::serve) or [inside your own server](Self::router).
@@ -54,14 +53,6 @@ use crate::state::AdminState;
 pub struct Admin {
     state: AdminState,
     access: Access,
-}
-
-/// A handle to a running admin server. Dropping it does not stop the server.
-#[derive(Debug)]
-pub struct Server {
-    address: SocketAddr,
-    shutdown: CancellationToken,
-    task: JoinHandle<std::io::Result<()>>,
 }
 
 /// The reason why the admin server could not start.
@@ -110,20 +101,20 @@ impl Admin {
     /// Listens on `host:port`. On a loopback address with no authentication configured, every request has the operator
     /// role.
     ///
+    /// The server speaks HTTP/1.1. It keeps at most 128 connections, and closes idle and slow ones.
+    ///
     /// # Errors
     /// See [`AdminError`].
     pub async fn serve(mut self, address: impl AsRef<str>) -> Result<Server, AdminError> {
         let failed = |source| AdminError::Listen { address: address.as_ref().into(), source };
         let listener = TcpListener::bind(address.as_ref().trim()).await.map_err(failed)?;
-        let (address, shutdown) = (listener.local_addr().map_err(failed)?, CancellationToken::new());
-        self.access.is_local = address.ip().is_loopback();
-        let serving =
-            axum::serve(listener, self.router::<()>()?).with_graceful_shutdown(shutdown.clone().cancelled_owned());
-        Ok(Server { address, shutdown, task: tokio::spawn(serving.into_future()) })
+        self.access.is_local = listener.local_addr().map_err(failed)?.ip().is_loopback();
+        Server::start(listener, self.router()?).map_err(failed)
     }
 
     /// Returns the routes for your own axum 0.8 server, to be mounted under any path. They always require
-    /// authentication. Later axum versions will get a separate method.
+    /// authentication. Later axum versions will get a separate method. Limits on connections, and timeouts for idle
+    /// and slow clients, are up to your server: `axum::serve` has none.
     ///
     /// ```
     /// use gristmill_admin::{Admin, User};
@@ -142,19 +133,5 @@ impl Admin {
             None if !self.access.is_local && !self.access.has_login() => Err(AdminError::NoLogin),
             None => Ok(routes::all(self.access).with_state(Arc::new(self.state))),
         }
-    }
-}
-
-impl Server {
-    /// The address that the server listens on.
-    #[must_use]
-    pub const fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Closes the port and waits for the requests in flight.
-    pub async fn stop(self) {
-        self.shutdown.cancel();
-        drop(self.task.await);
     }
 }

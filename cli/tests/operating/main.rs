@@ -7,6 +7,7 @@ mod access;
 mod errors;
 mod follow;
 mod health;
+mod limits;
 mod metrics;
 mod node;
 mod operations;

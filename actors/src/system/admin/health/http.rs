@@ -6,8 +6,8 @@ use std::time::Duration;
 use gristmill_messages::logging;
 use gristmill_transport::{Listener, Stream};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Health;
 
@@ -17,22 +17,30 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 /// How long a health check may take.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The limit on concurrent connections. Exceeding it closes them all: a real health check takes only milliseconds.
+/// The limit on concurrent connections. A further one evicts the oldest: a real health check takes only milliseconds.
 const MAX_CONNECTIONS: usize = 64;
+
+/// The time for a new connection to send its request before it may be evicted.
+const EVICTION_GRACE: Duration = Duration::from_millis(50);
 
 /// A request with a longer head is answered without waiting for the rest.
 const MAX_HEAD_BYTES: u64 = 8 * 1024;
 
 pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health) {
-    let mut open = JoinSet::new();
+    let (mut open, mut by_age) = (JoinSet::new(), Vec::<(Instant, AbortHandle)>::new());
     loop {
         match listener.accept().await {
             Ok(stream) => {
                 while open.try_join_next().is_some() {}
-                if open.len() >= MAX_CONNECTIONS {
-                    open.abort_all();
+                if open.len() >= MAX_CONNECTIONS
+                    && let Some((opened, oldest)) = by_age.iter().find(|(_, task)| !task.is_finished())
+                    && timeout_at(*opened + EVICTION_GRACE, open.join_next()).await.is_err()
+                {
+                    oldest.abort();
+                    open.join_next().await;
                 }
-                open.spawn(timeout(CHECK_TIMEOUT, answer(stream, health.clone())));
+                by_age.retain(|(_, task)| !task.is_finished());
+                by_age.push((Instant::now(), open.spawn(timeout(CHECK_TIMEOUT, answer(stream, health.clone())))));
             }
             Err(error) => {
                 logging::warn!(%error, "cannot accept health checks");
@@ -146,6 +154,23 @@ mod tests {
         ] {
             let response = ask(request).await;
             assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{request:?}: {response:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_connections_do_not_evict_a_newer_check() {
+        let network = MemoryNetwork::new().host("a");
+        tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default()));
+        let mut streams = Vec::new();
+        for _ in 0..MAX_CONNECTIONS * 3 / 2 {
+            streams.push(network.connect("a:7").await.unwrap());
+        }
+        sleep(CHECK_TIMEOUT / 2).await;
+        for (number, mut stream) in streams.into_iter().enumerate() {
+            let mut response = String::new();
+            drop(stream.writer.write_all(b"GET /livez HTTP/1.1\r\n\r\n").await);
+            drop(stream.reader.read_to_string(&mut response).await);
+            assert_eq!(response.ends_with("ok\n"), number >= MAX_CONNECTIONS / 2, "{number}");
         }
     }
 
