@@ -505,7 +505,12 @@ impl Activations {
                 out.event(Event::Terminated(location, Arc::clone(&identity), reason));
             }
             end => {
-                let early = |reason| Unresolved::ActivationFailed(format!("it stopped before it was active: {reason}"));
+                let early = |reason| match reason {
+                    // A handover is not a failure of the grain.
+                    DeactivationReason::OwnershipMoved => Unresolved::NotOwner,
+                    DeactivationReason::ShuttingDown => Unresolved::ShuttingDown,
+                    _ => Unresolved::ActivationFailed(format!("it stopped before it was active: {reason}")),
+                };
                 let refusal = end.map_or_else(|refusal| refusal, early);
                 if state == SlotState::Activating {
                     let waiters = self.waiters.remove(&activation).unwrap_or_default();

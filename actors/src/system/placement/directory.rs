@@ -13,7 +13,9 @@ use gristmill_core::request::NotDeliveredReason;
 use gristmill_core::{KindName, Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{TopologyConfirmation, TopologyConfirmationRequest};
 use gristmill_messages::remote::SystemActor;
-use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion};
+use gristmill_messages::{
+    ActivationEpoch, ActivationId, ClusterIdentity, MemberId, TopologyHash, TopologyVersion, logging,
+};
 use gristmill_transport::Lane;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -399,8 +401,10 @@ impl DirectoryState {
                 node.pids.remove(identity.stable_hash(), activation);
                 if matches!(reason, Unresolved::ActivationFailed(_) | Unresolved::Unavailable(_)) {
                     node.telemetry.failure(&identity, "", Outcome::NotDelivered, &reason);
+                    warn_throttled!(node, %identity, %reason, "a grain did not activate");
+                } else {
+                    logging::debug!(%identity, %reason, "a grain was handed over before it was active");
                 }
-                warn_throttled!(node, %identity, %reason, "a grain did not activate");
             }
             Event::Terminated(Location { member, activation, epoch }, identity, reason) => {
                 let event = ClusterEvent::ActivationTerminated { identity, member, activation, epoch, reason };
