@@ -118,7 +118,7 @@ pub struct SeedNodes(Vec<Address>);
 
 impl SeedNodes {
     /// Takes the seeds as `host:port`, in the same order on all nodes. A string may contain several, separated by
-    /// commas.
+    /// commas or line ends.
     pub fn new<A: Into<Address>>(addresses: impl IntoIterator<Item = A>) -> Self {
         Self(
             addresses

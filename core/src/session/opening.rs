@@ -198,7 +198,9 @@ impl Opening {
         let problem = match (shared, &channel.certificate) {
             (Some(_), _) | (_, Some(Ok(()))) => return Ok(shared),
             (None, Some(Err(problem))) => format!("certificate {problem}, and no secret is shared"),
-            (None, None) => "secret is missing or differs (check for a trailing newline)".to_string(),
+            (None, None) => {
+                "secret is missing or differs (check for a trailing newline or a byte order mark)".to_string()
+            }
         };
         let kind = if channel.certificate.is_some() { RefusalKind::Certificate } else { RefusalKind::Secret };
         Err(refused(kind, format!("the {side}'s {problem}")))

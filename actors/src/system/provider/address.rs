@@ -10,7 +10,7 @@ pub(crate) const HOST_AND_PORT: &str = "it must be host:port, such as 127.0.0.1:
 /// Removes surrounding whitespace, and the scheme that some variables have, such as `SHOP_PORT=tcp://10.1.2.3:7711` in
 /// Kubernetes. Invalid addresses are otherwise left unchanged.
 pub(crate) fn normalize(written: &str) -> Address {
-    let bare = written.trim();
+    let bare = trim(written);
     let scheme = ["tcp://", "http://"].into_iter().find(|scheme| bare.to_lowercase().starts_with(scheme));
     let bare = scheme.and_then(|scheme| bare.get(scheme.len()..)).map_or(bare, |rest| rest.trim_end_matches('/'));
     let (host, port) = bare.rsplit_once(':').unwrap_or((bare, ""));
@@ -22,9 +22,14 @@ pub(crate) fn normalize(written: &str) -> Address {
     socket.map_or_else(|| bare.into(), |socket| socket.to_string().into())
 }
 
-/// Normalizes each address in a comma-separated list, which may have a trailing comma.
+/// Normalizes each address in a list that is separated by commas or line ends. Empty elements are skipped.
 pub(crate) fn normalize_list(written: &str) -> impl Iterator<Item = Address> + '_ {
-    written.split(',').filter(|one| !one.trim().is_empty()).map(normalize)
+    written.split([',', '\n', '\r']).filter(|one| !trim(one).is_empty()).map(normalize)
+}
+
+/// Also removes the byte order mark of a file.
+fn trim(written: &str) -> &str {
+    written.trim_start_matches('\u{feff}').trim()
 }
 
 /// The host, without the brackets of an IPv6 address.
@@ -52,6 +57,12 @@ pub(crate) fn is_connectable(address: &Address) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_may_be_the_text_of_a_file() {
+        let addresses: Vec<_> = normalize_list("\u{feff}a:1\r\nb:2,\rc:3\n").collect();
+        assert_eq!(addresses, ["a:1", "b:2", "c:3"].map(Address::from));
+    }
 
     #[test]
     fn common_address_forms_are_normalized() {
