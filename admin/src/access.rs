@@ -17,6 +17,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use gristmill_messages::text_file;
 use sha2::{Digest as _, Sha256};
 
 use crate::error::ApiError;
@@ -66,7 +67,7 @@ pub(crate) struct Access {
 
 impl Access {
     pub(crate) fn add_user(&mut self, user: User, password: &str) {
-        let (name, password) = (&user.name, password.trim());
+        let (name, password) = (&user.name, bare(password.as_bytes()).unwrap_or_default());
         if name.is_empty() || name.contains(':') || password.is_empty() {
             self.invalid_user = Some(name.clone());
         }
@@ -88,9 +89,17 @@ impl Access {
     fn basic(&self, headers: &HeaderMap) -> Option<User> {
         let given = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ');
         let (_, encoded) = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
-        let hash: [u8; 32] = Sha256::digest(BASE64_STANDARD.decode(encoded.trim()).ok()?.trim_ascii_end()).into();
+        let credentials = BASE64_STANDARD.decode(encoded.trim()).ok()?;
+        let mut parts = credentials.splitn(2, |byte| *byte == b':');
+        let (name, password) = (str::from_utf8(parts.next()?).ok()?, bare(parts.next()?)?);
+        let hash: [u8; 32] = Sha256::digest(format!("{name}:{password}")).into();
         self.users.iter().find(|(_, known)| *known == hash).map(|(user, _)| user.clone())
     }
+}
+
+/// The password without what an editor adds to a file. A client such as Prometheus sends a file's bytes as they are.
+fn bare(password: &[u8]) -> Option<String> {
+    Some(str::from_utf8(&text_file::decode(password)).ok()?.trim().into())
 }
 
 /// Rejects an unauthorized request, or forwards it with its [`User`] as an extension.

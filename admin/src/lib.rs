@@ -81,7 +81,8 @@ impl Admin {
         Self { state: AdminState::new(config), access: Access::default() }
     }
 
-    /// Adds a user for HTTP basic authentication. Whitespace around the password is ignored.
+    /// Adds a user for HTTP basic authentication. Whitespace and a byte order mark around the password are ignored,
+    /// both here and in what a client sends.
     ///
     /// Use a random password, because login attempts are not rate-limited. The password is sent in clear text unless a
     /// proxy adds TLS.

@@ -113,6 +113,10 @@ impl Reader<'_> {
         self.names.insert(canonical.clone(), (name.clone(), path.into()));
 
         let text = decode(&fs::read(path).map_err(unreadable)?);
+        if let Some(index) = text.lines().position(hides_a_line) {
+            let problem = "a comment continues after a carriage return: save the file with LF or CRLF line ends";
+            self.warnings.push(format!("{}:{}: {problem}", path.display(), index + 1));
+        }
         let mut file = editions::parse(&name, text.trim_start_matches('\u{feff}'))?;
         for import in &mut file.dependency {
             // The compiler resolves the remaining imports from its built-in files, or reports them as missing.
@@ -164,9 +168,16 @@ fn decode(bytes: &[u8]) -> String {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    match bytes {
+    let text = match bytes {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
         [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
         _ => String::from_utf8_lossy(bytes).into(),
-    }
+    };
+    // Only a line feed ends a comment, so the first one would hide the rest of a file with CR line ends.
+    if text.trim_end().contains('\n') { text } else { text.replace('\r', "\n") }
+}
+
+/// Whether a `//` comment includes what an editor shows as the next line, in a file with mixed line ends.
+fn hides_a_line(line: &str) -> bool {
+    line.split_once("//").is_some_and(|(_, comment)| comment.trim_end().contains('\r'))
 }

@@ -198,6 +198,15 @@ fn files_from_windows_are_read() {
 }
 
 #[test]
+fn cr_line_ends_are_read_and_mixed_ones_are_reported() {
+    let mixed = "message B {}\n// Two.\rmessage C {}\n";
+    let folder = Folder::with("cr", &[("a.proto", "// One.\rmessage A {}\r\n"), ("b.proto", mixed)]);
+    assert!(!folder.compile(Builder::new(), &["a.proto"]).unwrap().contains("carriage return"));
+    assert_has(&folder.code("_.rs"), "pub struct A");
+    assert_has(&folder.compile(Builder::new(), &["b.proto"]).unwrap(), "b.proto:2: a comment continues after");
+}
+
+#[test]
 fn comments_keep_their_text() {
     let folder = Folder::with("comments", &[("a.proto", "// See [B], `[c]`:\n//\n//     {\"a\": [1]}\nmessage A {}")]);
     folder.compile(Builder::new(), &["a.proto"]).unwrap();

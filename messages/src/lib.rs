@@ -13,6 +13,8 @@ mod identity;
 pub mod logging;
 mod name;
 mod payload;
+#[doc(hidden)]
+pub mod text_file;
 
 /// `proto/actor.proto`: the address of an activation.
 #[allow(missing_docs, clippy::all)]

@@ -59,8 +59,8 @@ fn verify(grain: &str, version: Version, path: &Path, setting: &str) -> Result<(
     if accepts.is_none() && !["", "record"].contains(&setting) {
         return Err(format!("{VARIABLE} is `{setting}`, but must be `record` or `accept:{shown}`"));
     }
-    let mut records = match fs::read_to_string(path) {
-        Ok(text) => file::parse(&text).map_err(|error| format!("{shown} is not a valid contract file: {error}"))?,
+    let mut records = match fs::read(path) {
+        Ok(bytes) => file::parse(&bytes).map_err(|error| format!("{shown} is not a valid contract file: {error}"))?,
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(format!("cannot read {shown}: {error}")),
     };

@@ -11,5 +11,6 @@ mod limits;
 mod metrics;
 mod node;
 mod operations;
+mod passwords;
 mod read_only;
 mod server;

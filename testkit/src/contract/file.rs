@@ -3,6 +3,7 @@
 //! It has the last version in full. Each earlier one is a JSON Merge Patch (RFC 7386) on its successor, so a diff shows
 //! what has changed, and the oldest versions can be deleted.
 
+use gristmill_messages::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -34,8 +35,8 @@ struct File {
 }
 
 /// Returns the recorded versions, newest first.
-pub(super) fn parse(text: &str) -> Result<Vec<Record>, String> {
-    let file: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
+pub(super) fn parse(bytes: impl AsRef<[u8]>) -> Result<Vec<Record>, String> {
+    let file: Value = serde_json::from_slice(&text_file::decode(bytes.as_ref())).map_err(|error| error.to_string())?;
     if file.get("format").is_some_and(|format| *format != FORMAT) {
         return Err("its format needs another version of gristmill-testkit".to_owned());
     }

@@ -60,7 +60,7 @@ fn assert_findings(versions: &[&Version], expected: &[&str]) {
     let mut records: Vec<_> = (1..).zip(old).map(record).collect();
     records.reverse();
     if !records.is_empty() {
-        assert_eq!(file::parse(&file::format(&records).unwrap()).unwrap(), records);
+        assert_eq!(file::parse(file::format(&records).unwrap()).unwrap(), records);
     }
     let findings = super::new_findings("G", new, &records);
     let matches = findings.iter().zip(expected).all(|(finding, expected)| {

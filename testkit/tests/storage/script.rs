@@ -104,6 +104,7 @@ async fn a_failing_script_stores_nothing() {
         ("BEGIN; DELETE FROM orders", "without a COMMIT"),
         ("BEGIN; DELETE FROM orders; BEGIN; COMMIT", "another BEGIN"),
         ("BEGIN DELETE FROM orders; COMMIT", "syntax error"),
+        ("-- Saved with CR line ends.\rDELETE FROM orders;\r", "carriage return"),
         ("DELETE FROM orders\0 WHERE buyer = 2", "NUL"),
         ("DELETE FROM orders WHERE buyer IS NOT $1", "no value for $1"),
         ("DELETE FROM orders; SELECT json(column1) FROM (VALUES ('1'), ('{'))", "malformed JSON"),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use gristmill_messages::logging;
+use gristmill_messages::{logging, text_file};
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -68,13 +68,13 @@ impl Certificates {
     }
 
     fn read(&self) -> Result<Texts, String> {
-        let read = |path| std::fs::read(path).map_err(|error| about(path, error));
+        let read = |path| std::fs::read(path).map(|it| text_file::decode(&it)).map_err(|error| about(path, error));
         Ok([read(&*self.authority)?, read(&self.certificate)?, read(&self.key)?])
     }
 
     /// Fails if peers would refuse a node that uses these files.
     fn parse(&self, texts: &Texts, listens: bool) -> Result<Trust, String> {
-        let [authority, chain, key] = texts.each_ref().map(|text| text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text));
+        let [authority, chain, key] = texts.each_ref().map(Vec::as_slice);
         let certificates = |path, text| match CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>() {
             Ok(all) if !all.is_empty() => Ok(all),
             _ => Err(about(path, "the file contains no PEM certificate")),
@@ -227,6 +227,25 @@ impl Trust {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_work_however_they_were_saved() {
+        let source = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates"));
+        let folder = std::env::temp_dir().join(format!("gristmill-saved-certificates-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let forms: [fn(String) -> Vec<u8>; 3] = [
+            |text| text.replace('\n', "\r").into(),
+            |text| format!("A bundle.\n\u{feff}{}", text.replace('\n', "\r\n")).into(),
+            |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ];
+        for save in forms {
+            for name in ["ca.crt", "tls.crt", "tls.key"] {
+                std::fs::write(folder.join(name), save(std::fs::read_to_string(source.join(name)).unwrap())).unwrap();
+            }
+            CertificateReloader::new(&Certificates::new(&folder, "shop.internal"), true).unwrap();
+        }
+        std::fs::remove_dir_all(folder).unwrap();
+    }
 
     #[test]
     fn certificate_expires_soon_in_its_last_tenth() {

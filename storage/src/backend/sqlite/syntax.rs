@@ -36,7 +36,12 @@ impl ParsedStatement<'_> {
 /// Splits a script into its non-empty statements.
 pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, String> {
     if script.contains('\0') {
-        return Err("the SQL contains a NUL character, after which SQLite would ignore it".into());
+        return Err("the SQL contains a NUL character, after which SQLite would ignore it: is it UTF-16?".into());
+    }
+    // Only a line feed ends a comment, so the first one would hide the rest of a script with CR line ends.
+    let hides_a_line = |(_, token): (_, &str)| token.starts_with("--") && token.trim_end().contains('\r');
+    if script.contains('\r') && tokens_and_comments(script).any(hides_a_line) {
+        return Err("SQLite does not end a comment at a carriage return: save the SQL with LF or CRLF line ends".into());
     }
     let (mut all, mut current, mut previous) = (Vec::new(), ParsedStatement::default(), ["", ""]);
     for (offset, token) in tokens(script) {
@@ -65,15 +70,18 @@ pub(super) fn statements(script: &str) -> Result<Vec<ParsedStatement<'_>>, Strin
 
 /// Returns the tokens with their offsets, skipping whitespace and comments.
 fn tokens(script: &str) -> impl Iterator<Item = (usize, &str)> {
+    tokens_and_comments(script).filter(|(_, token)| !token.starts_with("--") && !token.starts_with("/*"))
+}
+
+fn tokens_and_comments(script: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = script;
-    let all = std::iter::from_fn(move || {
+    std::iter::from_fn(move || {
         rest = rest.trim_start_matches(|it: char| it.is_ascii_whitespace() || it == '\u{feff}');
         let offset = script.len() - rest.len();
         let (token, after) = rest.split_at_checked(token_length(rest)?)?;
         rest = after;
         Some((offset, token))
-    });
-    all.filter(|(_, token)| !token.starts_with("--") && !token.starts_with("/*"))
+    })
 }
 
 /// Returns the length of the first token. A doubled quote splits a literal into two tokens, which is harmless here.

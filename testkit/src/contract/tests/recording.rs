@@ -46,7 +46,7 @@ fn a_compatible_version_is_recorded_on_request() {
     assert!(file.verify::<Second>("").unwrap_err().contains("has a compatible change"));
     file.verify::<Second>("record").unwrap();
     file.verify::<Second>("record").unwrap();
-    assert_eq!(file::parse(&file.text()).unwrap().iter().map(|record| record.number).collect::<Vec<_>>(), [2, 1]);
+    assert_eq!(file::parse(file.text()).unwrap().iter().map(|record| record.number).collect::<Vec<_>>(), [2, 1]);
 }
 
 #[test]
@@ -86,6 +86,8 @@ fn a_bom_and_crlf_are_read_and_damage_is_reported() {
     file.verify::<Second>("record").unwrap();
     let text = file.text();
     fs::write(&file.0, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
+    file.verify::<Second>("").unwrap();
+    fs::write(&file.0, file.text().encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
     file.verify::<Second>("").unwrap();
 
     let newer = text.replace(r#""format": 1"#, r#""format": 2"#);

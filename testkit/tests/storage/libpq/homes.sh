@@ -53,3 +53,10 @@ service=first
 END
 mkdir etc
 printf '[first]\nport=%s\n[system]\nport=%s\n' "$B" "$B" > etc/pg_service.conf
+
+# Files as other systems save them.
+printf '\357\273\277*:*:*:hashed:hush\r\n' > bom-passwords
+printf '# A comment.\r[saved]\rport=%s\r' "$B" > cr-services
+for file in root.crt carol.crt carol.key; do
+    iconv -f UTF-8 -t UTF-16 "$file" > "utf16-$file"
+done

@@ -64,6 +64,8 @@ impl Address {
     /// # Errors
     /// Fails if the address is invalid or requests an unsupported feature.
     pub(super) fn read(address: &str, environment: &Environment) -> Result<Self, String> {
+        // The address may be the text of a file.
+        let address = address.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
         let mut parameters = syntax::parse(address)?;
         parameters.complete(environment)?;
         // An empty address usually comes from an unset variable, and must not create tables on an unintended server.

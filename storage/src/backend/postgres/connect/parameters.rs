@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use gristmill_messages::{logging, text_file};
+
 use super::environment::Environment;
 
 /// The keywords of PostgreSQL 18, each with its environment variable if it has one.
@@ -171,7 +173,7 @@ impl Parameters {
 
     /// Returns whether the file has the section.
     fn add_section(&mut self, service: &str, file: &Path) -> Result<bool, String> {
-        let content = std::fs::read(file).map_err(|error| error.to_string())?;
+        let content = text_file::decode(&std::fs::read(file).map_err(|error| error.to_string())?);
         let header = format!("[{service}]");
         let lines = (1..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"));
@@ -223,7 +225,11 @@ impl Parameters {
             }
             Ok(_) => None,
         };
+        let is_from_file = matches!(bytes[..], [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [.., b'\r' | b'\n']);
         self.values.insert(keyword, ParameterValue { bytes, origin });
+        if is_from_file {
+            logging::warn!("{} has a byte order mark or a trailing newline, which is part of it", self.name(keyword));
+        }
         problem.map_or(Ok(()), |problem| Err(format!("{} {problem}", self.name(keyword))))
     }
 }

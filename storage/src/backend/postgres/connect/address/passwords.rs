@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use gristmill_messages::logging;
+use gristmill_messages::{logging, text_file};
 
 /// The password of the first line that matches the host, port, database and user.
 pub(super) fn find(file: &Path, key: [&str; 4]) -> Option<Vec<u8>> {
@@ -30,7 +30,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     if std::os::unix::fs::MetadataExt::mode(&metadata) & 0o077 != 0 {
         return Err(io::Error::other("other users have access to it: set its permissions to 0600"));
     }
-    std::fs::read(file)
+    Ok(text_file::decode(&std::fs::read(file)?))
 }
 
 /// The rest of the line, if its first field matches.

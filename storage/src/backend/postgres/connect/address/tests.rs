@@ -35,9 +35,21 @@ fn missing_hosts_and_ports_have_defaults() {
 
 #[test]
 fn mistakes_do_not_reach_the_default_server() {
-    for (address, advice) in [("", "empty address"), ("no address", "bare database name"), ("shop", "dbname=shop")] {
+    for (address, advice) in [
+        ("", "empty address"),
+        ("\u{feff}\n", "empty address"),
+        ("no address", "bare database name"),
+        ("shop", "dbname=shop"),
+    ] {
         let error = read(address, &[]).map(drop).unwrap_err();
         assert!(error.contains(advice), "{address}: {error}");
+    }
+}
+
+#[test]
+fn address_may_be_the_text_of_a_file() {
+    for address in ["\u{feff}postgres://one/shop\r\n", "\u{feff}dbname=shop\n"] {
+        assert_eq!(config(address).get_dbname(), Some("shop"), "{address:?}");
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
+use gristmill_messages::text_file;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -13,7 +14,8 @@ use super::x509::Certificate;
 
 /// All items of one type in a PEM file, and at least one.
 pub(super) fn read<T: PemObject>(keyword: &str, file: &Path) -> Result<Vec<T>, String> {
-    match T::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+    let content = std::fs::read(file).map_err(|error| problem(keyword, file, error))?;
+    match T::pem_slice_iter(&text_file::decode(&content)).collect::<Result<Vec<_>, _>>() {
         Ok(items) if items.is_empty() => Err(problem(keyword, file, "it contains no such item in PEM format")),
         result => result.map_err(|error| problem(keyword, file, error)),
     }
@@ -76,8 +78,8 @@ fn private_key(file: &Path) -> io::Result<PrivateKeyDer<'static>> {
     }
     let content = std::fs::read(file)?;
     // The errors of the parsers may quote the file.
-    let key = PrivateKeyDer::from_pem_slice(&content).ok().or_else(|| PrivateKeyDer::try_from(content).ok());
-    key.ok_or_else(|| {
+    let key = PrivateKeyDer::from_pem_slice(&text_file::decode(&content)).ok();
+    key.or_else(|| PrivateKeyDer::try_from(content).ok()).ok_or_else(|| {
         io::Error::other("expected a key in PEM or DER format; encrypted keys (sslpassword) are not supported")
     })
 }
