@@ -15,6 +15,7 @@ mod handover;
 mod lifecycle;
 mod links;
 mod log;
+mod log_lines;
 mod membership;
 mod monitoring;
 mod operations;
