@@ -49,6 +49,7 @@ pub use self::kind::Kind;
 pub use self::settings::OnPanic;
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::outcome::Outcome;
+use crate::call::reserved::is_reserved;
 use crate::call::storage_error::read_error;
 use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{Call, Envelope, GrainError, Reply, Running};
@@ -56,6 +57,7 @@ use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::{Begun, KindSlot, Registration};
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -109,6 +111,7 @@ pub struct GrainContext {
     driver: OnceLock<Arc<Driver>>,
     /// [`ACTIVATING`], [`STOP_DEFERRED`] or [`ACTIVE`].
     phase: AtomicU8,
+    counters: KindSlot,
 }
 
 /// The activation has not completed yet.
@@ -134,7 +137,10 @@ impl GrainContext {
         epoch: ActivationEpoch,
         cluster: ClusterContext,
     ) -> Self {
+        let telemetry = &cluster.instance().telemetry;
+        let is_counted = telemetry.metrics.is_on() && !is_reserved(&identity.kind);
         Self {
+            counters: if is_counted { telemetry.statistics.served.slot(&identity.kind) } else { KindSlot::NONE },
             identity,
             activation,
             epoch,
@@ -273,6 +279,7 @@ impl GrainContext {
             background: Arc::clone(&self.background),
             driver: self.driver.clone(),
             phase: AtomicU8::new(ACTIVE),
+            counters: self.counters,
         }
     }
 
@@ -284,6 +291,24 @@ impl GrainContext {
         let link = self.known_driver().and_then(|driver| driver.turn(|turn| turn.trace_link.take())?);
         let relation = link.as_deref().map_or(Relation::ChildOf(message.origin.trace()), Relation::LinkedTo);
         self.cluster.span(side, &self.identity, &message.message, relation)
+    }
+
+    /// Marks the start of a call, for [`count_call`](Self::count_call).
+    #[inline]
+    fn begin_call(&self, now: Instant) -> Begun {
+        self.cluster.instance().telemetry.statistics.served.begin(now)
+    }
+
+    /// Counts a call that this grain has run.
+    #[inline]
+    fn count_call(&self, method: &str, begun: Begun, error: Option<&GrainError>) {
+        self.cluster.instance().telemetry.statistics.served.add(self.counters, &self.identity, method, begun, error);
+    }
+
+    /// Lists a call, or a step of a job, as still running until the result is dropped.
+    fn register_running(&self, method: &str, step: Option<&str>, since: Instant) -> Option<Registration> {
+        let running = &self.cluster.instance().telemetry.statistics.running;
+        self.counters.is_counted().then(|| running.register(&self.identity, method, step, since))
     }
 
     /// Records an error of this grain in the telemetry and in the span.

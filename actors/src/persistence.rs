@@ -7,6 +7,7 @@ pub(crate) mod effects;
 #[cfg(test)]
 mod golden;
 pub(crate) mod index_status;
+pub(crate) mod inspect;
 pub(crate) mod query;
 
 pub use self::calls::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};

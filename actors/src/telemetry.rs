@@ -6,13 +6,14 @@ pub(crate) mod statistics;
 pub(crate) mod throttle;
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use gristmill_core::transaction::inspection::Summary;
 use gristmill_messages::ClusterIdentity;
 
 use self::event::{ClusterEvent, Events};
 use self::metrics::Metrics;
-use self::statistics::Statistics;
+use self::statistics::{Statistics, StorageMonitor};
 use self::throttle::Throttle;
 use crate::call::outcome::Outcome;
 
@@ -26,11 +27,32 @@ pub(crate) struct Telemetry {
     pub(crate) events: Events,
     /// Limits the warnings of [`warn_throttled`].
     pub(crate) warnings: Throttle,
+    pub(crate) durable_calls: Mutex<CountedCalls>,
+}
+
+/// The durable calls in the slots that a member sweeps.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct CountedCalls {
+    /// It may include parts of slots that are not yet counted.
+    #[prost(message, required, tag = "1")]
+    pub summary: Summary,
+    /// One bit for each slot that has been counted.
+    #[prost(uint32, tag = "2")]
+    pub slots: u32,
+    /// When the oldest of these counts ended. `None` if there is none, or if the backend has no durable calls.
+    #[prost(uint64, optional, tag = "3")]
+    pub at: Option<u64>,
+}
+
+impl CountedCalls {
+    /// The bits of all slots.
+    pub const ALL_SLOTS: u32 = (1 << gristmill_core::transaction::keys::SLOTS) - 1;
 }
 
 impl Telemetry {
     pub(crate) fn new(has_metrics: bool, events: Events, statistics: Arc<Statistics>) -> Self {
-        Self { metrics: Metrics::new(has_metrics), statistics, events, warnings: Throttle::default() }
+        let (warnings, durable_calls) = Default::default();
+        Self { metrics: Metrics::new(has_metrics), statistics, events, warnings, durable_calls }
     }
 
     /// Logs an event, adds it to the event log, and sends it to the subscribers.
@@ -44,8 +66,8 @@ impl Telemetry {
     }
 
     /// Does the periodic work, until it is dropped.
-    pub(crate) async fn run(&self) {
-        tokio::join!(self.statistics.run_timer(&self.events.log), self.warnings.log_periodically());
+    pub(crate) async fn run(&self, storage: Option<&StorageMonitor>) {
+        tokio::join!(self.statistics.run_timer(&self.events.log, storage), self.warnings.log_periodically());
     }
 }
 

@@ -25,13 +25,17 @@ use crate::error::ApiError;
 /// The name of both the header and the cookie that carry the CSRF token.
 pub(crate) const TOKEN: &str = "gristmill-token";
 
+/// The user of a localhost port without authentication.
+const LOCAL_USER: &str = "localhost";
+
 /// A user's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Role {
-    /// Has read access to everything, including grain names and error messages.
+    /// Has read access to the state of the cluster, including grain names and error messages.
     Viewer,
-    /// Can also drain members and deactivate grains.
+    /// Can also drain members, deactivate grains, and retry durable calls. With
+    /// [data access](User::with_data_access), can also discard durable calls and erase grains.
     Operator,
 }
 
@@ -40,12 +44,26 @@ pub enum Role {
 pub struct User {
     pub(crate) name: String,
     pub(crate) role: Role,
+    pub(crate) has_data_access: bool,
 }
 
 impl User {
     /// Creates a user. The name is recorded in the event log with each command that the user issues.
     pub fn new(name: impl Into<String>, role: Role) -> Self {
-        Self { name: name.into(), role }
+        Self { name: name.into(), role, has_data_access: false }
+    }
+
+    /// Lets this user see stored data: states, collections, the arguments of durable calls, and the names of all
+    /// grains. No role includes this right. [`Admin::data_access`](crate::Admin::data_access) grants it by name.
+    #[must_use]
+    pub fn with_data_access(self) -> Self {
+        Self { has_data_access: true, ..self }
+    }
+
+    pub(crate) fn check_data_access(&self) -> Result<(), ApiError> {
+        let why =
+            || format!("this needs data access, which the application grants with Admin::data_access({:?})", self.name);
+        if self.has_data_access { Ok(()) } else { Err(ApiError::new(StatusCode::FORBIDDEN, why())) }
     }
 }
 
@@ -61,6 +79,8 @@ pub(crate) struct Access {
     users: Vec<(User, [u8; 32])>,
     pub(crate) invalid_user: Option<String>,
     pub(crate) login: Option<Box<Login>>,
+    /// The names of the users that have data access.
+    pub(crate) data_users: Vec<String>,
     /// True if the server listens on a loopback address.
     pub(crate) is_local: bool,
 }
@@ -79,9 +99,23 @@ impl Access {
         self.login.is_some() || !self.users.is_empty()
     }
 
+    /// Returns a name that was granted data access, but that no request can have.
+    pub(crate) fn unknown_data_user(&self) -> Option<&String> {
+        let is_known = |name: &&String| match self.has_login() {
+            true => self.login.is_some() || self.users.iter().any(|(user, _)| user.name == **name),
+            false => *name == LOCAL_USER,
+        };
+        self.data_users.iter().find(|name| !is_known(name))
+    }
+
     fn user(&self, request: &Parts) -> Option<User> {
+        let user = self.authenticate(request)?;
+        Some(if self.data_users.contains(&user.name) { user.with_data_access() } else { user })
+    }
+
+    fn authenticate(&self, request: &Parts) -> Option<User> {
         if !self.has_login() {
-            return (self.is_local && host_is_localhost(request)).then(|| User::new("localhost", Role::Operator));
+            return (self.is_local && host_is_localhost(request)).then(|| User::new(LOCAL_USER, Role::Operator));
         }
         self.login.as_ref().and_then(|login| login(request)).or_else(|| self.basic(&request.headers))
     }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{Path, Query};
-use axum::http::{StatusCode, Uri};
+use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use gristmill::report::is_drained;
 use gristmill::{ClusterContext, DrainPlan, Member, Operator, Returned};
@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 use crate::access::User;
 use crate::document::count;
 use crate::error::ApiError;
+use crate::query::Parameters;
 use crate::state::SharedState;
 
-type CommandResult = Result<Json<Value>, ApiError>;
+pub(crate) type CommandResult = Result<Json<Value>, ApiError>;
 
 /// The side effects of any rejoin.
 const REJOIN_EFFECTS: &str = "Calls continue, but it reports not ready until it has rejoined. Its subscriptions and \
@@ -26,15 +27,17 @@ const REJOIN_EFFECTS: &str = "Calls continue, but it reports not ready until it 
 /// The body of a `POST`, which may be empty.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct CommandOptions {
-    why: String,
+pub(crate) struct CommandOptions {
+    pub(crate) why: String,
     /// The grace period, in seconds.
     grace: Option<u32>,
 }
 
-pub(crate) async fn plan_drain(state: SharedState, Path(name): Path<String>, uri: Uri) -> CommandResult {
-    let Query::<CommandOptions>(options) =
-        Query::try_from_uri(&uri).map_err(|error| ApiError::new(error.status(), error))?;
+pub(crate) async fn plan_drain(
+    state: SharedState,
+    Path(name): Path<String>,
+    Parameters(options): Parameters<CommandOptions>,
+) -> CommandResult {
     let context = state.context()?;
     let Member { id, address, .. } = match member(&context, &name)? {
         member if is_drained(&member) => {
@@ -122,9 +125,9 @@ pub(crate) async fn deactivate(
 }
 
 impl CommandOptions {
-    fn parse(body: &[u8]) -> Result<Self, ApiError> {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, ApiError> {
         let parsed = if body.is_empty() { Ok(Self::default()) } else { serde_json::from_slice(body) };
-        parsed.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))
+        parsed.map_err(ApiError::invalid)
     }
 
     fn operator(self, context: &ClusterContext, user: &str) -> Operator {
@@ -134,6 +137,11 @@ impl CommandOptions {
             None => operator,
         }
     }
+}
+
+/// Runs a command to its end, even if the client disconnects.
+pub(crate) async fn detached(command: impl Future<Output = CommandResult> + Send + 'static) -> CommandResult {
+    tokio::spawn(command).await.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
 }
 
 fn plan(text: String, seconds: u64) -> CommandResult {

@@ -3,27 +3,50 @@
 //! Human-readable messages are composed here, so that both front ends show the same text. Programs depend on the
 //! fields: add new ones, but never change existing ones.
 
+mod activity;
+mod calls;
+mod data;
+mod events;
 mod format;
 mod grain;
 mod kinds;
 mod members;
 mod problems;
+mod storage;
+mod value;
 
-use gristmill::report::Subject;
 use serde_json::{Value, json};
 
-pub(crate) use self::format::count;
-use self::format::{level, time};
+use self::calls::DurableCalls;
+pub(crate) use self::calls::{STATUSES, call, status_name};
+pub(crate) use self::data::{counts, data};
+pub(crate) use self::events::events;
+use self::format::level;
+pub(crate) use self::format::{capitalized, count, time};
 pub(crate) use self::grain::grain;
 pub(crate) use self::kinds::history;
-use crate::view::{ClusterView, Event};
+use self::problems::{Facts, Problem};
+use self::storage::Storage;
+use crate::view::ClusterView;
 
 /// The maximum number of events in the cluster document.
 const MAX_EVENTS: usize = 50;
 
 pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
     let (members, (kinds, all)) = (members::all(view), kinds::all(view));
-    let problems = problems::all(view, &members, &kinds);
+    let (storage, calls) = (Storage::of(view.diagnostics()), DurableCalls::of(view));
+    let (versions, hottest, running) = (activity::versions(view), activity::hottest(view), activity::running(view));
+    let facts = Facts {
+        view,
+        members: &members,
+        kinds: &kinds,
+        storage: storage.as_ref(),
+        calls: calls.as_ref(),
+        versions: &versions,
+        hottest: &hottest,
+        running: &running,
+    };
+    let (problems, unchecked) = (facts.problems(), facts.unchecked());
     let rows =
         |clients| members.iter().filter(|it| it.is_client() == clients).map(members::Row::json).collect::<Value>();
     json!({
@@ -31,33 +54,19 @@ pub(crate) fn cluster(name: &str, view: &ClusterView) -> Value {
         "cluster": name,
         "seen_by": view.seen_by,
         "level": problems.first().map_or("well", |worst| level(worst.level)),
-        "headline": problems::headline(&problems, &members),
-        "problems": problems.iter().map(problems::Problem::json).collect::<Value>(),
+        "headline": problems::headline(&problems, unchecked.is_empty(), &members),
+        "problems": problems.iter().map(Problem::json).collect::<Value>(),
+        "unchecked": unchecked,
         "members": rows(false),
         "clients": rows(true),
-        "all": all.json(),
-        "kinds": kinds.iter().map(kinds::Kind::json).collect::<Value>(),
-        "events": events(view, MAX_EVENTS),
+        "all": all.json(view),
+        "kinds": kinds.iter().map(|kind| kind.json(view)).collect::<Value>(),
+        "versions": versions.iter().map(activity::Version::json).collect::<Value>(),
+        "storage": storage.as_ref().map(Storage::json),
+        "durable_calls": calls.as_ref().map(DurableCalls::json),
+        "hottest": hottest.iter().take(activity::MAX_GRAINS).map(activity::Hot::json).collect::<Value>(),
+        "slowest": activity::slowest(view),
+        "running": running.iter().map(activity::Running::json).collect::<Value>(),
+        "events": events(view, MAX_EVENTS, true),
     })
-}
-
-/// Returns up to `limit` events, newest first.
-pub(crate) fn events(view: &ClusterView, limit: usize) -> Value {
-    let event = |Event { id, note, .. }: &Event| {
-        let topic = match note.subject() {
-            Subject::Grains => "grains",
-            Subject::Operators => "operators",
-            _ => "members",
-        };
-        json!({
-            "id": id,
-            "at": time(note.at),
-            "topic": topic,
-            "level": level(note.level()),
-            "who": note.about,
-            "text": view.with_names(&note.text),
-            "why": view.with_names(&note.why),
-        })
-    };
-    view.events.newest_first().take(limit).map(event).collect()
 }

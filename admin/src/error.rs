@@ -2,6 +2,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use gristmill::report::ReportError;
+use gristmill::report::internal::InspectError;
 use gristmill::{OperatorError, Unhealthy};
 use serde_json::json;
 
@@ -12,6 +13,15 @@ pub(crate) struct ApiError(StatusCode, String);
 impl ApiError {
     pub(crate) fn new(status: StatusCode, why: impl ToString) -> Self {
         Self(status, why.to_string())
+    }
+
+    pub(crate) fn invalid(why: impl ToString) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, why)
+    }
+
+    /// Puts what has succeeded before the error.
+    pub(crate) fn after(self, done: &str) -> Self {
+        Self(self.0, format!("{done} Then an error occurred: {}", self.1))
     }
 }
 
@@ -34,6 +44,17 @@ impl From<ReportError> for ApiError {
             ReportError::InvalidIdentity(_) => StatusCode::BAD_REQUEST,
             ReportError::OlderVersion => StatusCode::CONFLICT,
             _ => StatusCode::GATEWAY_TIMEOUT,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<InspectError> for ApiError {
+    fn from(error: InspectError) -> Self {
+        let status = match error {
+            InspectError::Invalid(_) => StatusCode::BAD_REQUEST,
+            InspectError::Unsupported(_) => StatusCode::CONFLICT,
+            InspectError::Failed(_) => StatusCode::GATEWAY_TIMEOUT,
         };
         Self::new(status, error)
     }

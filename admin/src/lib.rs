@@ -19,16 +19,21 @@
 //! | --- | --- | --- |
 //! | `/livez`, `/readyz` (aliases: `/alive`, `/ready`) | liveness and readiness probes | nothing |
 //! | `/`, `/metrics`, `GET /api/…` | dashboard, Prometheus metrics, JSON API | [`Role::Viewer`] |
-//! | `POST /api/…` | drain a member, resume hosting, deactivate a grain | [`Role::Operator`] and a CSRF token |
+//! | `GET /api/grains/…/data` | a grain's stored data | [data access](Admin::data_access) |
+//! | `POST /api/…` | drain a member, resume hosting, deactivate a grain, retry durable calls | [`Role::Operator`] and a CSRF token |
+//! | `POST /api/…/discard`, `…/erase` | discard durable calls, erase a grain | the same, and data access |
 //!
 //! The server does no background work between requests. In the repository, `docs/operations/monitoring.md` is the
 //! monitoring guide, and `docs/admin.md` is the API and metrics reference.
 
 mod access;
+mod calls;
 mod commands;
 mod document;
 mod error;
+mod grains;
 mod metrics;
+mod query;
 mod routes;
 mod server;
 mod state;
@@ -73,6 +78,9 @@ pub enum AdminError {
     /// The user name or the password is empty, or the name contains a colon.
     #[error("invalid user {0:?}: the name and the password must not be empty, and the name must not contain a colon")]
     InvalidUser(String),
+    /// [`Admin::data_access`] names a user that does not exist.
+    #[error("data access is granted to {0:?}, but there is no such user: add it with user()")]
+    UnknownUser(String),
 }
 
 impl Admin {
@@ -96,6 +104,22 @@ impl Admin {
     #[doc(alias = "authentication")]
     pub fn login(mut self, login: impl Fn(&Parts) -> Option<User> + Send + Sync + 'static) -> Self {
         self.access.login = Some(Box::new(login));
+        self
+    }
+
+    /// Lets the user with this name see stored data: states, collections, the arguments of durable calls, and the names
+    /// of all grains. An [operator](Role::Operator) with this right can also discard durable calls and erase grains.
+    /// By default nobody has it. On a localhost port without authentication, the user is named `localhost`.
+    ///
+    /// ```
+    /// use gristmill_admin::{Admin, Role};
+    ///
+    /// # let (config, password) = (gristmill::ClusterConfig::builder("shop").build()?, "d3e1f0a2b4c5d6e7");
+    /// let admin = Admin::new(&config).user("support", password, Role::Viewer).data_access("support");
+    /// # Ok::<_, Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn data_access(mut self, user: impl Into<String>) -> Self {
+        self.access.data_users.push(user.into());
         self
     }
 
@@ -129,6 +153,9 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub fn router<S>(self) -> Result<Router<S>, AdminError> {
+        if let Some(name) = self.access.unknown_data_user() {
+            return Err(AdminError::UnknownUser(name.clone()));
+        }
         match &self.access.invalid_user {
             Some(name) => Err(AdminError::InvalidUser(name.clone())),
             None if !self.access.is_local && !self.access.has_login() => Err(AdminError::NoLogin),

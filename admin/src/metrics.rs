@@ -1,18 +1,23 @@
 //! The metrics of the local node, read on each scrape. `docs/admin.md` lists them.
 
+mod diagnostics;
+mod encode;
+
 use std::collections::HashSet;
 use std::fmt;
 
 use axum::http::header::{ACCEPT, CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
+use gristmill::report::internal::{MethodCalls, method_totals};
 use gristmill::report::{NodeReport, Outcome, Wanted};
 use gristmill::{MetricKind, MetricsSnapshot};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
-use prometheus_client::metrics::MetricType::{self, Counter, Gauge, Histogram};
+use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
 use prometheus_client::registry::Registry;
 
+use self::encode::{histogram, single};
 use crate::error::ApiError;
 use crate::state::SharedState;
 
@@ -26,13 +31,15 @@ struct Scrape {
     /// `None` while the node is not running.
     report: Option<NodeReport>,
     snapshot: Option<MetricsSnapshot>,
+    methods: Vec<MethodCalls>,
 }
 
 pub(crate) async fn scrape(state: SharedState, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
     let mut scrape =
         Scrape { cluster: state.cluster.clone(), is_ready: state.health.ready().is_ok(), ..Scrape::default() };
     if let Ok(context) = state.context() {
-        (scrape.report, scrape.snapshot) = (Some(context.report(Wanted::default()).await), context.metrics().ok());
+        scrape.report = Some(context.report(Wanted::default().diagnostics()).await);
+        (scrape.snapshot, scrape.methods) = (context.metrics().ok(), method_totals(&context));
     }
     let (mut registry, mut body) = (Registry::with_prefix("gristmill"), String::new());
     registry.register_collector(Box::new(scrape));
@@ -96,6 +103,7 @@ impl Collector for Scrape {
             report.pauses.total as f64 / 1e3,
         )?;
         by_kind(out, report)?;
+        diagnostics::encode(out, report, &self.methods)?;
         for metric in self.snapshot.iter().flat_map(MetricsSnapshot::iter) {
             let name = if metric.name.ends_with(metric.unit) {
                 metric.name
@@ -129,19 +137,7 @@ fn by_kind(out: &mut DescriptorEncoder<'_>, report: &NodeReport) -> fmt::Result 
     let help = "Latency of the calls made by this node, including retries.";
     let mut times = out.encode_descriptor("call_duration_seconds", help, None, Histogram)?;
     for (kind, counts) in &report.calls {
-        let buckets =
-            counts.buckets().map(|(bound, calls)| (bound.map_or(f64::INFINITY, |it| it.as_secs_f64()), calls));
-        let buckets: Vec<_> = buckets.collect();
-        let (sum, count) = (counts.time().as_secs_f64(), buckets.iter().map(|(_, calls)| calls).sum());
-        times.encode_family(&[("kind", &**kind)])?.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
+        histogram(times.encode_family(&[("kind", &**kind)])?, counts, |_| true)?;
     }
     Ok(())
-}
-
-fn single(out: &mut DescriptorEncoder<'_>, name: &str, metric_type: MetricType, help: &str, value: f64) -> fmt::Result {
-    let mut metric = out.encode_descriptor(name, help, None, metric_type)?;
-    match metric_type {
-        Counter => metric.encode_counter::<NoLabelSet, _, f64>(&value, None),
-        _ => metric.encode_gauge(&value),
-    }
 }

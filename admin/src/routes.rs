@@ -9,16 +9,23 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use gristmill::report::ReportError;
 use gristmill::{ClusterIdentity, Unhealthy};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::access::{Access, Role, TOKEN, User, guard, random_token, token};
+use crate::calls::Action;
 use crate::error::ApiError;
+use crate::query::Parameters;
 use crate::state::{AdminState, SharedState};
-use crate::{commands, document, metrics};
+use crate::{calls, commands, document, grains, metrics};
 
 pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
     let liveness = get(async |state: SharedState| health(state.health.alive()));
     let readiness = get(async |state: SharedState| health(state.health.ready()));
+    let call_command = |action| {
+        get(move |state, user, filter| calls::plan(action, state, user, filter))
+            .post(move |state, user, filter, body| calls::execute(action, state, user, filter, body))
+    };
     Router::new()
         .route("/", get(dashboard))
         .route("/metrics", get(metrics::scrape))
@@ -26,7 +33,13 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/cluster", get(cluster))
         .route("/api/events", get(events))
         .route("/api/history", get(history))
+        .route("/api/calls", get(calls::list))
+        .route("/api/calls/retry", call_command(Action::Retry))
+        .route("/api/calls/discard", call_command(Action::Discard))
+        .route("/api/grains/{kind}", get(grains::names))
         .route("/api/grains/{kind}/{name}", get(grain))
+        .route("/api/grains/{kind}/{name}/data", get(grains::data))
+        .route("/api/grains/{kind}/{name}/erase", get(grains::plan_erase).post(grains::erase))
         .route("/api/grains/{kind}/{name}/end", get(commands::plan_deactivate).post(commands::deactivate))
         .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))
         .route("/api/members/{member}/host", get(commands::plan_host).post(commands::host))
@@ -70,8 +83,13 @@ async fn dashboard() -> impl IntoResponse {
 
 async fn session(state: SharedState, Extension(user): Extension<User>, headers: HeaderMap) -> impl IntoResponse {
     let token = token(&headers).map_or_else(random_token, str::to_owned);
-    let may_operate = user.role == Role::Operator;
-    let session = json!({ "cluster": state.cluster, "user": user.name, "may_operate": may_operate, "token": token });
+    let session = json!({
+        "cluster": state.cluster,
+        "user": user.name,
+        "may_operate": user.role == Role::Operator,
+        "has_data_access": user.has_data_access,
+        "token": token,
+    });
     ([(SET_COOKIE, format!("{TOKEN}={token}; HttpOnly; SameSite=Strict"))], Json(session))
 }
 
@@ -79,8 +97,17 @@ async fn cluster(state: SharedState) -> Result<Json<Value>, ApiError> {
     Ok(Json(document::cluster(&state.cluster, &*state.view().await?)))
 }
 
-async fn events(state: SharedState) -> Result<Json<Value>, ApiError> {
-    Ok(Json(json!({ "events": document::events(&*state.view().await?, usize::MAX) })))
+#[derive(Deserialize)]
+struct EventParameters {
+    #[serde(default)]
+    fold: bool,
+}
+
+async fn events(
+    state: SharedState,
+    Parameters(EventParameters { fold }): Parameters<EventParameters>,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(json!({ "events": document::events(&*state.view().await?, usize::MAX, fold) })))
 }
 
 async fn history(state: SharedState) -> Result<Json<Value>, ApiError> {

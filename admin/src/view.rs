@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::report::{CallCounts, NodeReport, ReportError, Sighting};
+use gristmill::report::internal::Diagnostics;
+use gristmill::report::{CallCounts, NodeReport, ReportError, Sighting, kinds};
 use gristmill::{ClusterContext, MemberId, MemberStatus, Topology};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -30,6 +31,9 @@ const MAX_CLIENTS: usize = 200;
 
 /// One minute in milliseconds, the unit of all times in reports.
 pub(crate) const MINUTE: u64 = 60_000;
+
+/// The text of the event log entry that marks the start of an isolation. It must match the one that nodes write.
+pub(crate) const ISOLATED_EVENT: &str = "reaches no member";
 
 pub(crate) type ByKind = BTreeMap<String, CallCounts>;
 
@@ -80,6 +84,23 @@ impl ClusterView {
             .map(|(name, node)| (&**name, node))
     }
 
+    /// The members among them that report diagnostics.
+    pub(crate) fn diagnostics(&self) -> impl Iterator<Item = (&str, &NodeReport, &Diagnostics)> {
+        let members = self.reports().filter(|(_, node)| !node.is_client);
+        members.filter_map(|(name, node)| Some((name, &node.report, node.report.diagnostics.as_deref()?)))
+    }
+
+    /// The time at which a node last logged an event with this text.
+    pub(crate) fn logged_at(&self, who: &str, text: &str) -> Option<u64> {
+        self.events.newest_first().map(|it| &it.note).find(|it| it.about == who && it.text == text).map(|it| it.at)
+    }
+
+    /// The time since which this node has reached no member.
+    pub(crate) fn isolated_since(&self) -> Option<u64> {
+        self.nodes.get(&self.seen_by)?.report.isolated.as_ref()?;
+        self.logged_at(&self.seen_by, ISOLATED_EVENT)
+    }
+
     /// For each address, the worst status that any member reports for its newest id. An id is omitted once another one
     /// has joined at its address.
     pub(crate) fn sightings(&self) -> BTreeMap<&str, &Sighting> {
@@ -111,6 +132,9 @@ impl ClusterView {
         others.sort_by_key(|response| response.id);
         for PollResponse { name, id, is_client, report } in others {
             let node = self.nodes.entry(name.clone()).or_default();
+            if let Some(member) = self.topology.member(id) {
+                node.kinds = kinds(member).map(String::from).collect();
+            }
             (node.id, node.is_client) = (id.to_string(), is_client);
             let delta = node.update(report, self.at);
             delta.notes.into_iter().for_each(|note| self.events.add(&name, node.report.run, note));
@@ -172,6 +196,6 @@ fn client_name(id: MemberId) -> String {
     format!("client {:08x}", id.bits() as u32)
 }
 
-fn now() -> u64 {
+pub(crate) fn now() -> u64 {
     jiff::Timestamp::now().as_millisecond().unsigned_abs()
 }

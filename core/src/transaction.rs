@@ -27,13 +27,14 @@
 //! | [`Machine`] | activation with persistent data | commits, replies, idempotency keys, retries, deletion |
 //! | [`job::Jobs`] | activation with jobs | which activation runs a job, its steps and retries; it writes to turns |
 //! | [`Sweeper`] | slot | which grains to wake, because a wake was lost or a scheduled call is due |
-//! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, gauges |
+//! | [`Upkeep`] | slot and [`Job`] | expiry of answers and calls, repair of damaged rows, counts for operators |
 //!
 //! Times are milliseconds since 1970 on the member's wall clock. `gristmill-testkit` runs them all in its simulator.
 
 mod batch;
 mod changes;
 mod delivery;
+pub mod inspection;
 mod interface;
 pub mod job;
 mod machine;
@@ -48,12 +49,11 @@ mod tests;
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
 pub use self::batch::pipeline::{MAX_BYTES, MAX_ROWS, MAX_TURNS};
 pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
-pub use self::changes::{DurableCallStatus, Entry};
+pub use self::changes::{DurableCallStatus, Entry, MAX_DEATHS};
 pub use self::delivery::reader::MAX_WINDOW;
 pub use self::interface::{CommitError, Effect, Environment, Event, Input, Load, Scan};
 pub use self::machine::{Machine, Out};
 pub use self::outcome::{CallEvent, Outcome, Rejection, Verdict};
-pub use self::retry::MAX_DEATHS;
 pub use self::slot::sweeper::{Request, Response, Sweeper};
 pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;

@@ -200,8 +200,8 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         Box::pin(ready(Err(StorageError::NoList)))
     }
 
-    // The remaining methods are optimisations of the built-in backends, and not a stable API. Their defaults are always
-    // correct, but a backend that wraps a built-in one loses the optimisations.
+    // The remaining methods are optimisations and diagnostics of the built-in backends, and not a stable API. Their
+    // defaults are always correct, but a backend that wraps a built-in one loses the optimisations.
 
     /// Like [`commit`](Self::commit), but returns the position of each appended row, in order, or none of them.
     #[doc(hidden)]
@@ -228,5 +228,11 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn set_cluster_size(&self, members: usize) {
         let _ = members;
+    }
+
+    /// Returns the number of connections that are in use, and their limit, if the backend has a pool.
+    #[doc(hidden)]
+    fn connection_usage(&self) -> Option<(usize, usize)> {
+        None
     }
 }

@@ -73,6 +73,8 @@ pub(crate) struct ActivationStatus {
     pub(crate) waiting: usize,
     pub(crate) mailbox: usize,
     pub(crate) is_busy: bool,
+    /// The method and the start of the running turn.
+    pub(crate) running: Option<(SmolStr, Instant)>,
 }
 
 /// The end of an activation, which its handle reports to placement once.

@@ -410,7 +410,7 @@ async fn await_jobs(node: &Node, of_kind: impl Fn(&String) -> bool, deadline: In
 }
 
 async fn run_telemetry(node: Arc<Node>) {
-    node.telemetry.run().await;
+    node.telemetry.run(node.config.storage.as_ref().map(|storage| storage.monitor())).await;
 }
 
 async fn sweep_pids(node: Arc<Node>) {

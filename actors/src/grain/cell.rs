@@ -30,6 +30,7 @@ use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::LONG_RUNNING;
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
 /// so a million such grains do not cost a million tasks.
@@ -118,6 +119,16 @@ impl<G: Grain> Cell<G> {
         if let Some(at) = deadline.filter(|at| inner.expires.is_none_or(|earliest| *at < earliest)) {
             inner.expires = Some(at);
             self.context.cluster.expire_at(self.context.activation, at);
+        }
+    }
+
+    /// Lists the running turn in reports if it takes long. Its own task cannot, since the turn may block its thread.
+    fn register_long_turn(&self) {
+        if let Some(WorkBatch { running: Some((method, since)), registration: registration @ None, .. }) =
+            lock(&self.work).as_deref_mut()
+            && since.elapsed() >= LONG_RUNNING
+        {
+            *registration = self.context.register_running(method, None, *since).map(Box::new);
         }
     }
 
@@ -227,8 +238,9 @@ impl<G: Grain> ActivationHandle for Cell<G> {
     fn status(&self) -> ActivationStatus {
         let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
         let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
-        let mailbox = self.settings.mailbox;
-        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy: inner.is_busy() }
+        let (mailbox, is_busy) = (self.settings.mailbox, inner.is_busy());
+        let running = work.as_ref().and_then(|work| work.running.clone());
+        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running }
     }
 
     fn begin(&self) {
@@ -309,6 +321,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
             inner.idle_sweeps = 0;
             let known = inner.expires;
             drop(inner);
+            self.register_long_turn();
             if let Some(next) = self.expire(Instant::now()).filter(|next| known.is_none_or(|known| *next < known)) {
                 self.context.cluster.expire_at(self.context.activation, next);
             }

@@ -28,6 +28,7 @@ use crate::grain::settings::KindSettings;
 use crate::request::serve_backlog;
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::Begun;
 
 /// A message to a ractor actor that is hosted as a grain. If it is dropped without being opened, the caller learns that
 /// it was not handled.
@@ -47,6 +48,7 @@ pub struct Answer {
     reply: ReplyTo,
     mailbox: Mailbox,
     method: SmolStr,
+    begun: Begun,
     span: Option<Box<CallSpan>>,
 }
 
@@ -93,7 +95,8 @@ impl HostedCall {
         let Some((mut envelope, slot)) = this.0.take() else { unreachable!("a call is opened once") };
         let (method, span) = (envelope.message.clone(), slot.0.context.span(&envelope));
         let _entered = span.as_deref().map(CallSpan::enter);
-        let answer = Answer { reply: envelope.reply.take(), mailbox: Arc::clone(&slot.0), method, span };
+        let (reply, begun) = (envelope.reply.take(), slot.0.context.begin_call(Instant::now()));
+        let answer = Answer { reply, mailbox: Arc::clone(&slot.0), method, begun, span };
         slot.0.context.apply_deferred_stop();
         drop(slot);
         handle(Call::new(&envelope), answer)
@@ -124,6 +127,7 @@ impl Drop for HostedCall {
 impl Answer {
     /// Sends the reply to the caller.
     pub fn send(self, answer: Result<Reply, GrainError>) {
+        self.mailbox.context.count_call(&self.method, self.begun, answer.as_ref().err());
         if let Err(error) = &answer {
             self.mailbox.context.record_error(&self.method, self.span.as_deref(), Outcome::of(error), error);
         }
@@ -265,7 +269,7 @@ where
     fn status(&self) -> ActivationStatus {
         let (MailboxState { waiting, context, .. }, is_busy) = (&*self.mailbox, Arc::strong_count(&self.mailbox) > 1);
         let (waiting, mailbox) = (waiting.load(Ordering::Relaxed), self.settings.mailbox);
-        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy }
+        ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running: None }
     }
 
     fn needs_timers(&self) -> bool {

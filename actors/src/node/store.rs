@@ -13,19 +13,26 @@ use gristmill_storage::internal::Caller;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
 
 use crate::call::Running;
+use crate::telemetry::statistics::{Operations, StorageMonitor, StorageReport};
 
 /// Wraps the configured [`GrainStorage`] and mirrors its methods. It passes the caller's context to the backend, by
-/// default that of the running grain, and turns a backend panic into [`StorageError::Failed`].
+/// default that of the running grain, measures its operations, and turns a backend panic into [`StorageError::Failed`].
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
-    backend: Arc<dyn GrainStorage>,
+    shared: Arc<Shared<dyn GrainStorage>>,
     caller: Option<Arc<Caller>>,
 }
 
+#[derive(Debug)]
+struct Shared<B: ?Sized> {
+    monitor: StorageMonitor,
+    backend: B,
+}
+
 macro_rules! forward {
-    ($(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
+    ($counted_as:expr => $(fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty;)*) => {$(
         pub(crate) async fn $name(&self, $($argument: $type),*) -> Result<$output, StorageError> {
-            self.run(|| self.backend.$name($($argument),*)).await
+            self.run($counted_as, || self.shared.backend.$name($($argument),*)).await
         }
     )*};
 }
@@ -33,40 +40,58 @@ macro_rules! forward {
 impl Store {
     pub(crate) fn new(backend: impl GrainStorage) -> Self {
         Caller::set_default(Running::storage_caller);
-        Self { backend: Arc::new(backend), caller: None }
+        Self { shared: Arc::new(Shared { monitor: StorageMonitor::default(), backend }), caller: None }
     }
 
     /// The same backend, for operations on behalf of `caller`.
     pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
-        Self { backend: Arc::clone(&self.backend), caller: Some(Arc::new(caller)) }
+        Self { shared: Arc::clone(&self.shared), caller: Some(Arc::new(caller)) }
     }
 
     pub(crate) fn runs_sql(&self) -> bool {
-        self.backend.runs_sql()
+        self.shared.backend.runs_sql()
     }
 
     pub(crate) fn append_horizon(&self) -> Option<u64> {
-        self.backend.append_horizon()
+        self.shared.backend.append_horizon()
     }
 
     pub(crate) fn set_cluster_size(&self, members: usize) {
-        self.backend.set_cluster_size(members);
+        self.shared.backend.set_cluster_size(members);
+    }
+
+    pub(crate) fn monitor(&self) -> &StorageMonitor {
+        &self.shared.monitor
+    }
+
+    pub(crate) fn report(&self) -> StorageReport {
+        self.monitor().report(self.shared.backend.connection_usage())
     }
 
     forward! {
+        Self::reads =>
         fn load(grain: &ClusterIdentity) -> Option<Record>;
         fn load_many(kind: &str, names: &[String]) -> Vec<Option<Record>>;
-        fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
-        fn commit(commit: &Commit) -> ();
-        fn commit_and_locate(commit: &Commit) -> Vec<Appended>;
-        fn scan_index(scan: &IndexScan) -> Option<Rows>;
         fn scan(keys: Range<&[u8]>, order: Order, limit: usize) -> Rows;
         fn count_rows(keys: Range<&[u8]>) -> u64;
         fn names(kind: &str, after: Option<&str>, order: Order, limit: usize) -> Vec<String>;
         fn count_names(kind: &str) -> u64;
         fn select(sql: &Sql) -> Vec<SqlRow>;
         fn reminders(grain: &ClusterIdentity) -> Vec<Reminder>;
+    }
+
+    forward! {
+        Self::writes =>
+        fn replace(grain: &ClusterIdentity, old: Option<u64>, new: Option<Record>) -> ();
+        fn commit(commit: &Commit) -> ();
+        fn commit_and_locate(commit: &Commit) -> Vec<Appended>;
         fn replace_reminder(grain: &ClusterIdentity, method: &str, old: Option<u64>, new: Option<Reminder>) -> ();
+    }
+
+    // These may succeed without reaching the database, or without writing to it, and would hide an outage.
+    forward! {
+        |_| None =>
+        fn scan_index(scan: &IndexScan) -> Option<Rows>;
         fn due_reminders(now: u64, again: u64, limit: usize) -> Vec<(ClusterIdentity, Reminder)>;
         fn check_configuration() -> Vec<String>;
     }
@@ -88,13 +113,30 @@ impl Store {
         Ok(try_join_all(ranges.into_iter().map(|keys| self.first_rows(keys, limit))).await?.concat())
     }
 
+    fn reads(&self) -> Option<&Operations> {
+        Some(&self.monitor().reads)
+    }
+
+    fn writes(&self) -> Option<&Operations> {
+        Some(&self.monitor().writes)
+    }
+
     /// Takes a closure because a backend may read its caller, or panic, before it returns its future.
-    async fn run<'a, T>(&self, begin: impl FnOnce() -> StorageFuture<'a, T>) -> Result<T, StorageError> {
+    async fn run<'a, T>(
+        &self,
+        counted_as: fn(&Self) -> Option<&Operations>,
+        begin: impl FnOnce() -> StorageFuture<'a, T>,
+    ) -> Result<T, StorageError> {
+        let measured = counted_as(self).map(Operations::begin);
         let operation = AssertUnwindSafe(async { begin().await }).catch_unwind();
         let result = match self.caller.as_deref() {
             Some(caller) => caller.clone().scope(operation).await,
             None => operation.await,
         };
-        result.unwrap_or_else(|_| Err(StorageError::Failed("the storage backend panicked".into())))
+        let result = result.unwrap_or_else(|_| Err(StorageError::Failed("the storage backend panicked".into())));
+        if let Some(measured) = measured {
+            measured.end(result.as_ref().err());
+        }
+        result
     }
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use gristmill_core::transaction::keys::{self, Table};
-use gristmill_core::transaction::{Due, DurableCallStatus, Entry, MAX_DEATHS};
+use gristmill_core::transaction::{Due, DurableCallStatus, Entry};
 use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::{from_hex, hex};
 use gristmill_storage::{Commit, RowChange, StorageError};
 
 use super::effects::wake;
-use crate::call::reserved::JOB;
 use crate::node::context::ClusterContext;
+use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 
 /// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
@@ -182,26 +182,20 @@ impl DurableCall {
     /// The time for which the call is scheduled, or the time of its next retry. `None` if it has neither.
     #[must_use]
     pub fn next_attempt(&self) -> Option<SystemTime> {
-        let next = if Table::Schedule.has(&self.entry.key) { self.entry.call.next } else { 0 };
-        Some(next.max(self.entry.call.paused_until)).filter(|next| *next > 0).map(time)
+        self.entry.next_attempt().map(time)
     }
 
     /// The number of attempts in which the method failed or rejected the call, or the process crashed while running it.
     /// Attempts that a storage failure prevented or lost do not count.
     #[must_use]
     pub const fn attempts(&self) -> u32 {
-        let call = &self.entry.call;
-        let was_rejected = matches!(self.status, DurableCallStatus::Refused) && call.deaths < MAX_DEATHS;
-        call.failures.saturating_add(call.deaths).saturating_add(was_rejected as u32)
+        self.entry.attempts()
     }
 
     /// The error of the last attempt. `None` if there was no attempt, or a member of version 0.1.1 made it.
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
-        [&self.entry.call.refusal, &self.entry.call.last_error]
-            .into_iter()
-            .map(String::as_str)
-            .find(|it| !it.is_empty())
+        self.entry.last_error()
     }
 
     /// Retries a failing call without waiting for its backoff, or resends a dead letter to the end of its grain's
@@ -224,20 +218,28 @@ impl DurableCall {
     /// As for [`run_now`](Self::run_now). [`StorageError::Invalid`] for the call `+job`, which resumes the jobs of its
     /// grain.
     pub async fn remove(&self) -> Result<(), StorageError> {
-        if self.entry.call.method == JOB && Table::Schedule.has(&self.entry.key) {
+        if self.entry.is_wake_up() {
             return Err(StorageError::Invalid("this call resumes jobs: cancel them, or delete their grain".into()));
         }
         self.change(Entry::discard).await
     }
 
     async fn change(&self, rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
-        let (storage, key) = (self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry.key);
-        // A commit checks only keys, and a call that was rejected or scheduled again may have the same key.
-        let stored = storage.first_rows(keys::with_marker(key), 2).await?;
-        let entry = Entry::all(stored).find(|entry| entry.call == self.entry.call).ok_or(StorageError::StaleWriter)?;
-        let rows = rows(&entry);
-        if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(None, rows)).await }
+        change(&self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry, rows).await
     }
+}
+
+/// Changes a call that was listed earlier, unless it has changed since.
+pub(super) async fn change(
+    storage: &Store,
+    listed: &Entry,
+    rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>,
+) -> Result<(), StorageError> {
+    // A commit checks only keys, and a call that was rejected or scheduled again may have the same key.
+    let stored = storage.first_rows(keys::with_marker(&listed.key), 2).await?;
+    let entry = Entry::all(stored).find(|entry| entry.call == listed.call).ok_or(StorageError::StaleWriter)?;
+    let rows = rows(&entry);
+    if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(None, rows)).await }
 }
 
 /// Omits the message, which may be confidential.

@@ -58,6 +58,12 @@ pub enum Operation {
     Host,
     /// Deactivate this grain.
     End(ClusterIdentity),
+    /// Retry the durable calls and jobs that this text describes.
+    RetryCalls(String),
+    /// Discard the durable calls and jobs that this text describes.
+    DiscardCalls(String),
+    /// Delete the stored data of this grain.
+    Erase(ClusterIdentity),
 }
 
 /// An event observed by this node.
@@ -277,7 +283,7 @@ pub enum ClusterEvent {
         /// A description of the cause.
         reason: String,
     },
-    /// This member is executing an [`Operator`](crate::Operator) command.
+    /// This node is executing a command of an [`Operator`](crate::Operator), or of its admin server.
     #[non_exhaustive]
     Ordered {
         /// The command.

@@ -4,6 +4,10 @@ mod calls;
 mod event_log;
 mod failures;
 mod histogram;
+mod running;
+mod served;
+mod storage;
+mod top;
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
@@ -19,11 +23,21 @@ pub use self::event_log::{Level, Note, Subject};
 pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
+pub use self::running::RunningCall;
+pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration};
+pub use self::served::MethodCalls;
+pub(crate) use self::served::{Begun, KindSlot, Served};
+pub(crate) use self::storage::{Operations, StorageMonitor};
+pub use self::storage::{OperationsReport, StorageReport};
+pub use self::top::{HotGrain, SlowCall};
 use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::sync::lock;
 
 /// The period of the timer whose lateness reveals a stall. A stall may be longer than measured by up to this much.
 const TICK: Duration = Duration::from_millis(250);
+
+/// The statistics of methods, grains and storage cover the current window of this length, and the previous one.
+const WINDOW: Duration = Duration::from_secs(5);
 
 /// The shortest stall that is counted.
 const STALL_THRESHOLD: Duration = Duration::from_millis(100);
@@ -45,6 +59,10 @@ pub(crate) struct Statistics {
     /// The number of grains that the last drain stopped forcibly.
     pub(crate) cut_off: AtomicU64,
     pub(crate) calls: Calls,
+    pub(crate) served: Served,
+    pub(crate) running: LongRunning,
+    /// The start of the previous window and of the current one.
+    windows: Mutex<Option<[Instant; 2]>>,
     pub(crate) failures: Failures,
     pub(crate) pauses: Mutex<Pauses>,
     /// The most recent topologies with their start times, oldest first.
@@ -80,11 +98,17 @@ impl Statistics {
         }
     }
 
-    /// Detects stalls and rolls over the per-minute counts, until it is dropped.
-    pub(crate) async fn run_timer(&self, log: &EventLog) {
+    /// The time that the previous window and the current one cover.
+    pub(crate) fn window(&self) -> Duration {
+        lock(&self.windows).map_or(Duration::ZERO, |[previous, _]| previous.elapsed())
+    }
+
+    /// Detects stalls and rolls over the windows and the per-minute counts, until it is dropped.
+    pub(crate) async fn run_timer(&self, log: &EventLog, storage: Option<&StorageMonitor>) {
         loop {
             self.calls.end_minute(time_of_day());
             let before = Instant::now();
+            self.tick(before, storage);
             sleep(TICK).await;
             let stall = before.elapsed().saturating_sub(TICK);
             if stall >= STALL_THRESHOLD {
@@ -95,6 +119,18 @@ impl Statistics {
                 let text = format!("stalled for {:.1} s", stall.as_secs_f64());
                 log.add(Note::new(Subject::Members, Level::Warning, text, "its timers fired late"));
             }
+        }
+    }
+
+    fn tick(&self, now: Instant, storage: Option<&StorageMonitor>) {
+        let mut windows = lock(&self.windows);
+        let [_, current] = *windows.get_or_insert([now; 2]);
+        self.served.tick();
+        storage.inspect(|storage| storage.tick(now));
+        if now - current >= WINDOW {
+            *windows = Some([current, now]);
+            self.served.rotate();
+            storage.inspect(|storage| storage.rotate(current));
         }
     }
 }

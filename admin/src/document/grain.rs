@@ -1,5 +1,6 @@
 use std::cmp::Reverse;
 
+use gristmill::report::internal::RunningCall;
 use gristmill::report::{Activation, FormerOwner, GrainReport, ReportError, StoredCall};
 use gristmill::{ClusterIdentity, Reminder};
 use serde_json::{Value, json};
@@ -34,8 +35,8 @@ pub(crate) fn grain(
         "why": why,
         "unanswered": unanswered,
         "before": report.former_owner.as_ref().map(former_owner),
-        "activation": report.activation.as_ref().map(activation),
-        "failures": failures.iter().map(failure).collect::<Value>(),
+        "activation": report.activation.as_ref().map(|it| activation(view.at, it)),
+        "failures": failures.iter().map(|it| failure(view, it)).collect::<Value>(),
         "reminders": report.stored.reminders.iter().map(reminder).collect::<Value>(),
         "stored_calls": report.stored.calls.iter().map(stored_call).collect::<Value>(),
         "storage_error": report.stored.error,
@@ -51,10 +52,20 @@ fn former_owner(owner: &FormerOwner) -> Value {
     json!({ "member": owner.address, "until": time(owner.until), "why": why })
 }
 
-fn activation(Activation { since, epoch, waiting, mailbox, is_busy, .. }: &Activation) -> Value {
+fn activation(now: u64, Activation { since, epoch, waiting, mailbox, is_busy, running, .. }: &Activation) -> Value {
     // The epoch is a string because it exceeds the precision of a JavaScript number.
     let epoch = epoch.to_string();
-    json!({ "since": time(*since), "epoch": epoch, "waiting": waiting, "mailbox": mailbox, "busy": is_busy })
+    let running = running.as_ref().map(|RunningCall { method, milliseconds, .. }| {
+        json!({ "method": method, "since": time(now.saturating_sub(*milliseconds)), "ms": milliseconds })
+    });
+    json!({
+        "since": time(*since),
+        "epoch": epoch,
+        "waiting": waiting,
+        "mailbox": mailbox,
+        "busy": is_busy,
+        "running": running,
+    })
 }
 
 fn reminder(Reminder { method, due, period, .. }: &Reminder) -> Value {

@@ -1,10 +1,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use gristmill::report::internal::MethodCalls;
 use gristmill::report::{CallCounts, Failure, Outcome, kinds};
 use serde_json::{Map, Value, json};
 
-use super::format::{failure, time};
+use super::format::{Rate, error_rate, extended, failure, milliseconds, time};
 use crate::view::{ClusterView, MINUTE};
 
 /// The maximum number of errors listed per kind.
@@ -14,11 +15,12 @@ const MAX_FAILURES: usize = 8;
 #[derive(Default)]
 pub(super) struct Kind<'a> {
     pub(super) name: &'a str,
-    hosts: usize,
-    grains: u64,
+    pub(super) hosts: usize,
+    pub(super) grains: u64,
     /// Calls per second.
     rate: f64,
     pub(super) calls: CallCounts,
+    methods: BTreeMap<&'a str, Rate>,
     /// Each error with the node that reported it. Newest first, rejections last.
     pub(super) failures: Vec<(&'a str, &'a Failure)>,
 }
@@ -33,6 +35,11 @@ pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
             let kind = each.entry(name).or_default();
             kind.rate += node.seconds().map_or(0.0, |seconds| calls.total() as f64 / seconds);
             kind.calls += calls;
+        }
+    }
+    for (.., node) in view.diagnostics() {
+        for MethodCalls { kind, method, calls } in &node.methods {
+            each.entry(kind).or_default().methods.entry(method).or_default().add(node, calls);
         }
     }
     for (seen_by, node) in view.reports() {
@@ -53,7 +60,10 @@ pub(super) fn all(view: &ClusterView) -> (Vec<Kind<'_>>, Kind<'_>) {
 }
 
 impl Kind<'_> {
-    pub(super) fn json(&self) -> Value {
+    pub(super) fn json(&self, view: &ClusterView) -> Value {
+        let mut methods = Vec::from_iter(&self.methods);
+        methods.sort_by(|(_, one), (_, other)| other.per_second.total_cmp(&one.per_second));
+        let methods = methods.into_iter().map(|(name, rate)| extended(json!({ "name": name }), rate.json()));
         let share = |outcome: &Outcome| (outcome.name(), self.calls.of(*outcome) as f64 / self.calls.total() as f64);
         json!({
             "name": self.name,
@@ -64,7 +74,8 @@ impl Kind<'_> {
             "p50": milliseconds(&self.calls, 0.5),
             "p99": milliseconds(&self.calls, 0.99),
             "outcomes": Outcome::ALL.iter().filter(|it| self.calls.of(**it) > 0).map(share).collect::<Value>(),
-            "failures": self.failures.iter().take(MAX_FAILURES).map(failure).collect::<Value>(),
+            "methods": methods.collect::<Value>(),
+            "failures": self.failures.iter().take(MAX_FAILURES).map(|it| failure(view, it)).collect::<Value>(),
         })
     }
 }
@@ -86,13 +97,4 @@ pub(crate) fn history(view: &ClusterView) -> Value {
     let kinds: BTreeSet<_> = view.minutes.values().flat_map(BTreeMap::keys).collect();
     let kinds: Map<_, _> = kinds.into_iter().map(|kind| (kind.clone(), series(kind))).collect();
     json!({ "at": time(view.at), "from": time(from), "kinds": kinds })
-}
-
-/// The fraction of calls that failed.
-pub(super) fn error_rate(calls: &CallCounts) -> f64 {
-    calls.failures() as f64 / calls.total().max(1) as f64
-}
-
-fn milliseconds(calls: &CallCounts, quantile: f64) -> Option<f64> {
-    calls.quantile(quantile).map(|time| time.as_micros() as f64 / 1e3)
 }

@@ -5,7 +5,9 @@ use gristmill::{Member, MemberStatus};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::format::time;
+use super::activity::served;
+use super::format::{error_rate, time};
+use super::storage::Storage;
 use crate::view::{ClusterView, Node};
 
 /// A rejoining member becomes a problem after this many milliseconds.
@@ -36,8 +38,8 @@ pub(super) struct Row<'a> {
     pub(super) state: NodeState,
     pub(super) since: Option<u64>,
     pub(super) why: String,
-    node: Option<&'a Node>,
-    member: Option<&'a Member>,
+    pub(super) node: Option<&'a Node>,
+    pub(super) member: Option<&'a Member>,
 }
 
 /// Returns unhealthy nodes first, then sorts by name.
@@ -67,8 +69,9 @@ impl<'a> Row<'a> {
             NodeState::Dead => {
                 last(|note| note.level() == Level::Error).map(|it| (Some(it.at), it.why.clone())).or_else(sighted)
             }
+            // Polls happen only on request, so they cannot tell when an outage began. The node's own log can.
             NodeState::Silent => unresponsive
-                .map(|(since, error)| (Some(*since), error.to_string()))
+                .map(|(since, error)| (view.isolated_since().or(Some(*since)), error.to_string()))
                 .or_else(|| Some((Some(node?.polled_at), "it has not rejoined".into()))),
             NodeState::Draining | NodeState::Drained => {
                 last(|note| note.subject() == Subject::Operators).map(|Note { at, text, why, .. }| {
@@ -100,6 +103,8 @@ impl<'a> Row<'a> {
         let mut calls = CallCounts::default();
         node.into_iter().flat_map(Node::calls).for_each(|(_, of_kind)| calls += &of_kind);
         let pauses = node.map(|node| node.report.pauses).filter(|pauses| pauses.count > 0);
+        let diagnostics = node.and_then(|node| Some((self.name, &node.report, node.report.diagnostics.as_deref()?)));
+        let served = diagnostics.filter(|(.., it)| it.has_metrics && !self.is_client()).map(|(.., it)| served(it));
         json!({
             "id": self.id,
             "name": self.name,
@@ -111,7 +116,9 @@ impl<'a> Row<'a> {
             "grains": node.map(|node| node.report.grains.values().sum::<u64>()),
             "load": node.and_then(Node::load),
             "calls": node.and_then(Node::seconds).map(|seconds| calls.total() as f64 / seconds),
-            "errors": node.map(|_| super::kinds::error_rate(&calls)),
+            "errors": node.map(|_| error_rate(&calls)),
+            "served": served.map(|it| json!({ "calls": it.per_second, "errors": error_rate(&it.calls) })),
+            "storage": Storage::of(diagnostics.into_iter()).as_ref().map(Storage::json),
             "pause": pauses.map(|pauses| json!({ "ms": pauses.last, "at": time(pauses.at) })),
         })
     }

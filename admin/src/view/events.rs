@@ -27,7 +27,7 @@ impl Events {
         self.0.iter().rev()
     }
 
-    pub(super) fn add(&mut self, node: &str, run: u64, mut note: Note) {
+    pub(crate) fn add(&mut self, node: &str, run: u64, mut note: Note) {
         if note.about.is_empty() {
             note.about = node.into();
         }

@@ -15,6 +15,8 @@ pub(super) const STALE_AFTER: u64 = 15_000;
 pub(crate) struct Node {
     pub(crate) id: String,
     pub(crate) is_client: bool,
+    /// The kinds that it hosted when it was last in the topology.
+    pub(crate) kinds: Vec<String>,
     /// True if the last poll included this node.
     pub(crate) is_polled: bool,
     pub(crate) polled_at: u64,
@@ -54,7 +56,7 @@ impl Node {
     }
 
     pub(super) fn wanted(&self) -> Wanted {
-        Wanted::default().notes_after(self.last_note).minutes_from(self.last_minute.at)
+        Wanted::default().notes_after(self.last_note).minutes_from(self.last_minute.at).diagnostics()
     }
 
     pub(super) fn update(&mut self, response: Result<NodeReport, ReportError>, now: u64) -> ReportDelta {

@@ -22,6 +22,9 @@ use super::stored::commit::{Appended, RowChange, Rows};
 use super::stored::format::{Due, StoredCall, encoded};
 use super::stored::keys::{self, Table};
 
+/// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
+pub const MAX_DEATHS: u32 = 8;
+
 /// A wake carries no larger call, so that it is never too large to send.
 const MAX_CARRIED_BYTES: usize = 8 * 1024;
 
@@ -110,6 +113,26 @@ impl Entry {
         } else {
             DurableCallStatus::Waiting
         }
+    }
+
+    /// The time for which the call is scheduled, or the time of its next retry.
+    #[must_use]
+    pub fn next_attempt(&self) -> Option<u64> {
+        let next = if self.is_scheduled() { self.call.next } else { 0 };
+        Some(next.max(self.call.paused_until)).filter(|next| *next > 0)
+    }
+
+    /// The number of attempts that failed, crashed their process, or rejected the call.
+    #[must_use]
+    pub const fn attempts(&self) -> u32 {
+        let was_rejected = self.call.refused > 0 && self.call.deaths < MAX_DEATHS;
+        self.call.failures.saturating_add(self.call.deaths).saturating_add(was_rejected as u32)
+    }
+
+    /// The error of the last attempt.
+    #[must_use]
+    pub fn last_error(&self) -> Option<&str> {
+        [&self.call.refusal, &self.call.last_error].into_iter().map(String::as_str).find(|error| !error.is_empty())
     }
 
     /// The changes for an operator's command to discard the call.

@@ -10,9 +10,6 @@ use super::stored::commit::RowChange;
 use super::stored::format::{Sequence, StoredCall, encoded};
 use super::stored::keys::Table;
 
-/// The number of recorded crashes after which a call is rejected. Attempts without a marker are not recorded.
-pub const MAX_DEATHS: u32 = 8;
-
 /// The backoff after the first failure. It doubles with each one.
 const FIRST_BACKOFF: u64 = 1_000;
 

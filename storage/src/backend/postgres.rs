@@ -413,6 +413,10 @@ impl GrainStorage for PostgresStorage {
         self.database.connections.set_cluster_size(members);
     }
 
+    fn connection_usage(&self) -> Option<(usize, usize)> {
+        Some((self.database.connections.in_use(), self.database.connections.max_size()))
+    }
+
     fn names<'a>(
         &'a self,
         kind: &'a str,

@@ -202,6 +202,10 @@ impl GrainStorage for FaultyStorage {
         self.backend.set_cluster_size(members);
     }
 
+    fn connection_usage(&self) -> Option<(usize, usize)> {
+        self.backend.connection_usage()
+    }
+
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Vec<(Bytes, Bytes)>> {
         let range = Bytes::copy_from_slice(keys.start)..Bytes::copy_from_slice(keys.end);
         self.run(StorageOperation::Scan { keys: range, limit }, move |backend| backend.scan(keys, order, limit))

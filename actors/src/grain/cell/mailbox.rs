@@ -1,9 +1,11 @@
 use std::collections::VecDeque;
 
 use gristmill_core::request::NotDeliveredReason;
+use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use crate::call::{Deadline, Envelope, ReplyTo};
+use crate::telemetry::statistics::Registration;
 
 /// The batch that a grain's task has dequeued from its mailbox: the caller of the running turn, and the messages for
 /// the following turns.
@@ -13,6 +15,10 @@ pub(super) struct WorkBatch {
     pub(super) caller: ReplyTo,
     /// The caller's deadline.
     deadline: Option<Deadline>,
+    /// The method and the start of the running turn.
+    pub(super) running: Option<(SmolStr, Instant)>,
+    /// Set once a sweep has found that this turn takes long.
+    pub(super) registration: Option<Box<Registration>>,
 }
 
 impl WorkBatch {
@@ -23,12 +29,18 @@ impl WorkBatch {
         while let Some(envelope) = self.queue.front_mut() {
             if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
                 (self.caller, self.deadline) = (envelope.reply.take(), envelope.origin.deadline);
+                self.running = Some((envelope.message.clone(), now));
                 return true;
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
             self.queue.pop_front();
         }
         false
+    }
+
+    #[inline]
+    pub(super) fn set_running(&mut self, running: Option<(SmolStr, Instant)>) {
+        (self.running, self.registration) = (running, None);
     }
 
     /// The deadline of the running turn's caller, if it is local.

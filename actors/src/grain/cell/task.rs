@@ -28,6 +28,7 @@ use crate::grain::{Grain, panic_message};
 use crate::persistence::TurnEnd;
 use crate::request::serve_backlog;
 use crate::runtime::sync::lock;
+use crate::telemetry::statistics::Begun;
 use crate::telemetry::warn_throttled;
 
 /// The number of turns after which a busy grain yields to other tasks.
@@ -42,6 +43,8 @@ struct TurnState<G> {
     overload: LoadShedder,
     /// The cached expiry of the node's lease.
     lease: Option<Instant>,
+    /// The start of the turn.
+    begun: Instant,
 }
 
 /// The reason why a task exits.
@@ -61,6 +64,13 @@ pub(super) enum Interruption {
     Panicked,
     #[error("took longer than {0:?}")]
     TimedOut(Duration),
+}
+
+impl Interruption {
+    fn error(self) -> GrainError {
+        let code = if self == Self::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
+        GrainError::new(code, format!("the grain {self}"))
+    }
 }
 
 impl<G: Grain> Cell<G> {
@@ -100,7 +110,8 @@ impl<G: Grain> Cell<G> {
             },
         };
         let mut running = self.running(false);
-        let mut turn = TurnState { grain: Some(grain), message: None, overload: LoadShedder::default(), lease: None };
+        let (overload, begun) = (LoadShedder::default(), self.context.since);
+        let mut turn = TurnState { grain: Some(grain), message: None, overload, lease: None, begun };
         let (mut is_first, mut budget) = (true, TURN_BUDGET);
         loop {
             // The task yields between messages, so that a discard in the meantime returns all that have not run.
@@ -127,7 +138,10 @@ impl<G: Grain> Cell<G> {
                 match Box::pin(self.handle_internal(message)).await {
                     InternalStep::Call(call, durable) => {
                         (unwrapped, is_durable) = (call, durable);
-                        message = &unwrapped;
+                        (message, turn.begun) = (&unwrapped, Instant::now());
+                        if let Some(work) = &mut *lock(&self.work) {
+                            work.set_running(Some((message.message.clone(), turn.begun)));
+                        }
                     }
                     InternalStep::Done => continue,
                 }
@@ -147,8 +161,12 @@ impl<G: Grain> Cell<G> {
             }
             // The block keeps the reply out of the task's future.
             let slow_path = {
-                let limit = self.settings.turn_timeout;
+                let (limit, begun) = (self.settings.turn_timeout, self.context.begin_call(turn.begun));
                 let handled = self.run(limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
+                match &handled {
+                    Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
+                    Err(interruption) => self.count_interrupted(message, begun, *interruption),
+                }
                 if let Some(running) = running.as_mut().filter(|it| it.span.is_some() || !matches!(handled, Ok(Ok(_))))
                 {
                     self.record(message, running, &handled);
@@ -192,8 +210,7 @@ impl<G: Grain> Cell<G> {
             message = %message.message,
             "a grain {interruption}"
         );
-        let code = if interruption == Interruption::Panicked { ErrorCode::Panicked } else { ErrorCode::Unknown };
-        let error = Err(GrainError::new(code, format!("the grain {interruption}")));
+        let error = Err(interruption.error());
         if interruption == Interruption::Panicked && self.settings.on_panic == OnPanic::Keep {
             return if self.end_turn(error) { self.reload(grain).await } else { Continue(()) };
         }
@@ -215,6 +232,11 @@ impl<G: Grain> Cell<G> {
             driver.settled().await;
         }
         Break(reason)
+    }
+
+    #[cold]
+    fn count_interrupted(&self, call: &Envelope, begun: Begun, interruption: Interruption) {
+        self.context.count_call(&call.message, begun, Some(&interruption.error()));
     }
 
     /// Ends the span of a turn, and records its error.
@@ -394,6 +416,7 @@ impl<G: Grain> Cell<G> {
         turn.message = None;
         let mut slot = lock(&self.work);
         let work = slot.get_or_insert_default();
+        work.set_running(None);
         if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
             return Poll::Ready(true);
         }
@@ -404,7 +427,7 @@ impl<G: Grain> Cell<G> {
                     return Poll::Ready(false);
                 }
                 if work.begin_next(now, &mut turn.overload) {
-                    turn.message = work.queue.pop_front();
+                    (turn.message, turn.begun) = (work.queue.pop_front(), now);
                     return Poll::Ready(true);
                 }
             }

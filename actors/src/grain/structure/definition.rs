@@ -258,4 +258,5 @@ pub struct View<G>(pub(super) Turn<G>);
 pub struct Job<G> {
     pub(super) view: View<G>,
     pub(super) run: Arc<Run<G>>,
+    pub(super) method: &'static str,
 }

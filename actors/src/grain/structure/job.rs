@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use gristmill_core::transaction::job::{MAX_JOURNAL_BYTES, MAX_STEPS, Request as JobRequest, Step};
 use gristmill_messages::ClusterIdentity;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::definition::{GrainState, Job};
 use super::request::{AsCluster, Request};
@@ -67,7 +67,11 @@ impl<G: GrainState> Job<G> {
         let (key, id) = (format!("{:032x}", step.key(&self.run.id)), step.id(&self.run.id));
         let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
         self.run.lock().unfinished.insert(id);
-        match self.run.work(async { work(StepContext { key, failures }).await }).await {
+        let work = async {
+            let _running = self.view.0.register_running(self.method, Some(name), Instant::now());
+            work(StepContext { key, failures }).await
+        };
+        match self.run.work(work).await {
             Ok(value) => {
                 self.run.lock().unfinished.remove(&id);
                 self.record(busy, step, value).await

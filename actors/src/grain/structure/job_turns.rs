@@ -74,6 +74,7 @@ impl<G: GrainState> JobHost<G> {
                 }
                 lock(&run.updated).clone_from(&step.value);
             }
+            Some(Request::Discard(())) => lost.push(message.job.clone()),
             Some(_) => {}
         }
         self.in_turn(|turn| jobs.apply(message, turn))?;

@@ -29,6 +29,7 @@ use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Refused, Reply,
 use crate::grain::stream::Outlet;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
+use crate::telemetry::statistics::LONG_RUNNING;
 use crate::telemetry::warn_throttled;
 
 /// What the reads of an activation share. Its changes use the same driver, services and view.
@@ -101,18 +102,19 @@ impl<G: GrainState> Reads<G> {
         let (view, now) = (self.view.get()?, Instant::now());
         let may_begin = self.context.cluster.lease().holds(now, &mut None) && !self.driver.is_discarded();
         let snapshot = self.driver.stored_snapshot().filter(|_| may_begin && self.failure(envelope, now).is_none())?;
-        self.run(method, envelope, self.read(view, &snapshot, method, envelope)).now_or_never()
+        self.run(method, envelope, now, self.read(view, &snapshot, method, envelope)).now_or_never()
     }
 
     /// Waits for the activation, a stored snapshot and the lease, and runs the read until it has a failure.
     async fn wait_and_run(self: &Arc<Self>, method: &Method, envelope: &Envelope) -> Result<Answer, Failure> {
+        let (begun, mut registration) = (Instant::now(), None);
         let mut read = pin!(async {
             let (view, snapshot) = (self.view.wait().await, self.driver.readable_snapshot().await?);
             Some(match method.shape {
                 Shape::Stream => {
-                    self.run(method, envelope, Box::pin(self.open_stream(snapshot, method, envelope))).await
+                    self.run(method, envelope, begun, Box::pin(self.open_stream(snapshot, method, envelope))).await
                 }
-                _ => self.run(method, envelope, self.read(view, &snapshot, method, envelope)).await,
+                _ => self.run(method, envelope, begun, self.read(view, &snapshot, method, envelope)).await,
             })
         });
         let deadline = envelope.origin.deadline.map_or_else(Instant::now, |deadline| deadline.end);
@@ -120,8 +122,17 @@ impl<G: GrainState> Reads<G> {
             (pin!(self.driver.reads_ended()), pin!(abandoned(deadline, || envelope.reply.is_cancelled())));
         let mut has_failure = select(ended, gone);
         poll_fn(|cx| {
-            if let Some(failure) = self.failure(envelope, Instant::now()) {
+            let now = Instant::now();
+            if let Some(failure) = self.failure(envelope, now) {
+                if envelope.origin.deadline.is_some_and(|deadline| deadline.end <= now) {
+                    let timeout = GrainError::new(ErrorCode::Unknown, "the read has timed out");
+                    self.context.count_call(method.name, self.context.begin_call(begun), Some(&timeout));
+                }
                 return Poll::Ready(Err(failure));
+            }
+            // `abandoned` wakes this task periodically.
+            if registration.is_none() && now - begun >= LONG_RUNNING {
+                registration = self.context.register_running(method.name, None, begun);
             }
             if let Poll::Ready(answer) = read.as_mut().poll(cx) {
                 return Poll::Ready(answer.ok_or_else(Driver::stopping));
@@ -157,7 +168,14 @@ impl<G: GrainState> Reads<G> {
     }
 
     /// Runs the code of a method in the context of its call, and catches its panics.
-    async fn run(&self, method: &Method, envelope: &Envelope, code: impl Future<Output = Answer>) -> Answer {
+    async fn run(
+        &self,
+        method: &Method,
+        envelope: &Envelope,
+        since: Instant,
+        code: impl Future<Output = Answer>,
+    ) -> Answer {
+        let begun = self.context.begin_call(since);
         method.check_caller(|| envelope.origin.metadata.is_own())?;
         let (GrainContext { cluster, identity, .. }, name) = (&self.context, &*envelope.message);
         let span = cluster.span(Side::Server, identity, name, Relation::ChildOf(envelope.origin.trace()));
@@ -167,7 +185,7 @@ impl<G: GrainState> Reads<G> {
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
         let ended = poll_fn(|cx| Running::run(&mut running, || code.as_mut().poll(cx))).await;
         let span = running.and_then(|running| running.span);
-        match ended {
+        let answer = match ended {
             Ok(answer) => {
                 answer.inspect_err(|error| self.context.record_error(name, span.as_deref(), Outcome::of(error), error))
             }
@@ -177,7 +195,9 @@ impl<G: GrainState> Reads<G> {
                 self.context.record_error(name, span.as_deref(), Outcome::Failed, &error);
                 Err(GrainError::new(ErrorCode::Panicked, "the grain panicked"))
             }
-        }
+        };
+        self.context.count_call(method.name, begun, answer.as_ref().err());
+        answer
     }
 }
 

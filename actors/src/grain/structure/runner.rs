@@ -107,7 +107,7 @@ async fn run_function<G: GrainState>(reads: &Reads<G>, call: &StoredCall, run: &
         let member = context.cluster.address().as_str();
         return Some(ending(&GrainError::unknown_call(context.identity(), member, &call.method)));
     };
-    let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run) };
+    let job = Job { view: View::new(context, driver).ok()?, run: Arc::clone(run), method: method.name };
     let mut function = pin!(AssertUnwindSafe(G::__job(method.id, Call::new(&envelope), &job, services)).catch_unwind());
     let mut stalled = pin!(run.stalled());
     poll_fn(|cx| match function.as_mut().poll(cx) {

@@ -19,6 +19,9 @@
 //! # }
 //! ```
 
+#[doc(hidden)]
+pub mod internal;
+
 pub use crate::call::outcome::Outcome;
 pub use crate::system::admin::request::ReportError;
 pub use crate::system::admin::request::grain_report::{Activation, FormerOwner, GrainReport, Stored, StoredCall};

@@ -4,6 +4,7 @@
 //! will grow. A test pins their field numbers.
 
 pub(crate) mod command;
+pub(crate) mod diagnostics;
 pub(crate) mod grain_report;
 pub(crate) mod node_report;
 

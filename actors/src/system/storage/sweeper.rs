@@ -20,6 +20,8 @@ use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::persistence::effects::{report, wake};
 use crate::runtime::clock::wall_clock;
+use crate::runtime::sync::lock;
+use crate::telemetry::CountedCalls;
 
 /// The longest interval between two ticks. The actual one is random, so that members do not poll at the same time.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEven
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let (runner, metrics) = (|| SlotRunner::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
     let upkeep = |job| move |slot| Upkeep::new(job, slot, rand::random());
-    let oldest_counted = watch::Sender::new(None);
+    let (oldest_counted, counted) = (watch::Sender::new(None), &cluster.instance().telemetry.durable_calls);
     let wakes = runner().run(Sweeper::new, Sweeper::handle, |sweepers| {
         let oldest = sweepers.values().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
         metrics
@@ -47,9 +49,21 @@ pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
         metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
         metrics.durable_calls_refused.set(sum(|census| census.refused));
         oldest_counted.send_replace(slots.values().filter_map(|slot| slot.census().oldest).min());
+        *lock(counted) = summarize(slots);
     });
     let retention = milliseconds(cluster.instance().config.idempotency_retention);
     tokio::join!(wakes, calls, runner().run(upkeep(Job::Answers { retention }), Upkeep::handle, |_| {}));
+}
+
+fn summarize(slots: &BTreeMap<u8, Upkeep>) -> CountedCalls {
+    let mut all = CountedCalls::default();
+    for (slot, upkeep) in slots {
+        let (summary, at) = upkeep.summary();
+        all.summary.merge(summary);
+        all.slots |= u32::from(at.is_some()) << slot;
+        all.at = all.at.into_iter().chain(at).min();
+    }
+    all
 }
 
 /// Runs state machines sequentially, so that it needs only one database connection.
@@ -114,7 +128,10 @@ impl<'a> SlotRunner<'a> {
                     }
                 };
                 match &response {
-                    Err(StorageError::NoTurns) => return None,
+                    Err(StorageError::NoTurns) => {
+                        lock(&self.cluster.instance().telemetry.durable_calls).slots = CountedCalls::ALL_SLOTS;
+                        return None;
+                    }
                     // A stale write means that a grain or another member wrote first.
                     Ok(_) | Err(StorageError::StaleWriter) => self.is_failing = false,
                     Err(error) if !replace(&mut self.is_failing, true) => {

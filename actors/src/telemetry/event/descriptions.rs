@@ -9,7 +9,9 @@ use crate::telemetry::statistics::Level::{Error, Info, Warning};
 use crate::telemetry::statistics::Note;
 use crate::telemetry::statistics::Subject::{Grains, Members, Operators};
 
-// The admin server finds these two entries by their text, including those from 0.1.1 nodes. Do not reword them.
+// The admin server finds these entries by their text, including those from 0.1.1 nodes. Do not reword them.
+const JOINED_EVENT: &str = "has joined";
+const DEAD_EVENT: &str = "is dead";
 const ISOLATED_EVENT: &str = "reaches no member";
 const HANDOVER_PENDING_EVENT: &str = "lets calls wait";
 
@@ -18,7 +20,7 @@ impl Events {
     pub(super) fn record(&self, event: &ClusterEvent) {
         use ClusterEvent as E;
         let note = match event {
-            E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, "has joined", ""),
+            E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, JOINED_EVENT, ""),
             E::Fenced { reason, .. } => Note::new(Members, Error, "was fenced and stopped its grains", reason),
             E::Isolated => Note::new(Members, Error, ISOLATED_EVENT, ""),
             E::IsolationEnded => Note::new(Members, Info, "is no longer isolated", ""),
@@ -45,6 +47,9 @@ impl Events {
                     Operation::Drain => format!("was asked by {user} to drain"),
                     Operation::Host => format!("was asked by {user} to resume hosting"),
                     Operation::End(grain) => format!("was asked by {user} to deactivate {grain}"),
+                    Operation::RetryCalls(calls) => format!("was asked by {user} to retry {calls}"),
+                    Operation::DiscardCalls(calls) => format!("was asked by {user} to discard {calls}"),
+                    Operation::Erase(grain) => format!("was asked by {user} to erase {grain}"),
                 };
                 Note::new(Operators, Info, text, reason)
             }
@@ -70,13 +75,13 @@ impl Events {
         use MemberStatus::{Dead, Joining, Leaving, Removed, Suspect, Up};
         let (member, note) = match event {
             ClusterEvent::MemberQuarantined { member, reason, .. } => {
-                (member, Note::new(Members, Error, "is dead", reason))
+                (member, Note::new(Members, Error, DEAD_EVENT, reason))
             }
             ClusterEvent::MemberStatusChanged { member, from, to, .. } => match (from, to) {
                 (_, Joining | Dead) | (None | Some(Dead), Removed) => return,
                 (_, Suspect) => (member, Note::new(Members, Warning, "is suspected", "it does not answer probes")),
                 (Some(Suspect), Up) => (member, Note::new(Members, Info, "has refuted a suspicion", "")),
-                (_, Up) => (member, Note::new(Members, Info, "has joined", "")),
+                (_, Up) => (member, Note::new(Members, Info, JOINED_EVENT, "")),
                 (_, Leaving) => (member, Note::new(Members, Info, "is leaving", "")),
                 (_, Removed) => (member, Note::new(Members, Info, "has left", "")),
             },

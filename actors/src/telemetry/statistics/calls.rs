@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher as _;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::call::outcome::Outcome;
 use crate::call::reserved::is_reserved;
 use crate::runtime::sharded::Sharded;
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::histogram::BOUNDS;
+use crate::telemetry::statistics::histogram::AtomicCounts;
 use crate::telemetry::statistics::{CallCounts, Minute, push_bounded};
 
 /// Twice the maximum number of kinds on a member. Further kinds are not counted.
@@ -37,15 +37,7 @@ pub(crate) struct Calls {
 #[derive(Debug)]
 pub(crate) struct KindCounters {
     kind: Box<str>,
-    shards: Sharded<CounterShard>,
-}
-
-/// One shard of a kind's counters.
-#[derive(Debug, Default)]
-struct CounterShard {
-    outcomes: [AtomicU64; Outcome::ALL.len()],
-    microseconds: AtomicU64,
-    buckets: [AtomicU64; BOUNDS.len() + 1],
+    shards: Sharded<AtomicCounts>,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +87,7 @@ impl Calls {
     /// Returns the totals by kind, excluding reserved kinds.
     pub(crate) fn totals(&self) -> BTreeMap<String, CallCounts> {
         let slots = self.slots.iter().filter_map(OnceLock::get).filter(|slot| !is_reserved(&slot.kind));
-        slots.map(|slot| (slot.kind.to_string(), slot.read())).collect()
+        slots.map(|slot| (slot.kind.to_string(), AtomicCounts::sum(slot.shards.iter()))).collect()
     }
 
     /// Takes a snapshot of the counters if a new minute has begun.
@@ -127,30 +119,13 @@ impl History {
 }
 
 impl KindCounters {
-    fn read(&self) -> CallCounts {
-        let read = |counters: &[AtomicU64]| counters.iter().map(|counter| counter.load(Relaxed)).collect();
-        let mut sum = CallCounts::default();
-        for CounterShard { outcomes, microseconds, buckets } in self.shards.iter() {
-            sum += &CallCounts {
-                outcomes: read(outcomes),
-                buckets: read(buckets),
-                microseconds: microseconds.load(Relaxed),
-            };
-        }
-        sum
-    }
-
     /// Counts a call. `time` is its latency, or `None` for a one-way message.
     #[inline]
     pub(crate) fn add(&self, outcome: Outcome, time: Option<Duration>) {
         let shard = self.shards.local();
-        if let Some(calls) = shard.outcomes.get(outcome as usize) {
-            calls.fetch_add(1, Relaxed);
-        }
-        let Some(time) = time.map(|time| time.as_micros() as u64) else { return };
-        shard.microseconds.fetch_add(time, Relaxed);
-        if let Some(calls) = shard.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
-            calls.fetch_add(1, Relaxed);
+        shard.count(outcome);
+        if let Some(time) = time {
+            shard.time(time, 1);
         }
     }
 }

@@ -1,11 +1,13 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::call::outcome::Outcome;
 
 /// The upper bounds of the buckets in microseconds, followed by an unbounded bucket. They are part of the protocol.
-pub(super) const BOUNDS: [u64; 19] = [
+const BOUNDS: [u64; 19] = [
     10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
@@ -35,6 +37,64 @@ pub struct Minute {
     /// The call counts by kind.
     #[prost(btree_map = "string, message", tag = "2")]
     pub calls: BTreeMap<String, CallCounts>,
+}
+
+/// [`CallCounts`] that any thread can add to.
+#[derive(Debug, Default)]
+pub(super) struct AtomicCounts {
+    outcomes: [AtomicU64; Outcome::ALL.len()],
+    microseconds: AtomicU64,
+    buckets: [AtomicU64; BOUNDS.len() + 1],
+}
+
+impl AtomicCounts {
+    /// Counts a call, and returns the number of earlier ones with its outcome.
+    #[inline]
+    pub(super) fn count(&self, outcome: Outcome) -> u64 {
+        self.outcomes.get(outcome as usize).map_or(0, |calls| calls.fetch_add(1, Relaxed))
+    }
+
+    pub(super) fn of(&self, outcome: Outcome) -> u64 {
+        self.outcomes.get(outcome as usize).map_or(0, |calls| calls.load(Relaxed))
+    }
+
+    /// Adds a latency to the histogram, for this many calls.
+    #[inline]
+    pub(super) fn time(&self, time: Duration, calls: u64) {
+        let time = time.as_micros() as u64;
+        self.microseconds.fetch_add(time.wrapping_mul(calls), Relaxed);
+        if let Some(bucket) = self.buckets.get(BOUNDS.partition_point(|bound| *bound < time)) {
+            bucket.fetch_add(calls, Relaxed);
+        }
+    }
+
+    pub(super) fn sum<'a>(all: impl IntoIterator<Item = &'a Self>) -> CallCounts {
+        let (outcomes, buckets) = (vec![0; Outcome::ALL.len()], vec![0; BOUNDS.len() + 1]);
+        let mut sum = CallCounts { outcomes, buckets, microseconds: 0 };
+        for Self { outcomes, microseconds, buckets } in all {
+            let pairs = sum.outcomes.iter_mut().zip(outcomes).chain(sum.buckets.iter_mut().zip(buckets));
+            pairs.for_each(|(sum, counter)| *sum += counter.load(Relaxed));
+            sum.microseconds += microseconds.load(Relaxed);
+        }
+        sum
+    }
+}
+
+/// The totals at the start of the previous window and of the current one. Reports cover both windows.
+#[derive(Debug, Default)]
+pub(super) struct WindowStarts([CallCounts; 2]);
+
+impl WindowStarts {
+    /// Begins a window, and returns the calls of the one that has ended.
+    pub(super) fn rotate(&mut self, totals: CallCounts) -> CallCounts {
+        let [previous, current] = &mut self.0;
+        *previous = std::mem::replace(current, totals);
+        current.since(previous)
+    }
+
+    pub(super) fn recent(&self, totals: &CallCounts) -> CallCounts {
+        totals.since(&self.0[0])
+    }
 }
 
 impl CallCounts {

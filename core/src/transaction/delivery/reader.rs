@@ -17,9 +17,9 @@ use bytes::Bytes;
 use gristmill_messages::MemberId;
 
 use crate::transaction::batch::pipeline::{Batch, BatchKind, Pipeline};
-use crate::transaction::changes::Entry;
+use crate::transaction::changes::{Entry, MAX_DEATHS};
 use crate::transaction::interface::Environment;
-use crate::transaction::retry::{self, MAX_DEATHS};
+use crate::transaction::retry;
 use crate::transaction::stored::format::StoredCall;
 
 /// The maximum number of calls in a page.

@@ -64,7 +64,7 @@ pub struct Message {
     #[prost(message, required, tag = "3")]
     pub position: Position,
     /// What the sender asks for.
-    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Request", tags = "4, 5, 6, 7, 8, 9, 10, 12")]
     pub request: Option<Request>,
     /// With [`Request::Failed`], the [ids](Step::id) of the steps whose work has begun and not succeeded.
     #[prost(fixed64, repeated, tag = "11")]
@@ -95,6 +95,10 @@ pub enum Request {
     /// The runner begins no further step, and releases all jobs but these.
     #[prost(message, tag = "10")]
     Heartbeat(Heartbeat),
+    /// An operator cancels the job, whatever its runner and position. The reply lists it as lost, unless the member
+    /// does not know this request and has taken it for a wake-up.
+    #[prost(message, tag = "12")]
+    Discard(()),
 }
 
 /// See [`Request::Heartbeat`].

@@ -16,8 +16,9 @@ use prost::Message as _;
 use super::failures::Failures;
 use super::message::{JOB, JobId, Message, Position, Request, Runner};
 use crate::transaction::batch::turn::{Outgoing, Transaction};
+use crate::transaction::changes::MAX_DEATHS;
 use crate::transaction::outcome::CallEvent;
-use crate::transaction::retry::{self, FALLBACK_TIMEOUT, MAX_DEATHS, Replacement};
+use crate::transaction::retry::{self, FALLBACK_TIMEOUT, Replacement};
 use crate::transaction::stored::commit::{RowChange, Rows};
 use crate::transaction::stored::format::{StoredCall, StoredJob, encoded, hash_128};
 use crate::transaction::stored::keys;
@@ -45,18 +46,18 @@ pub(super) struct Job {
 
 /// The value of the row that changes with each step. Fields are only ever added.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     #[prost(message, required, tag = "1")]
-    position: Position,
+    pub(crate) position: Position,
     /// `None` if the job is free.
     #[prost(message, optional, tag = "2")]
     pub(super) runner: Option<Runner>,
     /// The end of the backoff.
     #[prost(uint64, tag = "3")]
-    pub(super) retry_at: u64,
+    pub(crate) retry_at: u64,
     /// The time of the first failure since the last step.
     #[prost(uint64, tag = "4")]
-    failing_since: u64,
+    pub(crate) failing_since: u64,
     /// The number of its runners that have crashed since the last step.
     #[prost(uint32, tag = "5")]
     deaths: u32,
@@ -148,6 +149,16 @@ impl Jobs {
         self.jobs.get(job)?.failures.as_ref()
     }
 
+    /// The call, the progress and the last error of each job.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&StoredCall, Progress, &str)> {
+        self.jobs.values().map(|job| (&*job.call, job.progress, job.last_error()))
+    }
+
+    /// The method and the error of the failing job that a [wake-up](Self::schedule_wake_up) names.
+    pub(crate) fn failing_in(wake_up: &StoredCall) -> Option<(&str, &str)> {
+        wake_up.last_error.strip_prefix("job `")?.split_once("`: ")
+    }
+
     /// The jobs that a runner has claimed.
     pub fn claimed_by(&self, runner: Runner) -> impl Iterator<Item = &JobId> {
         self.jobs.iter().filter(move |(_, job)| job.progress.runner == Some(runner)).map(|(id, _)| id)
@@ -185,6 +196,9 @@ impl Jobs {
     /// Validates a request that concerns one job, on the activation `me`.
     #[must_use]
     pub fn admit(&self, Message { runner, job, position, request, .. }: &Message, me: Runner) -> Admission {
+        if *request == Some(Request::Discard(())) {
+            return if self.jobs.contains_key(job) { Admission::New } else { Admission::Stale };
+        }
         // A runner that has lost its activation cannot know what has happened to a free job.
         let job = self.jobs.get(job).filter(|job| job.progress.runner.unwrap_or(me) == *runner);
         match (job.map(|job| job.progress.position), request) {
@@ -211,7 +225,7 @@ impl Jobs {
                     *old = Progress { position, runner: Some(runner), ..Progress::default() }
                 });
             }
-            Some(Request::Returned(())) => self.discard(&job, turn),
+            Some(Request::Returned(()) | Request::Discard(())) => self.discard(&job, turn),
             Some(Request::Rejected(error)) => self.reject(&job, error, turn),
             Some(Request::Failed(error)) => self.fail(&job, error, &failed_steps, turn),
             Some(Request::Heartbeat(heartbeat)) => {
@@ -254,9 +268,8 @@ impl Jobs {
         let mut call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
         let failing = self.jobs.values().filter(|job| job.progress.position.failures > 0);
         if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
-            let error = job.failures.as_ref().map_or("", |failures| &failures.last_error);
             call.failures = job.progress.position.failures;
-            call.last_error = format!("job `{}`: {error}", job.call.method);
+            call.last_error = format!("job `{}`: {}", job.call.method, job.last_error());
         }
         let (due, sender) = (later.unwrap_or(turn.now + WAKE_INTERVAL), Some(turn.grain.clone()));
         turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { sent: turn.now, due, sender, ..call }));
@@ -370,6 +383,12 @@ impl Jobs {
             turn.put(keys::jobs(turn.grain, &[row, id]), RowChange::Clear);
         }
         self.watch(turn);
+    }
+}
+
+impl Job {
+    fn last_error(&self) -> &str {
+        self.failures.as_ref().map_or("", |failures| &failures.last_error)
     }
 }
 

@@ -18,6 +18,7 @@ use super::expiry::{Expiry, answered};
 use super::sweeper::{Request, Response, SlotOut};
 use super::tracker;
 use crate::transaction::changes::{Changes, DurableCallStatus, Entry, Row, due_row};
+use crate::transaction::inspection::Summary;
 use crate::transaction::outcome::CallEvent;
 use crate::transaction::retry;
 use crate::transaction::stored::commit::{NewState, Record, RowChange, Rows, StateChange, Write};
@@ -75,6 +76,19 @@ pub struct Upkeep {
     expiry: Expiry,
     /// Since when the backend has had an old snapshot.
     snapshot: Option<u64>,
+    summaries: Summaries,
+}
+
+/// Summaries contain names and errors, which must not outlive their grain, so they are not stored.
+#[derive(Debug, Default)]
+struct Summaries {
+    /// That of the current pass, as far as this member has read it.
+    counting: Summary,
+    /// This member has read the current pass from its start.
+    is_from_start: bool,
+    /// That of the last pass that this member has read entirely, and the time at which it ended.
+    counted: Summary,
+    counted_at: Option<u64>,
 }
 
 /// The data of the record.
@@ -113,6 +127,8 @@ enum UpkeepStep {
 #[derive(Debug)]
 struct Page {
     progress: Checkpoint,
+    /// The summary of the pass, including this page.
+    summary: Summary,
     is_full: bool,
     /// For a page of the index, where the next one begins.
     expired_until: Option<u64>,
@@ -141,8 +157,9 @@ impl Upkeep {
     /// The versions of its record are derived from `random`.
     #[must_use]
     pub fn new(job: Job, slot: u8, random: u64) -> Self {
-        let (progress, step, expiry) = (Checkpoint::default(), UpkeepStep::Idle, Expiry::default());
-        Self { job, slot, random, version: None, has_stored_cursor: false, progress, step, expiry, snapshot: None }
+        let (step, (version, has_stored_cursor, progress, expiry, snapshot, summaries)) =
+            (UpkeepStep::Idle, Default::default());
+        Self { job, slot, random, version, has_stored_cursor, progress, step, expiry, snapshot, summaries }
     }
 
     /// The counts of the last pass, or those of the current pass where they are higher.
@@ -157,6 +174,12 @@ impl Upkeep {
             // With an old snapshot the last pass may be long ago, and its calls would seem to be still waiting.
             oldest: counted.oldest.filter(|_| self.snapshot.is_none()).into_iter().chain(counting.oldest).min(),
         }
+    }
+
+    /// Like the [census](Self::census), in more detail. The time is the end of the last pass, if there was one.
+    #[must_use]
+    pub fn summary(&self) -> (Summary, Option<u64>) {
+        (self.summaries.counted.updated_by(&self.summaries.counting), self.summaries.counted_at)
     }
 
     /// Processes one input.
@@ -177,6 +200,9 @@ impl Upkeep {
                 self.has_stored_cursor = !stored.cursor.is_empty();
                 // After a failed commit, this member's progress may be newer than the rarely written record.
                 if self.has_stored_cursor || stored.started >= self.progress.started {
+                    if stored != self.progress {
+                        (self.summaries.counting, self.summaries.is_from_start) = (Summary::default(), false);
+                    }
                     self.progress = stored;
                 }
                 self.begin(now, out);
@@ -256,6 +282,7 @@ impl Upkeep {
             }
             let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());
             self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
+            self.summaries.is_from_start = true;
         }
         let Some(table) = self.tables().0 else { return };
         out.effect(Request::Scan(vec![self.progress.cursor.clone()..table.of_slot(self.slot).end], PAGE));
@@ -272,6 +299,7 @@ impl Upkeep {
             (None, None) => Bytes::new(),
         };
         let mut page = Page::new(progress, is_full);
+        page.summary = self.summaries.counting.clone();
         page.add(self.job, rows, now);
         if page.progress.cursor.is_empty() {
             page.progress.counted = take(&mut page.progress.counting);
@@ -308,7 +336,10 @@ impl Upkeep {
     }
 
     fn finish(&mut self, page: Page, now: u64, out: &mut SlotOut) {
-        self.progress = page.progress;
+        (self.progress, self.summaries.counting) = (page.progress, page.summary);
+        if self.progress.cursor.is_empty() {
+            self.summaries.end_pass(now);
+        }
         // Answers have to be removed as fast as they are added.
         if let Some(time) = page.expired_until {
             self.expiry.from = time;
@@ -319,10 +350,19 @@ impl Upkeep {
     }
 }
 
+impl Summaries {
+    fn end_pass(&mut self, now: u64) {
+        let summary = take(&mut self.counting);
+        if take(&mut self.is_from_start) {
+            (self.counted, self.counted_at) = (summary.following(&self.counted), Some(now));
+        }
+    }
+}
+
 impl Page {
     fn new(progress: Checkpoint, is_full: bool) -> Box<Self> {
-        let (overdue, changes, events) = Default::default();
-        Box::new(Self { progress, is_full, expired_until: None, overdue, changes, events })
+        let (summary, overdue, changes, events) = Default::default();
+        Box::new(Self { progress, summary, is_full, expired_until: None, overdue, changes, events })
     }
 
     fn add(&mut self, job: Job, rows: Rows, now: u64) {
@@ -342,6 +382,7 @@ impl Page {
                 return self.events.push(CallEvent::quarantined(self.changes.quarantine(key, value, &grain, now)));
             }
         };
+        self.summary.add(&entry, now);
         let (census, status) = (&mut self.progress.counting, entry.status(now));
         *match status {
             DurableCallStatus::Waiting => &mut census.waiting,

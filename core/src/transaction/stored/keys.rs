@@ -59,6 +59,12 @@ impl Table {
         prefixed(vec![self as u8, slot].into())
     }
 
+    /// The rows of a kind's grains in a slot.
+    #[must_use]
+    pub fn of_kind(self, slot: u8, kind: &str) -> Range<Bytes> {
+        prefixed([&[self as u8, slot], kind.as_bytes(), &[0]].concat().into())
+    }
+
     /// The rows of a grain.
     #[must_use]
     pub fn of_grain(self, grain: &ClusterIdentity) -> Range<Bytes> {

@@ -150,6 +150,11 @@ impl ConnectionPool {
         self.slots.size()
     }
 
+    /// Returns the number of connections that are checked out or being opened, and of abandoned transactions.
+    pub(super) fn in_use(&self) -> usize {
+        self.slots.in_use()
+    }
+
     /// Returns the maximum number of connections that may write concurrently.
     pub(super) fn max_writers(&self) -> usize {
         self.writers.size()

@@ -8,6 +8,7 @@ use gristmill_core::membership::{Evidence, SuspicionOutcome};
 use gristmill_messages::MemberId;
 use prost::Message;
 
+use super::diagnostics::Diagnostics;
 use crate::call::reserved::is_reserved;
 use crate::node::context::ClusterContext;
 use crate::node::{MemberInfo, Node, PlacementMessage, Role};
@@ -28,6 +29,8 @@ pub struct Wanted {
     after_note: Option<u64>,
     #[prost(message, optional, tag = "2")]
     from_minute: Option<u64>,
+    #[prost(bool, tag = "3")]
+    diagnostics: bool,
 }
 
 /// A snapshot of a member or a client.
@@ -93,6 +96,10 @@ pub struct NodeReport {
     /// The number of grains that were stopped forcibly in the last drain.
     #[prost(uint64, tag = "20")]
     pub cut_off: u64,
+    /// `None` unless requested, and from older versions.
+    #[doc(hidden)]
+    #[prost(message, optional, boxed, tag = "21")]
+    pub diagnostics: Option<Box<Diagnostics>>,
 }
 
 /// One member's observation of another member whose status is not `Up`.
@@ -127,6 +134,12 @@ impl Wanted {
     #[must_use]
     pub const fn minutes_from(self, time: u64) -> Self {
         Self { from_minute: Some(time), ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn diagnostics(self) -> Self {
+        Self { diagnostics: true, ..self }
     }
 }
 
@@ -179,6 +192,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         notes: wanted.after_note.map(|after| node.telemetry.events.log.after(after)).unwrap_or_default(),
         sightings,
         cut_off: statistics.cut_off.load(Ordering::Relaxed),
+        diagnostics: wanted.diagnostics.then(|| Box::new(Diagnostics::of(node))),
         clients: node.peers.clients().iter().map(MemberId::to_string).collect(),
     }
 }

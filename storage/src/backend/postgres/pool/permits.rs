@@ -31,6 +31,10 @@ impl Limit {
         lock(&self.size).wanted
     }
 
+    pub(super) fn in_use(&self) -> usize {
+        lock(&self.size).actual.saturating_sub(self.semaphore.available_permits())
+    }
+
     pub(super) fn is_exhausted(&self) -> bool {
         self.semaphore.available_permits() == 0
     }

@@ -1,0 +1,146 @@
+//! Retries and discards the durable calls and jobs that match a filter.
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use gristmill_core::transaction::inspection::Filter;
+use gristmill_core::transaction::job::{self, JOB};
+use gristmill_core::transaction::{Due, Entry, MAX_ROWS};
+use gristmill_storage::{Commit, RowChange, StorageError};
+use prost::Message;
+
+use super::error::InspectError;
+use super::list::{Match, search};
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::persistence::calls::change;
+use crate::persistence::effects::wake;
+use crate::runtime::clock::wall_clock;
+
+/// The number of calls and jobs that one request changes.
+const BATCH: usize = 250;
+
+/// The number of grains whose calls are changed concurrently.
+const CONCURRENT_GRAINS: usize = 32;
+
+/// A command for the next batch of matches.
+#[derive(Clone, PartialEq, Message)]
+pub struct CallCommand {
+    /// The calls to change.
+    #[prost(message, required, tag = "1")]
+    pub filter: Filter,
+    /// The [`next`](Changed::next) of the previous batch; empty for the first.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub after: Bytes,
+    /// Discards the calls instead of retrying them.
+    #[prost(bool, tag = "3")]
+    pub discards: bool,
+}
+
+/// The result of a [`CallCommand`].
+#[derive(Clone, PartialEq, Message)]
+pub struct Changed {
+    /// The number of calls and jobs that were retried or discarded.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// The number of those that were handled or changed in the meantime.
+    #[prost(uint64, tag = "5")]
+    pub skipped: u64,
+    /// `None` after the last batch.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub next: Option<Bytes>,
+    /// The first error. The rest of the batch was still attempted.
+    #[prost(oneof = "InspectError", tags = "1, 2, 3")]
+    pub error: Option<InspectError>,
+}
+
+impl CallCommand {
+    pub(super) async fn execute(self, cluster: &ClusterContext, storage: &Store) -> Result<Changed, InspectError> {
+        let (mut matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
+        // Dead letters are stored by id, but should be sent again in their original order.
+        matches
+            .sort_by_cached_key(|Match { item, .. }| (item.grain.kind.clone(), item.grain.identity.clone(), item.sent));
+        let grains = matches.chunk_by(|one, other| one.item.grain == other.item.grain);
+        let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches)).collect();
+        let mut all = Changed { next, ..Changed::default() };
+        for changed in stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect::<Vec<_>>().await {
+            (all.count, all.skipped) = (all.count + changed.count, all.skipped + changed.skipped);
+            all.error = all.error.or(changed.error);
+        }
+        Ok(all)
+    }
+
+    async fn change_grain(&self, cluster: &ClusterContext, storage: &Store, matches: &[Match]) -> Changed {
+        let mut changed = Changed::default();
+        let (jobs, calls): (Vec<_>, Vec<_>) = matches.iter().partition(|it| it.entry.is_wake_up());
+        changed.error = match self.change_calls(storage, &calls, &mut changed).await {
+            Ok(()) => self.change_jobs(cluster, storage, &jobs, &mut changed).await.err(),
+            Err(error) => Some(error.into()),
+        };
+        if let Some(Match { item, .. }) = calls.first().filter(|_| !self.discards) {
+            wake(cluster.clone(), item.grain.clone(), &Due::default()).await;
+        }
+        changed
+    }
+
+    /// Changes all calls in one commit or, if one of them has changed since the search, one by one.
+    async fn change_calls(&self, storage: &Store, calls: &[&Match], changed: &mut Changed) -> Result<(), StorageError> {
+        let rows: Vec<_> = calls.iter().flat_map(|call| self.rows(&call.entry)).collect();
+        let together = match rows.len() {
+            0 => Ok(()),
+            1..=MAX_ROWS => storage.commit(&Commit::new(None, rows)).await,
+            _ => Err(StorageError::StaleWriter),
+        };
+        if together != Err(StorageError::StaleWriter) {
+            return together.map(|()| changed.count += calls.len() as u64);
+        }
+        for call in calls {
+            changed.add(change(storage, &call.entry, |entry| self.rows(entry)).await, 1)?;
+        }
+        Ok(())
+    }
+
+    /// The matches are jobs of one grain, or its wake-up.
+    async fn change_jobs(
+        &self,
+        cluster: &ClusterContext,
+        storage: &Store,
+        jobs: &[&Match],
+        changed: &mut Changed,
+    ) -> Result<(), InspectError> {
+        let Some(Match { entry: wake_up, item }) = jobs.first() else { return Ok(()) };
+        if !self.discards {
+            return Ok(changed.add(change(storage, wake_up, |entry| self.rows(entry)).await, jobs.len())?);
+        }
+        let grain = cluster.grain(item.grain.clone()).idempotent();
+        for job in jobs {
+            // Without the wake-up, the remaining jobs would never resume.
+            if !job.is_started_job() {
+                changed.skipped += 1;
+                continue;
+            }
+            let request = Some(job::Request::Discard(()));
+            let message = job::Message { job: job.item.id.clone(), request, ..job::Message::default() };
+            let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
+            if !reply.data.decode().is_ok_and(|reply: job::Reply| reply.lost.contains(&message.job)) {
+                return Err(InspectError::older_version());
+            }
+            changed.count += 1;
+        }
+        Ok(())
+    }
+
+    fn rows(&self, entry: &Entry) -> Vec<(Bytes, RowChange)> {
+        if self.discards { entry.discard() } else { entry.retry(wall_clock()) }
+    }
+}
+
+impl Changed {
+    fn add(&mut self, result: Result<(), StorageError>, calls: usize) -> Result<(), StorageError> {
+        match result {
+            Ok(()) => self.count += calls as u64,
+            Err(StorageError::StaleWriter) => self.skipped += calls as u64,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

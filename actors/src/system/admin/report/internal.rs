@@ -1,0 +1,53 @@
+//! For the crate `gristmill-admin` only, which depends on this exact version. Not a stable API.
+
+pub use gristmill_core::transaction::inspection::*;
+use gristmill_messages::logging;
+pub use gristmill_storage::internal::{from_hex, hex};
+
+use crate::call::reserved::{SWEEPER_KIND, WITNESS_KIND};
+use crate::node::context::ClusterContext;
+pub use crate::persistence::inspect::{
+    CallCommand, CallPage, CallQuery, Changed, CollectionData, GrainData, GrainQuery, InspectError, Inspector,
+    NameQuery, RowData,
+};
+pub use crate::system::admin::request::diagnostics::Diagnostics;
+pub use crate::telemetry::CountedCalls;
+use crate::telemetry::event::{ClusterEvent, Operation};
+pub use crate::telemetry::statistics::{HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport};
+use crate::telemetry::statistics::{Level, Note, Subject, truncated};
+
+/// The calls that the grains of this node have run since the process started.
+#[must_use]
+pub fn method_totals(context: &ClusterContext) -> Vec<MethodCalls> {
+    context.node().telemetry.statistics.served.totals()
+}
+
+/// Whether a member has a storage backend, and is not drained.
+#[must_use]
+pub fn has_storage(member: &gristmill_core::Member) -> bool {
+    member.kinds.contains(SWEEPER_KIND)
+}
+
+/// Whether a member uses the witness.
+#[must_use]
+pub fn has_witness(member: &gristmill_core::Member) -> bool {
+    member.kinds.contains(WITNESS_KIND)
+}
+
+/// Records a command that this node is about to carry out.
+pub fn record_command(context: &ClusterContext, operation: Operation, user: &str, reason: &str) {
+    let (user, reason) = (truncated(user), truncated(reason));
+    context.node().telemetry.event(ClusterEvent::Ordered { operation, user, reason });
+}
+
+/// Records the result of a command. The text begins with a verb.
+pub fn record_result(context: &ClusterContext, text: &str, error: Option<&str>) {
+    logging::info!(text, error, "an operator command has ended");
+    let level = if error.is_some() { Level::Warning } else { Level::Info };
+    context.node().telemetry.events.log.add(Note::new(Subject::Operators, level, text, error.unwrap_or_default()));
+}
+
+/// Logs that a user has read stored data. That is too frequent for the event log.
+pub fn log_read(user: &str, what: &str) {
+    logging::info!(user, what, "a user has read stored data");
+}

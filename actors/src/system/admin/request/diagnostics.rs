@@ -1,0 +1,71 @@
+//! The part of a node's report that only `gristmill-admin` reads.
+
+use gristmill_core::membership::Downing;
+
+use crate::node::Node;
+use crate::runtime::clock::milliseconds;
+use crate::runtime::sync::lock;
+use crate::telemetry::CountedCalls;
+use crate::telemetry::statistics::{HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport};
+
+/// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
+/// condition itself, so a single report is complete, and does not depend on how often one is requested.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Diagnostics {
+    /// The number of milliseconds that recent counts cover.
+    #[prost(uint64, tag = "1")]
+    pub window: u64,
+    /// The recent calls that its grains have run.
+    #[prost(message, repeated, tag = "2")]
+    pub methods: Vec<MethodCalls>,
+    /// The busiest grains of each kind.
+    #[prost(message, repeated, tag = "3")]
+    pub hottest: Vec<HotGrain>,
+    /// The slowest calls of each kind.
+    #[prost(message, repeated, tag = "4")]
+    pub slowest: Vec<SlowCall>,
+    /// The oldest calls and steps that are still running.
+    #[prost(message, repeated, tag = "5")]
+    pub running: Vec<RunningCall>,
+    /// `None` without a storage backend.
+    #[prost(message, optional, tag = "6")]
+    pub storage: Option<StorageReport>,
+    /// The durable calls in its slots.
+    #[prost(message, required, tag = "7")]
+    pub durable_calls: CountedCalls,
+    /// Without metrics, the lists of methods, grains and running calls are empty.
+    #[prost(bool, tag = "8")]
+    pub has_metrics: bool,
+    /// It stops without a majority, unless all members use the witness.
+    #[prost(bool, tag = "9")]
+    pub needs_majority: bool,
+    /// When its topology last changed.
+    #[prost(uint64, optional, tag = "10")]
+    pub topology_since: Option<u64>,
+}
+
+impl Diagnostics {
+    /// A recent count per second.
+    #[must_use]
+    pub fn rate(&self, count: u64) -> f64 {
+        count as f64 * 1e3 / self.window.max(1_000) as f64
+    }
+
+    pub(super) fn of(node: &Node) -> Self {
+        let (telemetry, statistics) = (&node.telemetry, &node.telemetry.statistics);
+        let (durable_calls, topology_since) =
+            (lock(&telemetry.durable_calls).clone(), lock(&statistics.views).back().map(|(since, _)| *since));
+        Self {
+            window: milliseconds(statistics.window()),
+            methods: statistics.served.recent(),
+            hottest: statistics.served.hottest(),
+            slowest: statistics.served.slowest(),
+            running: statistics.running.oldest(),
+            storage: node.config.storage.as_ref().map(|storage| storage.report()),
+            durable_calls,
+            has_metrics: telemetry.metrics.is_on(),
+            needs_majority: node.config.downing != Downing::Off,
+            topology_since,
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The calls that have been running for a while, and the running steps of jobs.
+//!
+//! Most calls end too soon to be registered: that is done by whatever finds one still running.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use gristmill_messages::ClusterIdentity;
+use tokio::time::Instant;
+
+use crate::runtime::clock::milliseconds;
+use crate::runtime::sync::lock;
+
+/// No call or step is reported before it has run for this long.
+pub(crate) const LONG_RUNNING: Duration = Duration::from_secs(1);
+
+/// The number of calls in a report, and likewise of steps.
+const REPORTED: usize = 10;
+
+/// Ordered by start. It has no more entries than there are tasks that run grain code.
+type Table = Arc<Mutex<BTreeMap<(Instant, u64), RunningCall>>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct LongRunning {
+    calls: Table,
+    /// Kept separately, because long steps are routine and would hide a stuck call.
+    steps: Table,
+    next_id: AtomicU64,
+}
+
+/// Keeps a call or a step registered until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Registration(Table, (Instant, u64));
+
+/// A call or a step that has not ended.
+#[derive(Clone, PartialEq, prost::Message)]
+#[allow(missing_docs)]
+pub struct RunningCall {
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    #[prost(string, tag = "2")]
+    pub method: String,
+    /// Set if the method is a job.
+    #[prost(string, optional, tag = "3")]
+    pub step: Option<String>,
+    /// How long it has been running.
+    #[prost(uint64, tag = "4")]
+    pub milliseconds: u64,
+}
+
+impl RunningCall {
+    pub(crate) fn new(grain: &ClusterIdentity, method: &str, step: Option<&str>, since: Instant) -> Self {
+        let (method, step) = (super::truncated(method), step.map(super::truncated));
+        Self { grain: grain.clone(), method, step, milliseconds: milliseconds(since.elapsed()) }
+    }
+}
+
+impl LongRunning {
+    pub(crate) fn register(
+        &self,
+        grain: &ClusterIdentity,
+        method: &str,
+        step: Option<&str>,
+        since: Instant,
+    ) -> Registration {
+        let table = if step.is_some() { &self.steps } else { &self.calls };
+        let (key, call) =
+            ((since, self.next_id.fetch_add(1, Ordering::Relaxed)), RunningCall::new(grain, method, step, since));
+        lock(table).insert(key, call);
+        Registration(Arc::clone(table), key)
+    }
+
+    /// The oldest calls and the oldest steps.
+    pub(crate) fn oldest(&self) -> Vec<RunningCall> {
+        let of_table = |table: &Table| -> Vec<_> {
+            let table = lock(table);
+            let long = table.iter().take(REPORTED).filter(|((since, _), _)| since.elapsed() >= LONG_RUNNING);
+            long.map(|((since, _), it)| RunningCall { milliseconds: milliseconds(since.elapsed()), ..it.clone() })
+                .collect()
+        };
+        [&self.calls, &self.steps].into_iter().flat_map(of_table).collect()
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        lock(&self.0).remove(&self.1);
+    }
+}

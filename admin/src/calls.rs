@@ -1,0 +1,166 @@
+//! The list of durable calls and jobs, and the commands that retry and discard them.
+
+mod filter;
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::{Extension, Json};
+use gristmill::monitoring::Operation;
+use gristmill::report::internal::{self, CallCommand, CallQuery, Filter, Inspector, Item, Status, hex};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use self::filter::{CallParameters, describe};
+use crate::access::User;
+use crate::commands::{CommandOptions, CommandResult, detached};
+use crate::document::{self, time};
+use crate::error::ApiError;
+use crate::query::{self, Parameters};
+use crate::state::SharedState;
+use crate::view::now;
+
+/// How long a dry run counts.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const COUNT_PAGE: u32 = 2_000;
+
+/// The number of calls that a dry run shows.
+const EXAMPLES: u32 = 5;
+
+/// A conservative estimate of the number of calls that a command changes per second.
+const CALLS_PER_SECOND: u64 = 500;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Retry,
+    Discard,
+}
+
+pub(crate) async fn list(
+    state: SharedState,
+    user: Extension<User>,
+    Parameters(parameters): Parameters<CallParameters>,
+) -> Result<Json<Value>, ApiError> {
+    let (filter, limit) = (parameters.filter()?, query::limit(parameters.limit, 50, 500)?);
+    let after = query::bytes("after", parameters.after.as_deref())?.unwrap_or_default();
+    let query = CallQuery { filter, after, limit, with_data: user.has_data_access };
+    let page = Inspector(state.context()?).calls(query).await?;
+    let (calls, next) = (page.items.iter().map(document::call).collect::<Value>(), page.next.as_deref().map(hex));
+    Ok(Json(json!({ "at": time(now()), "calls": calls, "next": next })))
+}
+
+pub(crate) async fn plan(
+    action: Action,
+    state: SharedState,
+    user: Extension<User>,
+    Parameters(parameters): Parameters<CallParameters>,
+) -> CommandResult {
+    let (mut filter, inspector) = (parameters.command_filter()?, Inspector(state.context()?));
+    // A call that is named by its id must match even if its sender's clock is ahead.
+    filter.until = filter.until.or(filter.id.is_none().then(now));
+    let (deadline, mut count, mut examples) = (Instant::now() + COUNT_TIMEOUT, 0, Vec::new());
+    let mut next = Some(Bytes::new());
+    while let Some(after) = next.take_if(|_| Instant::now() < deadline) {
+        let missing = EXAMPLES - examples.len() as u32;
+        let (limit, with_data) = if missing > 0 { (missing, user.has_data_access) } else { (COUNT_PAGE, false) };
+        let page = inspector.calls(CallQuery { filter: filter.clone(), after, limit, with_data }).await?;
+        (count, next) = (count + page.items.len() as u64, page.next);
+        examples.extend(page.items.into_iter().take(missing as usize));
+    }
+    let matches = describe(&filter, Some(count));
+    let text = match (examples.first(), next.is_some()) {
+        (None, false) => format!("There are no {}. Nothing to do.", describe(&filter, None)),
+        (None, true) => format!("No {} were found so far. The command searches further.", describe(&filter, None)),
+        (Some(first), true) => format!("At least {matches} {}", action.effect(first)),
+        (Some(first), false) => format!("{matches} {}", action.effect(first)),
+    };
+    Ok(Json(json!({
+        "text": text,
+        "seconds": count / CALLS_PER_SECOND,
+        "count": count,
+        "is_partial": next.is_some(),
+        "calls": examples.iter().map(document::call).collect::<Value>(),
+        "until": time(filter.until.unwrap_or_else(|| examples.iter().map(|it| it.since.max(it.sent)).fold(now(), u64::max))),
+    })))
+}
+
+pub(crate) async fn execute(
+    action: Action,
+    state: SharedState,
+    Extension(user): Extension<User>,
+    Parameters(parameters): Parameters<CallParameters>,
+    body: Bytes,
+) -> CommandResult {
+    let (operation, verb): (fn(String) -> Operation, _) = match action {
+        Action::Retry => (Operation::RetryCalls, "retried"),
+        Action::Discard => user.check_data_access().map(|()| (Operation::DiscardCalls as fn(_) -> _, "discarded"))?,
+    };
+    let (filter, options, context) = (parameters.command_filter()?, CommandOptions::parse(&body)?, state.context()?);
+    internal::record_command(&context, operation(describe(&filter, None)), &user.name, &options.why);
+    detached(async move {
+        let (count, skipped, error) = change_all(&Inspector(context.clone()), &filter, action).await;
+        let done = format!("{verb} {}", describe(&filter, Some(count)));
+        let why = error.as_ref().map(ToString::to_string);
+        internal::record_result(&context, &format!("has {done}, for {}", user.name), why.as_deref());
+        state.invalidate().await;
+        let mut text = format!("{}.", document::capitalized(&done));
+        if skipped > 0 {
+            text += &format!(" Skipped {skipped} that had changed in the meantime, or that resume jobs.");
+        }
+        match error {
+            Some(error) if count > 0 => Err(ApiError::from(error).after(&text)),
+            Some(error) => Err(error.into()),
+            None => Ok(Json(json!({ "text": text, "count": count, "skipped": skipped }))),
+        }
+    })
+    .await
+}
+
+/// Returns the numbers of changed and of skipped calls, and the first error. The failure of one grain does not end the
+/// command, but a batch in which nothing succeeds does.
+async fn change_all(
+    inspector: &Inspector,
+    filter: &Filter,
+    action: Action,
+) -> (u64, u64, Option<internal::InspectError>) {
+    let (mut count, mut skipped, mut error, mut next) = (0, 0, None, Some(Bytes::new()));
+    while let Some(after) = next {
+        let command = CallCommand { filter: filter.clone(), after, discards: action == Action::Discard };
+        let batch = match inspector.change_calls(command).await {
+            Ok(batch) => batch,
+            Err(failure) => return (count, skipped, Some(failure)),
+        };
+        next = batch.next.filter(|_| batch.error.is_none() || batch.count > 0);
+        (count, skipped, error) = (count + batch.count, skipped + batch.skipped, error.or(batch.error));
+    }
+    (count, skipped, error)
+}
+
+impl Action {
+    /// The rest of a sentence about calls with the status of this one.
+    fn effect(self, call: &Item) -> &'static str {
+        match (self, call.status()) {
+            (Self::Retry, Status::Refused) => {
+                "will be sent again. Each takes effect once; one that is rejected again returns to this list."
+            }
+            (Self::Retry, Status::Failing) => "will be retried now, without waiting for the backoff.",
+            (Self::Retry, Status::Scheduled) => "will run now, before the scheduled time.",
+            (Self::Retry, Status::Waiting) => "will stay in order. The grains are told to check for calls.",
+            (Self::Retry, Status::Running) => {
+                "will continue. Nothing changes, unless another job of the grain is failing."
+            }
+            (Self::Discard, Status::Refused) => "will be deleted without running. This cannot be undone.",
+            (Self::Discard, Status::Failing | Status::Scheduled) => {
+                "will be deleted without running again, and no fallback is sent. This cannot be undone."
+            }
+            (Self::Discard, Status::Waiting) => {
+                "will be deleted without running, and no fallback is sent. A grain that has already read one is \
+                 reactivated, which fails its calls in flight. This cannot be undone."
+            }
+            (Self::Discard, Status::Running) => {
+                "will be cancelled, and no fallback is sent. Finished steps stay in effect. This cannot be undone."
+            }
+        }
+    }
+}

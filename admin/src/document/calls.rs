@@ -1,0 +1,130 @@
+//! Durable calls and jobs: their counts, and the entries of their list.
+
+use std::cmp::Reverse;
+
+use gristmill::report::internal::{
+    Backlog, CountedCalls, Group, Item, LARGE_BACKLOG, LONG_WAIT, Status, Summary, has_storage, hex,
+};
+use serde_json::{Map, Value, json};
+
+use super::format::{extended, time};
+use super::value::value;
+use crate::view::ClusterView;
+
+/// Most urgent first.
+pub(crate) const STATUSES: [Status; 5] =
+    [Status::Refused, Status::Failing, Status::Waiting, Status::Running, Status::Scheduled];
+
+/// The counts of all members.
+pub(super) struct DurableCalls {
+    /// Its groups are the most urgent first, and its backlogs only those worth showing.
+    pub(super) summary: Summary,
+    /// `None` until all slots are counted.
+    pub(super) at: Option<u64>,
+}
+
+pub(crate) const fn status_name(status: Status) -> &'static str {
+    match status {
+        Status::Refused => "refused",
+        Status::Failing => "failing",
+        Status::Waiting => "waiting",
+        Status::Running => "running",
+        Status::Scheduled => "scheduled",
+    }
+}
+
+impl DurableCalls {
+    /// Returns `None` if no member has a storage backend.
+    pub(super) fn of(view: &ClusterView) -> Option<Self> {
+        view.topology.members().iter().find(|member| has_storage(member))?;
+        let (mut summary, mut slots, mut at) = (Summary::default(), 0, view.at);
+        for (.., node) in view.diagnostics() {
+            summary.merge(node.durable_calls.summary.clone());
+            (slots, at) = (slots | node.durable_calls.slots, node.durable_calls.at.map_or(at, |it| it.min(at)));
+        }
+        summary.groups.sort_by_key(|group| (group.status(), Reverse(group.count), group.since));
+        summary.backlogs.retain(|it| it.count >= LARGE_BACKLOG || it.waited >= LONG_WAIT);
+        Some(Self { summary, at: (slots == CountedCalls::ALL_SLOTS).then_some(at) })
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let counts = STATUSES.into_iter().map(|status| (status_name(status), self.summary.count(status)));
+        let details = json!({
+            "at": self.at.map(time),
+            "groups": self.summary.groups.iter().map(group).collect::<Value>(),
+            "backlogs": self.summary.backlogs.iter().map(backlog).collect::<Value>(),
+        });
+        extended(counts.collect(), details)
+    }
+}
+
+/// The error of a group, for display.
+pub(super) fn error_text(group: &Group) -> Option<String> {
+    let has_errors = matches!(group.status(), Status::Refused | Status::Failing);
+    let text = format!("{}{}", group.error, if group.is_prefix { "…" } else { "" });
+    Some(text).filter(|text| has_errors && !text.is_empty())
+}
+
+pub(super) fn trend(backlog: &Backlog) -> Option<&'static str> {
+    let trend = |change: f64| match change {
+        0.0 => "steady",
+        ..0.0 => "shrinking",
+        _ => "growing",
+    };
+    backlog.change().map(trend)
+}
+
+pub(crate) fn call(item: &Item) -> Value {
+    json!({
+        "id": hex(&item.id),
+        "status": status_name(item.status()),
+        "job": item.is_job,
+        "kind": item.grain.kind,
+        "name": item.grain.identity,
+        "method": item.method,
+        "sender": item.sender.as_ref().map(|grain| json!({ "kind": grain.kind, "name": grain.identity })),
+        "sent": time(item.sent),
+        "since": time(item.since),
+        "next_attempt": item.next_attempt.filter(|_| item.status() != Status::Refused).map(time),
+        "attempts": item.attempts,
+        "error": non_empty(&item.error),
+        "steps": item.is_job.then_some(item.steps),
+        "has_fallback": item.has_fallback,
+        "message": item.message.as_ref().map(value),
+        "metadata": item.message.as_ref().map(|_| &item.metadata),
+    })
+}
+
+fn group(group: &Group) -> Value {
+    let (status, kind, method) = (status_name(group.status()), non_empty(&group.grain.kind), non_empty(&group.method));
+    let conditions = [("status", Some(status)), ("kind", kind), ("method", method), ("error", non_empty(&group.error))];
+    let conditions = conditions.into_iter().filter_map(|(name, value)| Some((name.into(), value?.into())));
+    let filter: Map<_, _> = conditions.chain(kind.map(|_| ("job".into(), group.is_job.into()))).collect();
+    json!({
+        "status": status,
+        "job": group.is_job,
+        "kind": kind,
+        "method": method,
+        "error": error_text(group),
+        "count": group.count,
+        "since": time(group.since),
+        "attempts": group.attempts,
+        "name": non_empty(&group.grain.identity),
+        "filter": filter,
+    })
+}
+
+fn backlog(backlog: &Backlog) -> Value {
+    json!({
+        "kind": backlog.grain.kind,
+        "name": backlog.grain.identity,
+        "count": backlog.count,
+        "since": time(backlog.since),
+        "trend": trend(backlog),
+        "change": backlog.change(),
+    })
+}
+
+fn non_empty(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,123 @@
+//! Problems of durable calls and jobs.
+
+use std::collections::BTreeMap;
+
+use gristmill::report::Level;
+use gristmill::report::internal::{Backlog, Group, LONG_WAIT, Status, Summary};
+use serde_json::json;
+
+use super::problem::{About, Facts, Problem};
+use crate::document::calls::{error_text, status_name};
+use crate::document::format::{count, duration};
+
+/// A call that has failed this often is a problem, however recent it is.
+const MAX_ATTEMPTS: u32 = 3;
+
+/// The number of grains whose backlog is a problem of its own.
+const MAX_BACKLOGS: usize = 3;
+
+pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
+    let Some(summary) = facts.calls.map(|calls| &calls.summary) else { return Vec::new() };
+    let mut all = Vec::from_iter(by_kind(summary, Status::Refused).filter_map(|groups| dead_letters(&groups)));
+    all.extend(by_kind(summary, Status::Failing).filter_map(|groups| failing(&groups)));
+    let backlogs = Vec::from_iter(summary.backlogs.iter().filter(|it| stands_out(summary, it)).take(MAX_BACKLOGS));
+    all.extend(backlogs.iter().map(|it| backlog(facts, it)));
+    all.extend(by_kind(summary, Status::Waiting).filter_map(|groups| delayed(facts, &groups, &backlogs)));
+    if !summary.groups.iter().any(|group| matches!(group.status(), Status::Waiting | Status::Failing)) {
+        all.extend(uncounted(facts));
+    }
+    all
+}
+
+/// The groups of each kind, the largest first.
+fn by_kind(summary: &Summary, status: Status) -> impl Iterator<Item = Vec<&Group>> {
+    let mut kinds = BTreeMap::<&str, Vec<_>>::new();
+    let groups = summary.groups.iter().filter(|group| group.status() == status && !group.grain.kind.is_empty());
+    groups.for_each(|group| kinds.entry(&group.grain.kind).or_default().push(group));
+    kinds.into_values()
+}
+
+fn of_kind(level: Level, condition: &'static str, groups: &[&Group], noun: &str) -> Option<Problem> {
+    let (first, total) = (groups.first()?, groups.iter().map(|group| group.count).sum());
+    let problem = Problem::new(level, condition, About::Kind(&first.grain.kind), format!("has {}", count(total, noun)));
+    let filter = json!({ "status": status_name(first.status()), "kind": first.grain.kind });
+    Some(problem.since(groups.iter().map(|group| group.since).min()).see(Some(&first.grain)).filter(filter))
+}
+
+fn dead_letters(groups: &[&Group]) -> Option<Problem> {
+    let effect = format!("They were rejected, and do not run until they are retried. {}", main_error(groups)?);
+    Some(of_kind(Level::Error, "dead_letters", groups, "dead letter")?.effect(effect))
+}
+
+fn failing(groups: &[&Group]) -> Option<Problem> {
+    groups.iter().find(|group| group.attempts >= MAX_ATTEMPTS || group.waited >= LONG_WAIT)?;
+    let noun = if groups.iter().all(|group| group.is_job) { "failing job" } else { "failing durable call" };
+    let attempts = count(groups.iter().map(|group| group.attempts).max()?.into(), "time");
+    let effect = format!("They have failed up to {attempts}, and are retried with a backoff. {}", main_error(groups)?);
+    Some(of_kind(Level::Warning, "failing_calls", groups, noun)?.effect(effect))
+}
+
+fn main_error(groups: &[&Group]) -> Option<String> {
+    let first = groups.first()?;
+    let which = if groups.len() == 1 { "The error" } else { "The most frequent error" };
+    let error = error_text(first).filter(|_| !first.error.is_empty()).unwrap_or_else(|| "see the list".into());
+    Some(format!("{which}, from {}: {error}", first.method))
+}
+
+/// Whether the grain has a notable part of its kind's waiting calls. If not, the kind has the problem.
+fn stands_out(summary: &Summary, backlog: &Backlog) -> bool {
+    let groups =
+        summary.groups.iter().filter(|it| it.status() == Status::Waiting && it.grain.kind == backlog.grain.kind);
+    4 * backlog.count >= groups.map(|group| group.count).sum()
+}
+
+fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) -> Problem {
+    let trend = match backlog.change() {
+        None => "The next count shows whether it shrinks.".into(),
+        Some(0.0) => "It is not shrinking.".into(),
+        Some(change @ ..0.0) => {
+            let left = duration((backlog.count as f64 / -change * 1e3) as u64);
+            format!("It is shrinking by {:.1} calls per second, and would be gone in {left}.", -change)
+        }
+        Some(change) => format!("It is growing by {change:.1} calls per second."),
+    };
+    let stuck = facts.running.iter().find(|it| it.call.grain == *grain && it.call.step.is_none());
+    let cause = match stuck {
+        Some(it) => format!(" The grain has been running {} for {}.", it.call.method, duration(it.call.milliseconds)),
+        None => cause(facts, &grain.kind).into(),
+    };
+    let (text, age) = (count(backlog.count, "durable call"), duration(facts.view.at.saturating_sub(*since)));
+    Problem::new(Level::Warning, "backlog", About::Grain(grain), format!("has a backlog of {text}"))
+        .since(*since)
+        .effect(format!("The oldest has waited for {age}. {trend}{cause}"))
+        .filter(json!({ "status": "waiting", "kind": grain.kind, "name": grain.identity }))
+}
+
+fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<Problem> {
+    let oldest = groups.iter().max_by_key(|group| group.waited).filter(|group| group.waited >= LONG_WAIT)?;
+    if named.iter().any(|backlog| backlog.grain == oldest.grain) {
+        return None;
+    }
+    let (age, cause) = (duration(facts.view.at.saturating_sub(oldest.since)), cause(facts, &oldest.grain.kind));
+    let effect = format!("The oldest has waited for {age}. No call is lost.{cause}");
+    Some(of_kind(Level::Warning, "delayed_calls", groups, "waiting durable call")?.effect(effect))
+}
+
+fn cause(facts: &Facts<'_>, kind: &str) -> &'static str {
+    let is_hosted = facts.view.topology.members().iter().any(|member| member.kinds.contains(kind));
+    if is_hosted { facts.storage_cause() } else { " No member hosts this kind." }
+}
+
+/// The sweepers see the oldest call of each inbox even where the counts are deferred, or a member is too old to count.
+fn uncounted(facts: &Facts<'_>) -> Option<Problem> {
+    let (_, node) = facts.view.reports().max_by_key(|(_, node)| node.report.stored_calls_wait)?;
+    let wait = Some(node.report.stored_calls_wait).filter(|wait| *wait > LONG_WAIT)?;
+    let since = node.report.at.saturating_sub(wait);
+    // Otherwise the calls have run since the sweeper saw them.
+    facts.calls?.at.is_none_or(|counted| counted < since + LONG_WAIT).then(|| {
+        Problem::new(Level::Warning, "delayed_calls", About::Storage, "has delayed durable calls")
+            .since(since)
+            .effect("No call is lost. They run once their grains can activate and the storage backend responds.")
+            .filter(json!({ "status": "waiting" }))
+    })
+}

@@ -1,0 +1,105 @@
+//! A problem, and the facts from which it is detected.
+
+use gristmill::ClusterIdentity;
+use gristmill::report::Level;
+use serde_json::{Value, json};
+
+use crate::document::activity::{Hot, Running, Version};
+use crate::document::calls::DurableCalls;
+use crate::document::format::{level, time};
+use crate::document::kinds::Kind;
+use crate::document::members::Row;
+use crate::document::storage::{Storage, StorageState};
+use crate::view::ClusterView;
+
+/// An error or a long pause counts as a problem for this many milliseconds.
+pub(super) const RECENT_WINDOW: u64 = 30_000;
+
+pub(in crate::document) struct Facts<'a> {
+    pub(in crate::document) view: &'a ClusterView,
+    pub(in crate::document) members: &'a [Row<'a>],
+    pub(in crate::document) kinds: &'a [Kind<'a>],
+    pub(in crate::document) storage: Option<&'a Storage<'a>>,
+    pub(in crate::document) calls: Option<&'a DurableCalls>,
+    pub(in crate::document) versions: &'a [Version<'a>],
+    pub(in crate::document) hottest: &'a [Hot<'a>],
+    pub(in crate::document) running: &'a [Running<'a>],
+}
+
+pub(in crate::document) struct Problem {
+    pub(in crate::document) level: Level,
+    /// Identifies the problem for programs, and never changes.
+    condition: &'static str,
+    about: &'static str,
+    pub(super) who: String,
+    pub(super) text: String,
+    since: Option<u64>,
+    effect: String,
+    see: Option<ClusterIdentity>,
+    filter: Option<Value>,
+}
+
+/// What a problem is about.
+#[derive(Clone, Copy)]
+pub(super) enum About<'a> {
+    Member(&'a str),
+    Kind(&'a str),
+    Grain(&'a ClusterIdentity),
+    Storage,
+}
+
+/// The name of [`About::Storage`].
+pub(super) const STORAGE: &str = "the storage backend";
+
+impl Facts<'_> {
+    /// A sentence to append to the effect of a problem that the storage backend may have caused, or nothing.
+    pub(super) fn storage_cause(&self) -> &'static str {
+        match self.storage.map(|storage| storage.state) {
+            None | Some(StorageState::Ok) => "",
+            Some(StorageState::Slow) => " The likely cause is the slow storage backend.",
+            Some(StorageState::Failing | StorageState::Down) => " The likely cause is the failing storage backend.",
+        }
+    }
+}
+
+impl Problem {
+    pub(super) fn new(level: Level, condition: &'static str, about: About<'_>, text: impl Into<String>) -> Self {
+        let (about, who, see) = match about {
+            About::Member(name) => ("member", name.into(), None),
+            About::Kind(name) => ("kind", name.into(), None),
+            About::Grain(grain) => ("grain", grain.to_string(), Some(grain.clone())),
+            About::Storage => ("storage", STORAGE.into(), None),
+        };
+        Self { level, condition, about, who, text: text.into(), since: None, effect: String::new(), see, filter: None }
+    }
+
+    pub(super) fn since(self, since: impl Into<Option<u64>>) -> Self {
+        Self { since: since.into(), ..self }
+    }
+
+    pub(super) fn effect(self, effect: impl Into<String>) -> Self {
+        Self { effect: effect.into(), ..self }
+    }
+
+    pub(super) fn see(self, grain: Option<&ClusterIdentity>) -> Self {
+        Self { see: grain.cloned(), ..self }
+    }
+
+    pub(super) fn filter(self, filter: Value) -> Self {
+        Self { filter: Some(filter), ..self }
+    }
+
+    pub(in crate::document) fn json(&self) -> Value {
+        json!({
+            "level": level(self.level),
+            "condition": self.condition,
+            "about": self.about,
+            "who": self.who,
+            "text": self.text,
+            "since": self.since.map(time),
+            "effect": self.effect,
+            "see": self.see.as_ref().map(|grain| json!({ "kind": grain.kind, "name": grain.identity })),
+            "filter": self.filter,
+        })
+    }
+}

@@ -1,0 +1,140 @@
+//! The stored data of grains: their names, their contents, and the command that erases one.
+
+use axum::body::Bytes;
+use axum::extract::Path;
+use axum::{Extension, Json};
+use gristmill::ClusterIdentity;
+use gristmill::monitoring::Operation;
+use gristmill::report::internal::{self, CallPage, CallQuery, Filter, GrainData, GrainQuery, Inspector, NameQuery};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::access::User;
+use crate::commands::{CommandOptions, CommandResult, detached};
+use crate::document::{self, count};
+use crate::error::ApiError;
+use crate::query::{self, Parameters};
+use crate::state::SharedState;
+
+/// The number of durable calls in the data of a grain.
+const CALLS: u32 = 50;
+
+const AFTER_ERASURE: &str = "This cannot be undone. It does not change your own SQL tables, the calls that this grain has \
+                             sent, logs or backups. A later call activates a new, empty grain.";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NameParameters {
+    after: Option<String>,
+    limit: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DataParameters {
+    collection: Option<String>,
+    after: Option<String>,
+    limit: Option<u32>,
+}
+
+pub(crate) async fn names(
+    state: SharedState,
+    user: Extension<User>,
+    Path(kind): Path<String>,
+    Parameters(NameParameters { after, limit }): Parameters<NameParameters>,
+) -> Result<Json<Value>, ApiError> {
+    user.check_data_access()?;
+    let (limit, after) = (query::limit(limit, 100, 1_000)?, after.filter(|after| !after.is_empty()));
+    internal::log_read(&user.name, &kind);
+    let mut names =
+        Inspector(state.context()?).names(NameQuery { kind: kind.clone(), after, limit: limit + 1 }).await?;
+    let has_more = names.len() > limit as usize;
+    names.truncate(limit as usize);
+    Ok(Json(json!({ "kind": kind, "names": names, "next": names.last().filter(|_| has_more) })))
+}
+
+pub(crate) async fn data(
+    state: SharedState,
+    user: Extension<User>,
+    Path(grain): Path<(String, String)>,
+    Parameters(DataParameters { collection, after, limit }): Parameters<DataParameters>,
+) -> Result<Json<Value>, ApiError> {
+    user.check_data_access()?;
+    let (grain, inspector) = (ClusterIdentity::from(grain), Inspector(state.context()?));
+    let (rows, after) = (query::limit(limit, 20, 500)?, query::bytes("after", after.as_deref())?);
+    if after.is_some() && collection.is_none() {
+        return Err(ApiError::invalid("`after` needs `collection`"));
+    }
+    internal::log_read(&user.name, &grain.to_string());
+    let data = inspector.grain(GrainQuery { grain: grain.clone(), rows, collection, after }).await?;
+    let filter = Filter { kind: Some(grain.kind.clone()), name: Some(grain.identity.clone()), ..Filter::default() };
+    // A backend without transactions cannot list calls.
+    let calls = match data.waiting + data.scheduled + data.refused + data.jobs {
+        0 => CallPage::default(),
+        _ => inspector.calls(CallQuery { filter, after: Bytes::new(), limit: CALLS, with_data: true }).await?,
+    };
+    Ok(Json(document::data(&grain, &data, &calls)))
+}
+
+pub(crate) async fn plan_erase(state: SharedState, Path(grain): Path<(String, String)>) -> CommandResult {
+    let grain = ClusterIdentity::from(grain);
+    let data = Inspector(state.context()?).grain(GrainQuery { grain: grain.clone(), ..GrainQuery::default() }).await?;
+    let parts = parts(&data);
+    let mut text = match parts.split_last() {
+        None => format!("{grain} has no stored data. Erasing it only deactivates it."),
+        Some((last, [])) => format!("Erasing {grain} deletes {last}. {AFTER_ERASURE}"),
+        Some((last, others)) => format!("Erasing {grain} deletes {} and {last}. {AFTER_ERASURE}", others.join(", ")),
+    };
+    if data.waiting + data.scheduled + data.jobs > 0 {
+        text += " Pending calls that have a fallback to another grain count as rejected, so that fallback is sent.";
+    }
+    let collections = data.collections.iter().map(|it| json!({ "name": it.name, "count": it.count }));
+    Ok(Json(json!({
+        "text": text,
+        "seconds": 1,
+        "is_empty": parts.is_empty(),
+        "state_bytes": data.state.as_ref().map(|state| state.size),
+        "collections": collections.collect::<Value>(),
+        "counts": document::counts(&data),
+    })))
+}
+
+pub(crate) async fn erase(
+    state: SharedState,
+    Extension(user): Extension<User>,
+    Path(grain): Path<(String, String)>,
+    body: Bytes,
+) -> CommandResult {
+    user.check_data_access()?;
+    let (grain, options, context) = (ClusterIdentity::from(grain), CommandOptions::parse(&body)?, state.context()?);
+    internal::record_command(&context, Operation::Erase(grain.clone()), &user.name, &options.why);
+    detached(async move {
+        let result = Inspector(context.clone()).erase(grain.clone()).await;
+        let (why, verb) = (
+            result.as_ref().err().map(ToString::to_string),
+            if result.is_ok() { "has erased" } else { "failed to erase" },
+        );
+        internal::record_result(&context, &format!("{verb} {grain}, for {}", user.name), why.as_deref());
+        state.invalidate().await;
+        result?;
+        Ok(Json(json!({ "text": format!("Erased {grain}.") })))
+    })
+    .await
+}
+
+/// What a grain has stored, in words.
+fn parts(data: &GrainData) -> Vec<String> {
+    let state =
+        data.state.iter().map(|state| format!("its state ({}) with its index entries", count(state.size, "byte")));
+    let collections = data.collections.iter().map(|it| format!("{} of {}", count(it.count, "row"), it.name));
+    let counted = [
+        (data.waiting, "waiting call"),
+        (data.scheduled, "scheduled or failing call"),
+        (data.refused, "dead letter"),
+        (data.jobs, "job"),
+        (data.replies, "idempotency key"),
+        (data.reminders, "reminder"),
+    ];
+    let counted = counted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun));
+    state.chain(collections).chain(counted).chain(data.has_subscriptions.then(|| "its subscriptions".into())).collect()
+}

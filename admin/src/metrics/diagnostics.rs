@@ -1,0 +1,93 @@
+//! The metrics of methods, hot and stuck grains, the storage backend and backlogs. No label has the name of a grain.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use gristmill::report::internal::{Diagnostics, MethodCalls, StorageReport};
+use gristmill::report::{NodeReport, Outcome};
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType::{Counter, Gauge, Histogram};
+
+use super::encode::{histogram, single};
+
+pub(super) fn encode(out: &mut DescriptorEncoder<'_>, report: &NodeReport, methods: &[MethodCalls]) -> fmt::Result {
+    let Some(diagnostics) = report.diagnostics.as_deref().filter(|it| it.has_metrics) else { return Ok(()) };
+    let age = |since: Option<u64>| since.map_or(0.0, |since| report.at.saturating_sub(since) as f64 / 1e3);
+    served(out, methods)?;
+    grains(out, diagnostics)?;
+    let calls = &diagnostics.durable_calls;
+    let largest = calls.summary.backlogs.iter().map(|backlog| backlog.count).max().unwrap_or_default();
+    let help = "Waiting durable calls of the grain that has the most, in the slots of this member.";
+    single(out, "durable_calls_largest_backlog", Gauge, help, largest as f64)?;
+    let help = "Time since the durable calls in the slots of this member were last counted.";
+    single(out, "durable_calls_count_age_seconds", Gauge, help, age(calls.at))?;
+    diagnostics.storage.as_ref().map_or(Ok(()), |report| storage(out, report, age))
+}
+
+fn served(out: &mut DescriptorEncoder<'_>, methods: &[MethodCalls]) -> fmt::Result {
+    let mut counters = out.encode_descriptor("served_calls", "Calls that this member has run.", None, Counter)?;
+    for MethodCalls { kind, method, calls } in methods {
+        let outcomes =
+            [("ok", calls.of(Outcome::Ok)), ("refused", calls.of(Outcome::Refused)), ("failed", calls.failures())];
+        for (outcome, count) in outcomes {
+            let labels = [("kind", &**kind), ("method", &**method), ("outcome", outcome)];
+            counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+    }
+    let help = "Run time of the calls that this member has run.";
+    let mut times = out.encode_descriptor("served_call_duration_seconds", help, None, Histogram)?;
+    for MethodCalls { kind, method, calls } in methods {
+        // There may be hundreds of methods, so each has only a bucket for each power of ten.
+        let is_exported = |bound: Duration| bound.as_micros() == 10_u128.pow(bound.as_micros().ilog10());
+        histogram(times.encode_family(&[("kind", &**kind), ("method", &**method)])?, calls, is_exported)?;
+    }
+    Ok(())
+}
+
+fn grains(out: &mut DescriptorEncoder<'_>, diagnostics: &Diagnostics) -> fmt::Result {
+    let mut kinds = BTreeMap::<&str, u64>::new();
+    for hot in &diagnostics.hottest {
+        let calls = kinds.entry(&hot.grain.kind).or_default();
+        *calls = hot.calls.max(*calls);
+    }
+    let help = "Calls per second to the busiest grain of a kind on this member.";
+    let mut hottest = out.encode_descriptor("hottest_grain_calls_per_second", help, None, Gauge)?;
+    for (kind, calls) in kinds {
+        hottest.encode_family(&[("kind", kind)])?.encode_gauge(&diagnostics.rate(calls))?;
+    }
+    let longest = |is_step: bool| {
+        let running = diagnostics.running.iter().filter(|it| it.step.is_some() == is_step);
+        running.map(|it| it.milliseconds).max().unwrap_or_default() as f64 / 1e3
+    };
+    single(out, "longest_running_call_seconds", Gauge, "Age of the oldest call that is running.", longest(false))?;
+    single(out, "longest_running_step_seconds", Gauge, "Age of the oldest job step that is running.", longest(true))
+}
+
+fn storage(out: &mut DescriptorEncoder<'_>, report: &StorageReport, age: impl Fn(Option<u64>) -> f64) -> fmt::Result {
+    let types = [("read", &report.reads), ("write", &report.writes)];
+    let mut counters =
+        out.encode_descriptor("storage_operations", "Operations of the storage backend.", None, Counter)?;
+    for (name, operations) in types {
+        for outcome in [Outcome::Ok, Outcome::Failed, Outcome::Cancelled] {
+            let (labels, count) = ([("type", name), ("outcome", outcome.name())], operations.totals.of(outcome));
+            counters.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+    }
+    let help = "Latency of the storage backend, including the wait for a connection.";
+    let mut times = out.encode_descriptor("storage_operation_duration_seconds", help, None, Histogram)?;
+    for (name, operations) in types {
+        histogram(times.encode_family(&[("type", name)])?, &operations.totals, |_| true)?;
+    }
+    let help = "Time for which all storage operations of a type have failed or hung.";
+    let mut outages = out.encode_descriptor("storage_outage_seconds", help, None, Gauge)?;
+    for (name, operations) in types {
+        outages.encode_family(&[("type", name)])?.encode_gauge(&age(operations.down_since))?;
+    }
+    if report.connection_limit == 0 {
+        return Ok(());
+    }
+    let (in_use, limit) = (report.connections_in_use as f64, report.connection_limit as f64);
+    single(out, "storage_connections_in_use", Gauge, "Database connections that are in use.", in_use)?;
+    single(out, "storage_connections_limit", Gauge, "The most database connections that this node opens.", limit)
+}

@@ -1,0 +1,13 @@
+//! Durable calls and jobs as operators see them: as a list with a [`Filter`], and as a [`Summary`] of bounded size.
+//!
+//! Jobs are found through the wake-up in their grain's schedule, so that neither has to read past recorded steps.
+
+mod filter;
+mod item;
+mod summary;
+#[cfg(test)]
+mod tests;
+
+pub use self::filter::Filter;
+pub use self::item::{Excerpt, Item, Status};
+pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};

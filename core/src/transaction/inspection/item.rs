@@ -1,0 +1,170 @@
+//! One durable call or job.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use gristmill_messages::ClusterIdentity;
+
+use crate::transaction::changes::{DurableCallStatus, Entry};
+use crate::transaction::job::{JOB, Jobs};
+use crate::transaction::retry;
+use crate::transaction::stored::format::StoredCall;
+
+/// A wake-up that is overdue by less than this is about to run, and not of interest by itself.
+const WAKE_UP_DELAY: u64 = 10_000;
+
+/// The status of a call or a job, most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Status {
+    /// A dead letter.
+    Refused = 0,
+    /// It will be retried.
+    Failing = 1,
+    /// A call that is due.
+    Waiting = 2,
+    /// A job that has started, and has not failed since its last step.
+    Running = 3,
+    /// A call that is not due yet.
+    Scheduled = 4,
+}
+
+/// A durable call or a job.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Item {
+    /// The id of the call.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: Bytes,
+    #[prost(enumeration = "Status", tag = "2")]
+    pub(super) status: i32,
+    /// The method is a job.
+    #[prost(bool, tag = "3")]
+    pub is_job: bool,
+    /// The target.
+    #[prost(message, required, tag = "4")]
+    pub grain: ClusterIdentity,
+    /// The method.
+    #[prost(string, tag = "5")]
+    pub method: String,
+    /// The sending grain.
+    #[prost(message, optional, tag = "6")]
+    pub sender: Option<ClusterIdentity>,
+    /// When it was sent.
+    #[prost(uint64, tag = "7")]
+    pub sent: u64,
+    /// When it became due or a dead letter, began to fail if it is a job, or else was sent.
+    #[prost(uint64, tag = "8")]
+    pub since: u64,
+    /// The time for which it is scheduled, or of its next retry.
+    #[prost(uint64, optional, tag = "9")]
+    pub next_attempt: Option<u64>,
+    /// The number of failed attempts.
+    #[prost(uint32, tag = "10")]
+    pub attempts: u32,
+    /// The last error; may be empty.
+    #[prost(string, tag = "11")]
+    pub error: String,
+    /// The recorded steps of a job.
+    #[prost(uint32, tag = "12")]
+    pub steps: u32,
+    /// A rejection sends a fallback.
+    #[prost(bool, tag = "13")]
+    pub has_fallback: bool,
+    /// The message. It and the metadata may be confidential.
+    #[prost(message, optional, tag = "14")]
+    pub message: Option<Excerpt>,
+    /// The metadata.
+    #[prost(btree_map = "string, string", tag = "15")]
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// The beginning of a stored value, or all of it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Excerpt {
+    /// The first bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: Bytes,
+    /// The size of the value.
+    #[prost(uint64, tag = "2")]
+    pub size: u64,
+}
+
+impl Excerpt {
+    /// The first `limit` bytes of a value.
+    #[must_use]
+    pub fn new(value: &Bytes, limit: usize) -> Self {
+        Self { data: value.slice(..limit.min(value.len())), size: value.len() as u64 }
+    }
+}
+
+impl Item {
+    /// The call of an entry. `None` for a wake-up that only stands for the [jobs](Self::of_jobs) of its grain.
+    #[must_use]
+    pub fn of_call(entry: &Entry, now: u64) -> Option<Self> {
+        let call = &entry.call;
+        let has_failed_itself = call.deaths > 0 || call.failures > 0 && Jobs::failing_in(call).is_none();
+        if entry.is_wake_up() && !has_failed_itself && now < call.next.saturating_add(WAKE_UP_DELAY) {
+            return None;
+        }
+        let (status, since) = match entry.status(now) {
+            DurableCallStatus::Refused => (Status::Refused, call.refused),
+            DurableCallStatus::Failing => (Status::Failing, call.waits_since().min(now)),
+            DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
+            DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
+        };
+        let (next_attempt, attempts) = (entry.next_attempt(), entry.attempts());
+        let error = retry::truncated(entry.last_error().unwrap_or_default()).into();
+        Some(Self { status: status.into(), since, next_attempt, attempts, error, ..Self::new(call) })
+    }
+
+    /// The jobs of a grain, in the order of their ids.
+    #[must_use]
+    pub fn of_jobs(jobs: &Jobs) -> Vec<Self> {
+        let items = jobs.iter().map(|(call, progress, last_error)| {
+            let (steps, attempts) = (progress.position.steps, progress.position.failures);
+            let job = Self { is_job: true, steps, ..Self::new(call) };
+            if attempts == 0 {
+                return Self { status: Status::Running.into(), since: call.waits_since(), ..job };
+            }
+            let (since, next_attempt) = (progress.failing_since, Some(progress.retry_at).filter(|at| *at > 0));
+            Self { status: Status::Failing.into(), since, next_attempt, attempts, error: last_error.into(), ..job }
+        });
+        items.collect()
+    }
+
+    /// What the wake-up of a grain tells about its jobs: the one that has failed most often, or that none is failing.
+    pub(super) fn of_wake_up(call: &StoredCall) -> Self {
+        let (status, (method, error)) = match Jobs::failing_in(call) {
+            Some(failing) => (Status::Failing, failing),
+            None => (Status::Running, ("", "")),
+        };
+        let (status, method, error) = (status.into(), method.into(), error.into());
+        Self { status, is_job: true, method, error, since: call.sent, attempts: call.failures, ..Self::new(call) }
+    }
+
+    fn new(call: &StoredCall) -> Self {
+        Self {
+            id: call.id.clone(),
+            is_job: call.job.is_some(),
+            grain: call.target(),
+            method: call.method.clone(),
+            sender: call.sender.clone(),
+            sent: call.sent,
+            steps: call.job.as_ref().map_or(0, |job| job.steps),
+            has_fallback: call.or.is_some(),
+            message: Some(Excerpt::new(&call.message, usize::MAX)),
+            metadata: call.metadata.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Entry {
+    /// Whether this is the scheduled call that resumes the jobs of its grain.
+    #[must_use]
+    pub fn is_wake_up(&self) -> bool {
+        self.call.method == JOB && self.is_scheduled()
+    }
+}

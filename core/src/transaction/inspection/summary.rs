@@ -1,0 +1,238 @@
+//! Counts of calls by status, kind, method and error, and the grains with the worst backlogs, in bounded memory.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use gristmill_messages::ClusterIdentity;
+
+use super::item::{Item, Status};
+use crate::transaction::changes::Entry;
+
+/// A grain with this many waiting calls has a backlog, however recent they are.
+pub const LARGE_BACKLOG: u64 = 1_000;
+
+/// A call that has waited for this many milliseconds is delayed.
+pub const LONG_WAIT: u64 = 30_000;
+
+/// The number of groups of one status. The calls of further ones are counted without their kind and method.
+const MAX_GROUPS: usize = 32;
+
+/// The number of groups that differ only in their error.
+const MAX_ERRORS: usize = 3;
+
+const MAX_BACKLOGS: usize = 10;
+
+/// The number of bytes of an error by which calls are grouped.
+const MAX_ERROR_BYTES: usize = 200;
+
+/// The durable calls of a slot, or of several.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Summary {
+    /// Each call is counted in one of them. The jobs of a grain count as one.
+    #[prost(message, repeated, tag = "1")]
+    pub groups: Vec<Group>,
+    /// The largest first, and then the oldest.
+    #[prost(message, repeated, tag = "2")]
+    pub backlogs: Vec<Backlog>,
+    /// The grain whose waiting calls are being counted.
+    #[prost(message, optional, tag = "3")]
+    last: Option<Backlog>,
+}
+
+/// Calls that have a status, a kind, a method and an error in common.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Group {
+    #[prost(enumeration = "Status", tag = "1")]
+    status: i32,
+    /// They are jobs.
+    #[prost(bool, tag = "2")]
+    pub is_job: bool,
+    /// One of their targets. Kind and name are empty if the calls have only their status in common.
+    #[prost(message, required, tag = "3")]
+    pub grain: ClusterIdentity,
+    /// Empty for running jobs.
+    #[prost(string, tag = "4")]
+    pub method: String,
+    /// The last error; may be empty.
+    #[prost(string, tag = "5")]
+    pub error: String,
+    /// The errors only begin with `error`.
+    #[prost(bool, tag = "6")]
+    pub is_prefix: bool,
+    /// Their number.
+    #[prost(uint64, tag = "7")]
+    pub count: u64,
+    /// The earliest [`Item::since`].
+    #[prost(uint64, tag = "8")]
+    pub since: u64,
+    /// The highest number of failed attempts.
+    #[prost(uint32, tag = "9")]
+    pub attempts: u32,
+    /// The highest age of a call when it was counted. Unlike `since`, it holds even if that call has run meanwhile.
+    #[prost(uint64, tag = "10")]
+    pub waited: u64,
+}
+
+/// The waiting calls of a grain.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Backlog {
+    /// The grain.
+    #[prost(message, required, tag = "1")]
+    pub grain: ClusterIdentity,
+    /// The number of calls.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// The time since which the oldest has been waiting.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+    /// When the last of them was counted.
+    #[prost(uint64, tag = "4")]
+    at: u64,
+    /// The count of the previous pass, or 0 if that did not find this backlog.
+    #[prost(uint64, tag = "5")]
+    earlier_count: u64,
+    #[prost(uint64, tag = "6")]
+    earlier_at: u64,
+    /// As in [`Group::waited`].
+    #[prost(uint64, tag = "7")]
+    pub waited: u64,
+}
+
+impl Summary {
+    /// Counts a call. The calls of a grain in one table must follow each other.
+    pub fn add(&mut self, entry: &Entry, now: u64) {
+        let item = Item::of_call(entry, now).unwrap_or_else(|| Item::of_wake_up(&entry.call));
+        let Item { status, is_job, grain, method, mut error, since, attempts, .. } = item;
+        let waited = now.saturating_sub(since);
+        if status == i32::from(Status::Waiting) {
+            let backlog = Backlog { grain: grain.clone(), count: 1, since, waited, at: now, ..Backlog::default() };
+            match &mut self.last {
+                Some(last) if last.grain == grain => last.absorb(&backlog),
+                last => last.replace(backlog).into_iter().for_each(|ended| self.add_backlog(ended)),
+            }
+        }
+        let is_prefix = error.len() > MAX_ERROR_BYTES;
+        error.truncate(error.floor_char_boundary(MAX_ERROR_BYTES));
+        self.add_group(Group { status, is_job, grain, method, error, is_prefix, count: 1, since, attempts, waited });
+    }
+
+    /// Adds the calls of other slots.
+    pub fn merge(&mut self, other: Self) {
+        other.groups.into_iter().for_each(|group| self.add_group(group));
+        other.backlogs.into_iter().for_each(|backlog| self.add_backlog(backlog));
+    }
+
+    /// The number of calls with a status.
+    #[must_use]
+    pub fn count(&self, status: Status) -> u64 {
+        self.groups.iter().filter(|group| group.status() == status).map(|group| group.count).sum()
+    }
+
+    /// Ends a pass, and compares its backlogs with those of the previous one.
+    #[must_use]
+    pub(crate) fn following(mut self, previous: &Self) -> Self {
+        self.last.take().into_iter().for_each(|last| self.add_backlog(last));
+        for backlog in &mut self.backlogs {
+            if let Some(earlier) = previous.backlogs.iter().find(|earlier| earlier.grain == backlog.grain) {
+                (backlog.earlier_count, backlog.earlier_at) = (earlier.count, earlier.at);
+            }
+        }
+        self
+    }
+
+    /// This summary of a complete pass, except where the unfinished next one has already counted more.
+    #[must_use]
+    pub(crate) fn updated_by(&self, unfinished: &Self) -> Self {
+        let unfinished = unfinished.clone().following(self);
+        let is_newer = |group: &&Group| unfinished.count(group.status()) > self.count(group.status());
+        let groups = self.groups.iter().filter(|group| !is_newer(group));
+        let groups = groups.chain(unfinished.groups.iter().filter(is_newer)).cloned().collect();
+        let mut updated = Self { groups, backlogs: self.backlogs.clone(), last: None };
+        for backlog in unfinished.backlogs.iter().filter(|backlog| backlog.count > backlog.earlier_count) {
+            updated.backlogs.retain(|earlier| earlier.grain != backlog.grain);
+            updated.add_backlog(backlog.clone());
+        }
+        updated
+    }
+
+    fn add_backlog(&mut self, backlog: Backlog) {
+        match self.backlogs.iter_mut().find(|known| known.grain == backlog.grain) {
+            Some(known) => known.absorb(&backlog),
+            None => self.backlogs.push(backlog),
+        }
+        self.backlogs.sort_by_key(|it| (Reverse(if it.count >= LARGE_BACKLOG { it.count } else { 0 }), it.since));
+        self.backlogs.truncate(MAX_BACKLOGS);
+    }
+
+    fn add_group(&mut self, mut group: Group) {
+        if let Some(known) = self.groups.iter_mut().find(|known| known.covers(&group)) {
+            return known.absorb(&group);
+        }
+        let similar = self.groups.iter().filter(|known| known.is_similar(&group));
+        let is_full = self.groups.iter().filter(|known| known.status == group.status).count() >= MAX_GROUPS;
+        if is_full || similar.clone().count() >= MAX_ERRORS {
+            match similar.map(|known| common_words(&known.error, &group.error)).max() {
+                Some(length) => group.error.truncate(length),
+                None => {
+                    let Group { status, count, since, attempts, waited, .. } = group;
+                    group = Group { status, count, since, attempts, waited, ..Group::default() };
+                }
+            }
+            group.is_prefix = true;
+        }
+        self.groups.retain(|known| {
+            let is_covered = group.covers(known);
+            if is_covered {
+                group.absorb(known);
+            }
+            !is_covered
+        });
+        self.groups.push(group);
+    }
+}
+
+impl Group {
+    fn is_similar(&self, other: &Self) -> bool {
+        (self.status, self.is_job, &self.method, &self.grain.kind)
+            == (other.status, other.is_job, &other.method, &other.grain.kind)
+    }
+
+    /// Whether the calls of the other group belong to this one.
+    fn covers(&self, other: &Self) -> bool {
+        self.is_similar(other)
+            && if self.is_prefix {
+                other.error.starts_with(&self.error)
+            } else {
+                !other.is_prefix && other.error == self.error
+            }
+    }
+
+    fn absorb(&mut self, other: &Self) {
+        if other.since < self.since {
+            (self.since, self.grain) = (other.since, other.grain.clone());
+        }
+        self.waited = self.waited.max(other.waited);
+        (self.count, self.attempts) = (self.count + other.count, self.attempts.max(other.attempts));
+    }
+}
+
+impl Backlog {
+    /// The change since the previous pass in calls per second, if that found this backlog too.
+    #[must_use]
+    pub fn change(&self) -> Option<f64> {
+        let seconds = self.at.saturating_sub(self.earlier_at).max(1) as f64 / 1e3;
+        (self.earlier_count > 0).then(|| (self.count as f64 - self.earlier_count as f64) / seconds)
+    }
+
+    fn absorb(&mut self, other: &Self) {
+        self.waited = self.waited.max(other.waited);
+        (self.count, self.since, self.at) = (self.count + other.count, self.since.min(other.since), other.at);
+    }
+}
+
+/// The length in bytes of the common beginning of two texts, without a partial word or number at its end.
+fn common_words(one: &str, other: &str) -> usize {
+    let common = one.char_indices().zip(other.chars()).take_while(|((_, one), other)| one == other);
+    common.filter(|(_, it)| !it.is_alphanumeric()).last().map_or(0, |((at, _), it)| at + it.len_utf8())
+}
