@@ -115,7 +115,6 @@ impl<'a> Call<'a> {
         (&self.0.data).into()
     }
 
-    #[cfg(feature = "serde")]
     pub(crate) const fn envelope(&self) -> &'a Envelope {
         self.0
     }

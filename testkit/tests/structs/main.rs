@@ -14,6 +14,7 @@ mod lifecycle;
 mod log;
 mod metadata;
 mod migration;
+mod operators;
 mod races;
 mod reads;
 mod streams;

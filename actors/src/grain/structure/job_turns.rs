@@ -44,6 +44,9 @@ impl<G: GrainState> JobHost<G> {
         let current = Current::<G>::of(snapshot.as_ref())?;
         let (mut jobs, mut lost) = (current.jobs.as_deref().cloned().unwrap_or_default(), Vec::new());
         let (admission, mut state) = (jobs.admit(&message, self.me), None);
+        let is_discarded = (message.request == Some(Request::Discard(()))).then_some(admission == Admission::New);
+        let reply =
+            |lost| Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost, is_discarded }) };
         match &mut message.request {
             // A wake-up.
             None => {
@@ -74,7 +77,6 @@ impl<G: GrainState> JobHost<G> {
                 }
                 lock(&run.updated).clone_from(&step.value);
             }
-            Some(Request::Discard(())) => lost.push(message.job.clone()),
             Some(_) => {}
         }
         self.in_turn(|turn| jobs.apply(message, turn))?;
@@ -113,8 +115,4 @@ impl<G: GrainState> JobHost<G> {
             driver.turn(|turn| change(&mut JobTurn { grain, me, may_run, now, transaction: &mut turn.transaction }));
         Ok(changed.ok_or(StorageError::StaleWriter)?)
     }
-}
-
-fn reply(lost: Vec<job::JobId>) -> Reply {
-    Reply { message: SmolStr::default(), data: Payload::encode(&job::Reply { lost }) }
 }

@@ -121,10 +121,12 @@ impl CallCommand {
             let request = Some(job::Request::Discard(()));
             let message = job::Message { job: job.item.id.clone(), request, ..job::Message::default() };
             let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
-            if !reply.data.decode().is_ok_and(|reply: job::Reply| reply.lost.contains(&message.job)) {
-                return Err(InspectError::older_version());
-            }
-            changed.count += 1;
+            let is_discarded = reply.data.decode().ok().and_then(|reply: job::Reply| reply.is_discarded);
+            *if is_discarded.ok_or_else(InspectError::older_version)? {
+                &mut changed.count
+            } else {
+                &mut changed.skipped
+            } += 1;
         }
         Ok(())
     }

@@ -3,6 +3,9 @@
 use gristmill::report::internal::hex;
 use jiff::Timestamp;
 
+/// From 1973 to 2096, in nanoseconds.
+const LIKELY_TIMES: std::ops::Range<i64> = 100_000_000_000_000_000..4_000_000_000_000_000_000;
+
 pub(in crate::document) fn key_text(mut key: &[u8]) -> String {
     let mut parts = Vec::new();
     while !key.is_empty() {
@@ -24,7 +27,7 @@ fn string(key: &[u8]) -> Option<(String, usize)> {
 fn time(key: &[u8]) -> Option<(String, usize)> {
     let nanoseconds = i128::from_be_bytes(*key.first_chunk()?) ^ i128::MIN;
     // Anything else is more likely a pair of integers.
-    let nanoseconds = i64::try_from(nanoseconds).ok().filter(|time| *time > 100_000_000_000_000_000)?;
+    let nanoseconds = i64::try_from(nanoseconds).ok().filter(|time| LIKELY_TIMES.contains(time))?;
     Some((Timestamp::from_nanosecond(nanoseconds.into()).ok()?.to_string(), 16))
 }
 

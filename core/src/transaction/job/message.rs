@@ -95,8 +95,7 @@ pub enum Request {
     /// The runner begins no further step, and releases all jobs but these.
     #[prost(message, tag = "10")]
     Heartbeat(Heartbeat),
-    /// An operator cancels the job, whatever its runner and position. The reply lists it as lost, unless the member
-    /// does not know this request and has taken it for a wake-up.
+    /// An operator cancels the job, whatever its runner and position.
     #[prost(message, tag = "12")]
     Discard(()),
 }
@@ -115,6 +114,9 @@ pub struct Reply {
     /// Those jobs of the message that were cancelled, or that the sender may not run any longer.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub lost: Vec<JobId>,
+    /// Whether [`Request::Discard`] has found the job. `None` from an older member, which takes it for a wake-up.
+    #[prost(bool, optional, tag = "2")]
+    pub is_discarded: Option<bool>,
 }
 
 impl Runner {

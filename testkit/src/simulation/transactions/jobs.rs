@@ -50,9 +50,11 @@ pub(super) struct Job {
     pub(super) fallback: Option<usize>,
     /// An attempt has reached the end of the function.
     pub(super) has_returned: bool,
+    /// An operator has sent the command to discard it.
+    pub(super) may_be_discarded: bool,
     is_sent: bool,
     /// The job has started, and has neither ended nor become a dead letter.
-    is_running: bool,
+    pub(super) is_running: bool,
     is_cancelled: bool,
     begun: BTreeSet<StepId>,
     /// The turn that was stored for each update.
@@ -171,7 +173,7 @@ impl JobOracle {
             let fallback = job.fallback.map(|call| &oracle.calls[call]);
             let has_fallen_back = fallback.is_some_and(|call| call.sent.is_some());
             let is_deleted = is_deletion && fallback.is_none_or(|call| call.target == WORKER);
-            let is_excused = job.has_returned || labels.contains(&job.label) || is_deleted;
+            let is_excused = job.has_returned || job.may_be_discarded || labels.contains(&job.label) || is_deleted;
             let holds = match excused.contains(&number) {
                 true => !has_fallen_back,
                 false => !was_running || is_excused || has_fallen_back,

@@ -472,6 +472,7 @@ impl World {
         if self.happens(self.faults.operator) {
             self.retry_failing_call();
             self.command_dead_job();
+            self.discard_running_job();
         }
         self.has_snapshot ^= self.happens(self.faults.snapshot);
         if self.happens(self.faults.full_disk) {

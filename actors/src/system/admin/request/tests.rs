@@ -3,8 +3,9 @@
 use std::fmt::Debug;
 
 use super::*;
+use crate::persistence::inspect::{InspectRequest, InspectResponse};
 use crate::system::admin::report::{
-    Activation, CallCounts, Failure, FormerOwner, Minute, Note, Pauses, Sighting, Stored, StoredCall,
+    Activation, CallCounts, Failure, FormerOwner, Minute, Note, Pauses, Sighting, Stored, StoredCall, internal,
 };
 
 /// Decodes a message in which each of these fields is set to its number, to text, or to an empty message.
@@ -45,6 +46,34 @@ fn fields_keep_their_numbers() {
         fields::<Activation>(1..=5),
         fields::<Stored>(1..=3),
         fields::<StoredCall>(1..=5),
+        fields::<Wanted>([3]),
+        fields::<NodeReport>([21]),
+        fields::<Activation>([6]),
+        fields::<internal::Diagnostics>(1..=10),
+        fields::<internal::MethodCalls>(1..=3),
+        fields::<internal::HotGrain>(1..=2),
+        fields::<internal::SlowCall>(1..=4),
+        fields::<internal::RunningCall>(1..=4),
+        fields::<internal::StorageReport>(1..=4),
+        fields::<internal::OperationsReport>(1..=5),
+        fields::<internal::CountedCalls>(1..=3),
+        fields::<internal::Summary>(1..=3),
+        fields::<internal::Group>(1..=10),
+        fields::<internal::Backlog>(1..=7),
+        fields::<internal::Filter>(1..=8),
+        fields::<internal::Item>(1..=15),
+        fields::<internal::Excerpt>(1..=2),
+        fields::<internal::CallQuery>(1..=4),
+        fields::<internal::CallPage>(1..=2),
+        fields::<internal::CallCommand>(1..=3),
+        fields::<internal::Changed>(1..=6),
+        fields::<internal::NameQuery>(1..=3),
+        fields::<internal::GrainQuery>(1..=4),
+        fields::<internal::GrainData>(1..=10),
+        fields::<internal::CollectionData>(1..=4),
+        fields::<internal::RowData>(1..=2),
+        (1..=5).map(|number| fields::<InspectRequest>([number])).collect(),
+        (1..=7).map(|number| fields::<InspectResponse>([number])).collect(),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/system/admin/request/fields.txt");
     if std::env::var_os("BLESS").is_some() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gristmill_core::transaction::job::{JOB, Jobs};
+use gristmill_core::transaction::job::{JOB, Jobs, Message, Request as JobRequest};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{
     Due, Entry, NewState, Outgoing, RowChange, StoredCall, StoredJob, Transaction, Write,
@@ -100,6 +100,15 @@ impl World {
         let longest = [100, MAX_LATENESS][self.random.random_range(0..2)];
         let latency = self.random.random_range(0..longest);
         self.schedule(latency, Event::Operator(Write { state: None, rows, statements: Vec::new() }));
+    }
+
+    /// An operator discards a job that has started. The message may be lost, repeated or delayed.
+    pub(super) fn discard_running_job(&mut self) {
+        let (job, cell) = (self.jobs.oracle.jobs.iter().position(|job| job.is_running), self.current[WORKER]);
+        let Some((job, cell)) = job.zip(cell).filter(|_| self.defect.is_none() && self.happens(0.1)) else { return };
+        self.jobs.oracle.jobs[job].may_be_discarded = true;
+        let (job, request) = (Bytes::copy_from_slice(&job_id(job).to_be_bytes()), Some(JobRequest::Discard(())));
+        self.send_message(cell, &Message { job, request, ..Message::default() });
     }
 
     /// Deactivates the grain if it is idle, and repeats the approval until it is stored.
