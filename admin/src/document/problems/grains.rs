@@ -37,11 +37,11 @@ fn failing_version(facts: &Facts<'_>, version: &Version<'_>) -> Option<Problem> 
     let last = failures.iter().max_by_key(|(_, it)| it.at);
     let text = format!("fails {:.0} % of the calls that it runs, with {}", worst_share * 100.0, named(version.name));
     let effect = format!(
-        "Members with {} fail {:.0} % of their calls, and those with {} {:.0} %. Roll it back, or drain them.{}",
+        "Members with {} fail {:.0} % of their calls, compared with {:.0} % for {}. Roll it back, or drain them.{}",
         named(version.name),
         share * 100.0,
-        named(other.name),
         error_rate(&other.served.calls) * 100.0,
+        named(other.name),
         last.map(|(_, it)| format!(" Last error, from {}: {}", it.grain, it.text)).unwrap_or_default(),
     );
     let problem = Problem::new(Level::Error, "version_fails", About::Member(worst), text).effect(effect);
