@@ -44,8 +44,9 @@ pub(crate) async fn list(
 ) -> Result<Json<Value>, ApiError> {
     let (filter, limit) = (parameters.filter()?, query::limit(parameters.limit, 50, 500)?);
     let after = query::bytes("after", parameters.after.as_deref())?.unwrap_or_default();
-    let query = CallQuery { filter, after, limit, with_data: user.has_data_access };
+    let query = CallQuery { filter: filter.clone(), after, limit, with_data: user.has_data_access };
     let page = Inspector(state.context()?).calls(query).await?;
+    log_messages(&user, &filter, &page.items);
     let (calls, next) = (page.items.iter().map(document::call).collect::<Value>(), page.next.as_deref().map(hex));
     Ok(Json(json!({ "at": time(now()), "calls": calls, "next": next })))
 }
@@ -68,6 +69,7 @@ pub(crate) async fn plan(
         (count, next) = (count + page.items.len() as u64, page.next);
         examples.extend(page.items.into_iter().take(missing as usize));
     }
+    log_messages(&user, &filter, &examples);
     let matches = describe(&filter, Some(count));
     let text = match (examples.first(), next.is_some()) {
         (None, false) => format!("There are no {}. Nothing to do.", describe(&filter, None)),
@@ -135,6 +137,12 @@ async fn change_all(
         (count, skipped, error) = (count + batch.count, skipped + batch.skipped, error.or(batch.error));
     }
     (count, skipped, error)
+}
+
+fn log_messages(user: &User, filter: &Filter, shown: &[Item]) {
+    if user.has_data_access && !shown.is_empty() {
+        internal::log_read(&user.name, &describe(filter, Some(shown.len() as u64)));
+    }
 }
 
 impl Action {
