@@ -41,6 +41,7 @@ use std::time::SystemTime;
 
 use gristmill_messages::{ActivationEpoch, ActivationId, ClusterIdentity};
 use gristmill_storage::{Sql, SqlRow, StorageError};
+use smol_str::SmolStr;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -301,7 +302,7 @@ impl GrainContext {
 
     /// Counts a call that this grain has run.
     #[inline]
-    fn count_call(&self, method: &str, begun: Begun, error: Option<&GrainError>) {
+    fn count_call(&self, method: &SmolStr, begun: Begun, error: Option<&GrainError>) {
         self.cluster.instance().telemetry.statistics.served.add(self.counters, &self.identity, method, begun, error);
     }
 

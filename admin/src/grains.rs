@@ -67,7 +67,7 @@ pub(crate) async fn data(
     }
     internal::log_read(&user.name, &grain.to_string());
     let data = inspector.grain(GrainQuery { grain: grain.clone(), rows, collection, after }).await?;
-    let filter = Filter { kind: Some(grain.kind.clone()), name: Some(grain.identity.clone()), ..Filter::default() };
+    let filter = Filter { holder: Some(grain.clone()), ..Filter::default() };
     // A backend without transactions cannot list calls.
     let calls = match data.waiting + data.scheduled + data.refused + data.jobs {
         0 => CallPage::default(),
@@ -126,7 +126,8 @@ pub(crate) async fn erase(
 fn parts(data: &GrainData) -> Vec<String> {
     let state =
         data.state.iter().map(|state| format!("its state ({}) with its index entries", count(state.size, "byte")));
-    let collections = data.collections.iter().map(|it| format!("{} of {}", count(it.count, "row"), it.name));
+    let collections =
+        data.collections.iter().map(|it| format!("{} of the collection {:?}", count(it.count, "row"), it.name));
     let counted = [
         (data.waiting, "waiting call"),
         (data.scheduled, "scheduled or failing call"),

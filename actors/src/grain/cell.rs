@@ -124,7 +124,7 @@ impl<G: Grain> Cell<G> {
 
     /// Lists the running turn in reports if it takes long. Its own task cannot, since the turn may block its thread.
     fn register_long_turn(&self) {
-        if let Some(WorkBatch { running: Some((method, since)), registration: registration @ None, .. }) =
+        if let Some(WorkBatch { method, running_since: Some(since), registration: registration @ None, .. }) =
             lock(&self.work).as_deref_mut()
             && since.elapsed() >= LONG_RUNNING
         {
@@ -239,7 +239,7 @@ impl<G: Grain> ActivationHandle for Cell<G> {
         let (work, inner, context) = (lock(&self.work), self.lock(), &self.context);
         let waiting = work.as_ref().map_or(0, |work| work.queue.len()) + inner.mailbox.len();
         let (mailbox, is_busy) = (self.settings.mailbox, inner.is_busy());
-        let running = work.as_ref().and_then(|work| work.running.clone());
+        let running = work.as_ref().and_then(|work| Some((work.method.clone(), work.running_since?)));
         ActivationStatus { since: context.since, epoch: context.epoch, waiting, mailbox, is_busy, running }
     }
 

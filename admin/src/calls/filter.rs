@@ -54,6 +54,7 @@ impl CallParameters {
             error: self.error.clone(),
             id: query::bytes("id", self.id.as_deref())?,
             until: self.until.as_deref().map(time).transpose()?,
+            holder: None,
         })
     }
 

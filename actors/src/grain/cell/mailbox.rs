@@ -15,8 +15,10 @@ pub(super) struct WorkBatch {
     pub(super) caller: ReplyTo,
     /// The caller's deadline.
     deadline: Option<Deadline>,
-    /// The method and the start of the running turn.
-    pub(super) running: Option<(SmolStr, Instant)>,
+    /// The method of the latest turn.
+    pub(super) method: SmolStr,
+    /// The start of that turn, while it is running.
+    pub(super) running_since: Option<Instant>,
     /// Set once a sweep has found that this turn takes long.
     pub(super) registration: Option<Box<Registration>>,
 }
@@ -29,7 +31,7 @@ impl WorkBatch {
         while let Some(envelope) = self.queue.front_mut() {
             if !envelope.reply.is_cancelled() && overload.is_in_time(envelope, now) {
                 (self.caller, self.deadline) = (envelope.reply.take(), envelope.origin.deadline);
-                self.running = Some((envelope.message.clone(), now));
+                (self.method, self.running_since) = (envelope.message.clone(), Some(now));
                 return true;
             }
             envelope.reply.take().not_delivered(NotDeliveredReason::Expired);
@@ -39,8 +41,11 @@ impl WorkBatch {
     }
 
     #[inline]
-    pub(super) fn set_running(&mut self, running: Option<(SmolStr, Instant)>) {
-        (self.running, self.registration) = (running, None);
+    pub(super) fn end_running(&mut self) {
+        self.running_since = None;
+        if self.registration.is_some() {
+            self.registration = None;
+        }
     }
 
     /// The deadline of the running turn's caller, if it is local.

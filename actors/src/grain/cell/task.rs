@@ -140,7 +140,8 @@ impl<G: Grain> Cell<G> {
                         (unwrapped, is_durable) = (call, durable);
                         (message, turn.begun) = (&unwrapped, Instant::now());
                         if let Some(work) = &mut *lock(&self.work) {
-                            work.set_running(Some((message.message.clone(), turn.begun)));
+                            work.end_running();
+                            (work.method, work.running_since) = (message.message.clone(), Some(turn.begun));
                         }
                     }
                     InternalStep::Done => continue,
@@ -416,7 +417,7 @@ impl<G: Grain> Cell<G> {
         turn.message = None;
         let mut slot = lock(&self.work);
         let work = slot.get_or_insert_default();
-        work.set_running(None);
+        work.end_running();
         if self.context.known_driver().is_some_and(|driver| driver.is_closed()) {
             return Poll::Ready(true);
         }

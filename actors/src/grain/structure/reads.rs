@@ -126,7 +126,7 @@ impl<G: GrainState> Reads<G> {
             if let Some(failure) = self.failure(envelope, now) {
                 if envelope.origin.deadline.is_some_and(|deadline| deadline.end <= now) {
                     let timeout = GrainError::new(ErrorCode::Unknown, "the read has timed out");
-                    self.context.count_call(method.name, self.context.begin_call(begun), Some(&timeout));
+                    self.context.count_call(&envelope.message, self.context.begin_call(begun), Some(&timeout));
                 }
                 return Poll::Ready(Err(failure));
             }
@@ -196,7 +196,7 @@ impl<G: GrainState> Reads<G> {
                 Err(GrainError::new(ErrorCode::Panicked, "the grain panicked"))
             }
         };
-        self.context.count_call(method.name, begun, answer.as_ref().err());
+        self.context.count_call(&envelope.message, begun, answer.as_ref().err());
         answer
     }
 }

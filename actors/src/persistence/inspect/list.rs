@@ -145,6 +145,9 @@ pub(super) async fn search(
             rows_read += ROWS_PER_GRAIN * chunk.iter().filter(|entry| filter.needs_jobs_of(entry)).count();
             let found = try_join_all(chunk.iter().map(|entry| matches_of(storage, filter, entry, &from))).await?;
             matches.extend(found.into_iter().flatten());
+            if filter.id.is_some() && !matches.is_empty() {
+                return Ok((matches, None));
+            }
             if let Some(next) = matches.get(limit).map(Match::cursor) {
                 matches.truncate(limit);
                 return Ok((matches, Some(next)));

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use gristmill_core::topology::Topology;
 use gristmill_messages::ClusterIdentity;
+use smol_str::SmolStr;
 use tokio::time::Instant;
 
 use super::histogram::{AtomicCounts, CallCounts, WindowStarts};
@@ -31,7 +32,7 @@ const OTHER: &str = "(other)";
 const EXACT_CALLS: u64 = 512;
 
 /// After these, one call in this many is timed.
-const SAMPLING: u64 = 32;
+const SAMPLING: u64 = 64;
 
 #[derive(Debug)]
 pub(crate) struct Served {
@@ -62,7 +63,7 @@ struct KindCounters {
 
 #[derive(Debug, Default)]
 struct MethodCounters {
-    method: Box<str>,
+    method: SmolStr,
     shards: Sharded<Shard>,
     windows: Mutex<WindowStarts>,
 }
@@ -123,12 +124,12 @@ impl Served {
         &self,
         slot: KindSlot,
         grain: &Arc<ClusterIdentity>,
-        method: &str,
+        method: &SmolStr,
         begun: Begun,
         error: Option<&GrainError>,
     ) {
         let Some(kind) = self.kinds.get(usize::from(slot.0)).and_then(OnceLock::get) else { return };
-        let Some(counters) = kind.find(method).or_else(|| kind.insert(method, error)) else { return };
+        let Some(counters) = kind.method(method, error) else { return };
         let shard = counters.shards.local();
         let number = shard.counts.count(error.map_or(Outcome::Ok, Outcome::of));
         let is_exact = error.is_some()
@@ -189,30 +190,33 @@ impl Served {
 }
 
 impl KindCounters {
-    /// The slots in the order in which they are probed. The hash function is weak, because speed matters more here.
+    /// The first slot to probe. The hash function is weak, because speed matters more here.
     #[inline]
-    fn probe(&self, method: &str) -> impl Iterator<Item = &OnceLock<Box<MethodCounters>>> {
+    fn first_slot(method: &str) -> usize {
         let last = method.as_bytes().last().map_or(0, |byte| usize::from(*byte));
-        let first = method.len().wrapping_mul(7).wrapping_add(last);
-        (0..METHODS).filter_map(move |step| self.methods.get(first.wrapping_add(step) % METHODS))
-    }
-
-    #[inline]
-    fn find(&self, method: &str) -> Option<&MethodCounters> {
-        self.probe(method).map_while(OnceLock::get).find(|it| *it.method == *method).map(|it| &**it)
+        method.len().wrapping_mul(7).wrapping_add(last) % METHODS
     }
 
     /// Returns `None` for the library's own messages.
-    #[cold]
-    fn insert(&self, method: &str, error: Option<&GrainError>) -> Option<&MethodCounters> {
+    #[inline]
+    fn method(&self, method: &SmolStr, error: Option<&GrainError>) -> Option<&MethodCounters> {
+        match self.methods.get(Self::first_slot(method)).and_then(OnceLock::get) {
+            Some(first) if first.method == *method => Some(first),
+            _ => self.probe(method, error),
+        }
+    }
+
+    #[inline(never)]
+    fn probe(&self, method: &SmolStr, error: Option<&GrainError>) -> Option<&MethodCounters> {
         if method.starts_with('+') {
             return None;
         }
-        let new = |method: &str| Box::new(MethodCounters { method: method.into(), ..MethodCounters::default() });
+        let new = |method| Box::new(MethodCounters { method, ..MethodCounters::default() });
         let exists = error.is_none_or(|error| error.code != ErrorCode::Unimplemented);
-        let slots = self.probe(method).filter(|_| exists && method.len() <= MAX_METHOD_BYTES);
-        let found = slots.map(|slot| slot.get_or_init(|| new(method))).find(|it| *it.method == *method);
-        Some(found.unwrap_or_else(|| self.other.get_or_init(|| new(OTHER))))
+        let (before, after) = self.methods.split_at(Self::first_slot(method));
+        let slots = after.iter().chain(before).filter(|_| exists && method.len() <= MAX_METHOD_BYTES);
+        let found = slots.map(|slot| slot.get_or_init(|| new(method.clone()))).find(|it| it.method == *method);
+        Some(found.unwrap_or_else(|| self.other.get_or_init(|| new(OTHER.into()))))
     }
 
     /// Records a call that stands for `calls`. It is left out of the grains' ranking if that is locked.
@@ -244,7 +248,7 @@ mod tests {
     use super::*;
 
     fn call(served: &Served, grain: &Arc<ClusterIdentity>, method: &str, error: Option<&GrainError>) {
-        served.add(served.slot(&grain.kind), grain, method, served.begin(Instant::now()), error);
+        served.add(served.slot(&grain.kind), grain, &method.into(), served.begin(Instant::now()), error);
     }
 
     fn account(name: impl ToString) -> Arc<ClusterIdentity> {
@@ -272,10 +276,10 @@ mod tests {
                 call(&served, &if number % period == 1 { account(number) } else { Arc::clone(&hot) }, "pay", None);
             }
             let (hottest, expected) = (served.hottest().remove(0), 160_000 - 160_000 / period);
-            assert!(hottest.grain == *hot && hottest.calls.abs_diff(expected) < 1_600, "{period}: {hottest:?}");
+            assert!(hottest.grain == *hot && hottest.calls.abs_diff(expected) < 2_000, "{period}: {hottest:?}");
             let calls = served.recent().remove(0).calls;
             let timed: u64 = calls.buckets().map(|(_, calls)| calls).sum();
-            assert!(calls.total() == 160_000 && timed.abs_diff(160_000) < 1_600, "{timed} were timed");
+            assert!(calls.total() == 160_000 && timed.abs_diff(160_000) < 2_000, "{timed} were timed");
         }
     }
 
@@ -287,7 +291,7 @@ mod tests {
             let begun = served.begin(Instant::now());
             tokio::time::advance(Duration::from_secs(seconds)).await;
             served.tick();
-            served.add(served.slot("account"), &account(seconds), "pay", begun, None);
+            served.add(served.slot("account"), &account(seconds), &"pay".into(), begun, None);
             assert_eq!(served.slowest()[0].microseconds, seconds * 1_000_000);
         }
     }

@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::mem::replace;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -35,6 +36,9 @@ pub struct Filter {
     /// It was sent by this time and, if it is a dead letter, also rejected.
     #[prost(uint64, optional, tag = "8")]
     pub until: Option<u64>,
+    /// The grain that stores it. That is its target, or the sender of a scheduled call.
+    #[prost(message, optional, tag = "9")]
+    pub holder: Option<ClusterIdentity>,
 }
 
 impl Filter {
@@ -56,11 +60,7 @@ impl Filter {
     /// Whether the entry is the wake-up of a grain whose jobs may match, so that they have to be read.
     #[must_use]
     pub fn needs_jobs_of(&self, entry: &Entry) -> bool {
-        let may_match = match self.status.map(|_| self.status()) {
-            None | Some(Status::Running) => true,
-            Some(Status::Failing) => entry.call.failures > 0,
-            Some(Status::Refused | Status::Waiting | Status::Scheduled) => false,
-        };
+        let may_match = self.allows([Status::Running]) || self.allows([Status::Failing]) && entry.call.failures > 0;
         entry.is_wake_up() && may_match && self.is_job != Some(false)
     }
 
@@ -74,17 +74,33 @@ impl Filter {
             Some(Status::Scheduled | Status::Running) => &[Table::Schedule],
             Some(Status::Failing | Status::Waiting) => &[Table::Schedule, Table::Inbox],
         };
-        let of_table = |table: &Table| match (&self.kind, &self.name) {
-            (Some(kind), Some(name)) => vec![table.of_grain(&ClusterIdentity::new(kind, name))],
-            (Some(kind), None) => (0..keys::SLOTS).map(|slot| table.of_kind(slot, kind)).collect(),
-            (None, _) => vec![table.all()],
-        };
-        let ranges = tables.iter().flat_map(of_table);
-        if from.is_empty() {
-            return Some(ranges.collect());
+        let mut ranges = Vec::from_iter(tables.iter().flat_map(|table| self.rows(*table)));
+        // Until it is due, a scheduled call is stored with its sender, which may be any grain.
+        if self.holder.is_none() && self.allows([Status::Scheduled, Status::Waiting]) {
+            let (Range { mut start, end }, searched) = (Table::Schedule.all(), self.rows(Table::Schedule));
+            for next in searched.into_iter().chain([end.clone()..end]) {
+                ranges.extend(Some(replace(&mut start, next.end)..next.start).filter(|gap| !gap.is_empty()));
+            }
         }
-        let mut ranges: Vec<_> = ranges.skip_while(|range| !range.contains(from)).collect();
+        if from.is_empty() {
+            return Some(ranges);
+        }
+        let mut ranges: Vec<_> = ranges.into_iter().skip_while(|range| !range.contains(from)).collect();
         ranges.first_mut()?.start = from.clone();
         Some(ranges)
+    }
+
+    /// The rows of a table that the holder or the targets store, in order.
+    fn rows(&self, table: Table) -> Vec<Range<Bytes>> {
+        match (&self.holder, &self.kind, &self.name) {
+            (Some(holder), ..) => vec![table.of_grain(holder)],
+            (_, Some(kind), Some(name)) => vec![table.of_grain(&ClusterIdentity::new(kind, name))],
+            (_, Some(kind), None) => (0..keys::SLOTS).map(|slot| table.of_kind(slot, kind)).collect(),
+            (_, None, _) => vec![table.all()],
+        }
+    }
+
+    fn allows<const N: usize>(&self, any: [Status; N]) -> bool {
+        self.status.is_none() || any.contains(&self.status())
     }
 }

@@ -134,6 +134,7 @@ fn each_condition_of_a_filter_excludes() {
         error: text("o ra"),
         id: Some(item.id.clone()),
         until: Some(NOW),
+        holder: None,
     };
     assert!(all.matches(&item) && Filter::default().matches(&item));
     for other in [
@@ -154,5 +155,16 @@ fn each_condition_of_a_filter_excludes() {
 fn cursor_continues_in_its_table_and_skips_earlier_ones() {
     let (filter, key) = (Filter::default(), entry(Table::Schedule, ("a", "b"), 0, |_| {}).key);
     assert_eq!(filter.ranges(&key).unwrap(), [key.clone()..Table::Schedule.all().end, Table::Inbox.all()]);
-    assert_eq!(Filter { kind: Some("ab".into()), ..filter }.ranges(&key), None);
+    assert_eq!(Filter { status: Some(Status::Refused.into()), ..filter }.ranges(&key), None);
+}
+
+#[test]
+fn filter_by_target_reads_each_schedule_once() {
+    for name in [None, Some("b".into())] {
+        let ranges = Filter { kind: Some("a".into()), name, ..Filter::default() }.ranges(&Bytes::new()).unwrap();
+        for sender in [("a", "b"), ("a", "c"), ("ab", "b"), ("0", "b")] {
+            let key = entry(Table::Schedule, sender, 0, |_| {}).key;
+            assert_eq!(ranges.iter().filter(|range| range.contains(&key)).count(), 1, "{sender:?}");
+        }
+    }
 }

@@ -258,7 +258,8 @@ impl Jobs {
     }
 
     /// Schedules the wake-up for a time, or within [`WAKE_INTERVAL`]. It is listed as a failing call while a job fails,
-    /// with the attempts and the error of the job that has failed most often since its last step.
+    /// with the attempts and the error of the job that has failed most often since its last step. It counts as
+    /// sent when that job began to fail, or else when the oldest job started.
     pub(super) fn schedule_wake_up<S>(&mut self, later: Option<u64>, turn: &mut JobTurn<'_, S>) {
         let id = hash_128(&[JOB.as_bytes(), &[]]);
         self.is_watched = later.is_none() && !self.is_empty();
@@ -266,13 +267,14 @@ impl Jobs {
             return turn.transaction.calls.push(Outgoing::Unschedule(id));
         }
         let mut call = StoredCall::new(turn.grain, JOB, Bytes::new(), u128::from_be_bytes(id));
+        call.sent = self.jobs.values().map(|job| job.call.waits_since()).fold(turn.now, u64::min);
         let failing = self.jobs.values().filter(|job| job.progress.position.failures > 0);
         if let Some(job) = failing.max_by_key(|job| job.progress.position.failures) {
-            call.failures = job.progress.position.failures;
+            (call.failures, call.sent) = (job.progress.position.failures, job.progress.failing_since.min(turn.now));
             call.last_error = format!("job `{}`: {}", job.call.method, job.last_error());
         }
         let (due, sender) = (later.unwrap_or(turn.now + WAKE_INTERVAL), Some(turn.grain.clone()));
-        turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { sent: turn.now, due, sender, ..call }));
+        turn.transaction.calls.push(Outgoing::Schedule(id, StoredCall { due, sender, ..call }));
     }
 
     /// Ends a turn in which the user's code has run: starts and cancels the jobs that it has sent to its own grain and

@@ -60,7 +60,7 @@ fn fields_keep_their_numbers() {
         fields::<internal::Summary>(1..=3),
         fields::<internal::Group>(1..=10),
         fields::<internal::Backlog>(1..=7),
-        fields::<internal::Filter>(1..=8),
+        fields::<internal::Filter>(1..=9),
         fields::<internal::Item>(1..=15),
         fields::<internal::Excerpt>(1..=2),
         fields::<internal::CallQuery>(1..=4),
