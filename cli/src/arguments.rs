@@ -1,10 +1,13 @@
 //! Commands and options. Their doc comments are the `--help` text.
 
-use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Parser, Subcommand};
+mod selection;
 
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Parser, Subcommand, value_parser};
+
+use self::selection::{CommandFilter, Kind};
+pub(crate) use self::selection::{Filter, OneGrain};
 use crate::error::EXIT_CODES;
-use crate::format::segment;
 
 /// Monitor and operate a Gristmill cluster through the admin server of any node
 #[derive(Parser)]
@@ -36,21 +39,55 @@ pub(crate) struct Connection {
 pub(crate) enum Command {
     /// Show cluster health, current problems and statistics per kind
     Status,
-    /// List the members and their clients
+    /// List the members and their clients, with errors by member and version
     Members,
     /// List recent errors by kind and grain
     Errors,
-    /// Show a grain's location, errors, reminders and durable calls
+    /// Show the hottest and slowest grains, long-running calls, and statistics per method
+    Top,
+    /// Show the latency, errors and connections of the storage backend
+    Storage,
+    /// Count the durable calls and jobs, or list those that match a filter (20 by default)
+    Calls {
+        #[command(flatten)]
+        filter: Filter,
+        #[command(flatten)]
+        page: Page,
+    },
+    /// Show a grain's location, running method, errors, reminders and durable calls
     Grain {
-        /// The grain, such as account/alice
-        #[arg(value_name = "KIND/NAME", value_parser = Grain::parse)]
-        grain: Grain,
+        #[command(flatten)]
+        grain: OneGrain,
+    },
+    /// List the stored grains of a kind (100 by default); needs data access
+    Grains {
+        #[command(flatten)]
+        kind: Kind,
+        #[command(flatten)]
+        page: Page,
+    },
+    /// Show a grain's stored state, collections and durable calls; needs data access
+    Data {
+        #[command(flatten)]
+        grain: OneGrain,
+        /// Show only the rows of this collection
+        #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
+        collection: Option<String>,
+        /// Show at most this many rows, up to 500
+        #[arg(long, value_name = "COUNT", requires = "collection", value_parser = value_parser!(u32).range(1..=500))]
+        limit: Option<u32>,
+        /// Continue the collection, with the value that its previous page printed
+        #[arg(long, value_name = "NEXT", requires = "collection", allow_hyphen_values = true)]
+        after: Option<String>,
     },
     /// List recent events, oldest first
     Events {
         /// Keep printing new events
         #[arg(long, short)]
         follow: bool,
+        /// List repeated events separately, as --follow and --json always do
+        #[arg(long)]
+        no_fold: bool,
     },
     /// Move all grains off a member and stop hosting on it
     Drain {
@@ -73,9 +110,29 @@ pub(crate) enum Command {
     },
     /// Deactivate a grain; the next call reactivates it
     End {
-        /// The grain, such as account/alice
-        #[arg(value_name = "KIND/NAME", value_parser = Grain::parse)]
-        grain: Grain,
+        #[command(flatten)]
+        grain: OneGrain,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Run durable calls and jobs now, including dead letters
+    Retry {
+        #[command(flatten)]
+        calls: CommandFilter,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Delete durable calls and cancel jobs, without their fallbacks; needs data access
+    Discard {
+        #[command(flatten)]
+        calls: CommandFilter,
+        #[command(flatten)]
+        options: OperationOptions,
+    },
+    /// Delete all stored data of a grain; needs data access
+    Erase {
+        #[command(flatten)]
+        grain: OneGrain,
         #[command(flatten)]
         options: OperationOptions,
     },
@@ -94,20 +151,12 @@ pub(crate) struct OperationOptions {
     pub(crate) dry_run: bool,
 }
 
-#[derive(Clone)]
-pub(crate) struct Grain {
-    kind: String,
-    name: String,
-}
-
-impl Grain {
-    pub(crate) fn path(&self) -> String {
-        format!("grains/{}/{}", segment(&self.kind), segment(&self.name))
-    }
-
-    fn parse(text: &str) -> Result<Self, &'static str> {
-        let parts = text.split_once('/').filter(|(kind, name)| !kind.is_empty() && !name.is_empty());
-        let (kind, name) = parts.ok_or("expected KIND/NAME, such as account/alice")?;
-        Ok(Self { kind: kind.into(), name: name.into() })
-    }
+#[derive(Args)]
+pub(crate) struct Page {
+    /// List at most this many
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u32).range(1..))]
+    pub(crate) limit: Option<u32>,
+    /// Continue a list, with the value that its previous page printed
+    #[arg(long, value_name = "NEXT", allow_hyphen_values = true)]
+    pub(crate) after: Option<String>,
 }

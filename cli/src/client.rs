@@ -1,5 +1,6 @@
 //! The HTTP client for the admin server. It maps status codes to errors.
 
+use std::env::VarError;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 use tokio_rustls::rustls::crypto::ring;
 use ureq::http::header::{AUTHORIZATION, COOKIE, LOCATION};
-use ureq::http::{HeaderName, HeaderValue, Response, Uri};
+use ureq::http::{HeaderName, HeaderValue, Response, StatusCode, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body, RequestBuilder};
 
@@ -22,6 +23,12 @@ const TOKEN: &str = "gristmill-token";
 /// The timeout of read-only requests. The server itself waits a few seconds for unresponsive members.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// A page of large messages or rows exceeds the default limit of the HTTP client.
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
+
+/// The byte order mark, with which some editors begin a file.
+const BOM: char = '\u{feff}';
+
 pub(crate) struct AdminClient {
     agent: Agent,
     /// The base URL, with a scheme and without a trailing slash.
@@ -31,10 +38,10 @@ pub(crate) struct AdminClient {
 
 impl AdminClient {
     pub(crate) fn new(Connection { url, user, mut headers }: Connection) -> Result<Self, CommandError> {
-        let url = parse_url(url.trim())?;
+        let url = parse_url(trim(&url))?;
+        let user = user.as_deref().map(|user| user.trim_matches([BOM, '\r', '\n']));
         if let Some(user) = user.filter(|user| !user.is_empty()) {
-            let missing = |_| CommandError::Usage("set GRISTMILL_PASSWORD to the user's password");
-            let login = format!("{user}:{}", std::env::var("GRISTMILL_PASSWORD").map_err(missing)?.trim());
+            let login = format!("{user}:{}", trim(&password()?));
             headers.push(format!("{AUTHORIZATION}: Basic {}", BASE64_STANDARD.encode(login)));
         }
         let headers: Option<_> = headers.iter().map(|header| parse_header(header)).collect();
@@ -44,19 +51,38 @@ impl AdminClient {
 
     /// Fetches a document under `api/`. A response without the field `expected` is not from an admin server.
     pub(crate) fn get(&self, path: &str, expected: &str) -> Result<Value, CommandError> {
-        self.read(self.authenticate(self.agent.get(format!("{}/api/{path}", self.url)), None).call(), expected)
+        let call = |path| self.authenticate(self.agent.get(format!("{}/api/{path}", self.url)), None).call();
+        let response = call(path);
+        let is_not_found = response.as_ref().is_ok_and(|it| it.status() == StatusCode::NOT_FOUND);
+        match self.read(response, expected) {
+            // Every version has the session route, which tells a missing route from a wrong URL.
+            Err(CommandError::NoResponse { .. }) if is_not_found && self.read(call("session"), "token").is_ok() => {
+                Err(CommandError::OldServer(self.url.clone()))
+            }
+            result => result,
+        }
+    }
+
+    /// Fetches the cluster document, for a field that older servers lack.
+    pub(crate) fn cluster_with(&self, field: &str) -> Result<Value, CommandError> {
+        let cluster = self.get("cluster", "level")?;
+        if cluster.get(field).is_some() { Ok(cluster) } else { Err(CommandError::OldServer(self.url.clone())) }
     }
 
     /// Fetches the events, oldest first.
-    pub(crate) fn events(&self) -> Result<Vec<Value>, CommandError> {
-        Ok(list(&self.get("events", "events")?["events"]).iter().rev().cloned().collect())
+    pub(crate) fn events(&self, fold: bool) -> Result<Vec<Value>, CommandError> {
+        let path = if fold { "events?fold=true" } else { "events" };
+        Ok(list(&self.get(path, "events")?["events"]).iter().rev().cloned().collect())
     }
 
-    /// Fetches the CSRF token. Fails if the user is not an operator.
-    pub(crate) fn token(&self) -> Result<String, CommandError> {
+    /// Fetches the CSRF token. Fails if the user lacks a right that the command needs.
+    pub(crate) fn token(&self, needs_data_access: bool) -> Result<String, CommandError> {
         let session = self.get("session", "token")?;
         if session["may_operate"] == false {
             return Err(CommandError::AccessDenied(format!("{} has read-only access", text(&session["user"]))));
+        }
+        if needs_data_access && session["has_data_access"] == false {
+            return Err(CommandError::AccessDenied(format!("{} has no data access", text(&session["user"]))));
         }
         Ok(text(&session["token"]))
     }
@@ -92,7 +118,8 @@ impl AdminClient {
         let no_response = |why| CommandError::NoResponse { url: self.url.clone(), why };
         let broken = |error: ureq::Error| no_response(error.into_io().to_string());
         let (head, mut body) = response.map_err(broken)?.into_parts();
-        let document: Value = serde_json::from_slice(&body.read_to_vec().map_err(broken)?).unwrap_or_default();
+        let body = body.with_config().limit(MAX_RESPONSE_BYTES).read_to_vec().map_err(broken)?;
+        let document: Value = serde_json::from_slice(&body).unwrap_or_default();
         let location = head.headers.get(LOCATION).and_then(|it| it.to_str().ok()).unwrap_or("another address");
         Err(match (head.status.as_u16(), document["error"].as_str().map(str::to_owned)) {
             (200, _) if document.get(expected).is_some() => return Ok(document),
@@ -104,6 +131,20 @@ impl AdminClient {
             _ => no_response(format!("got {}, but not from a Gristmill admin server", head.status)),
         })
     }
+}
+
+fn password() -> Result<String, CommandError> {
+    std::env::var("GRISTMILL_PASSWORD").map_err(|error| match error {
+        VarError::NotPresent => CommandError::Usage("set GRISTMILL_PASSWORD to the user's password"),
+        VarError::NotUnicode(_) => {
+            CommandError::Usage("GRISTMILL_PASSWORD is not UTF-8: convert the file that holds it")
+        }
+    })
+}
+
+/// Removes what a value has around it when it is read from a file.
+fn trim(text: &str) -> &str {
+    text.trim_start_matches(BOM).trim()
 }
 
 /// Error messages omit the URL, which may contain a password.

@@ -25,6 +25,8 @@ pub(crate) enum CommandError {
     UnknownOutcome(String),
     #[error("access denied: {0}. Check --user and GRISTMILL_PASSWORD, or --header.")]
     AccessDenied(String),
+    #[error("the node at {0} is too old for this command. Upgrade it, or use an upgraded node with --url.")]
+    OldServer(String),
     #[error("not found: {0}. `gristmill members` lists the members, and `gristmill status` the kinds.")]
     NotFound(String),
     #[error("rejected: {0}. Nothing has changed.")]
@@ -37,7 +39,7 @@ impl CommandError {
             Self::Usage(_) | Self::NotConfirmed | Self::Output(_) => 2,
             Self::NoResponse { .. } | Self::Unavailable(_) | Self::UnknownOutcome(_) => 3,
             Self::AccessDenied(_) => 4,
-            Self::NotFound(_) | Self::Rejected(_) => 5,
+            Self::NotFound(_) | Self::Rejected(_) | Self::OldServer(_) => 5,
         }
     }
 }

@@ -21,7 +21,7 @@ const MAX_SEEN_IDS: usize = 10_000;
 /// Runs until the output is closed. The first request is not retried, so that a wrong URL is an error.
 pub(crate) fn follow(client: &AdminClient, out: &mut Output) -> Result<(), CommandError> {
     let id = |event: &Value| text(&event["id"]);
-    let (mut events, mut printed) = (client.events()?, HashSet::new());
+    let (mut events, mut printed) = (client.events(false)?, HashSet::new());
     loop {
         for event in events.iter().filter(|event| printed.insert(id(event))) {
             out.print(event, render::event)?;
@@ -40,7 +40,7 @@ fn next(client: &AdminClient) -> Result<Vec<Value>, CommandError> {
     let mut is_unreachable = false;
     loop {
         sleep(POLL_INTERVAL);
-        match client.events() {
+        match client.events(false) {
             Err(CommandError::NoResponse { why, .. } | CommandError::Unavailable(why)) => {
                 if !is_unreachable {
                     print_stderr(&format!("No response: {why}. Retrying every second."));

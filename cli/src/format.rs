@@ -11,6 +11,12 @@ pub(crate) fn segment(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 
+/// Joins the parameters that have a value into a query string.
+pub(crate) fn query<const N: usize>(parameters: [(&str, Option<&str>); N]) -> String {
+    let parameters = parameters.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", segment(value?))));
+    parameters.collect::<Vec<_>>().join("&")
+}
+
 pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -51,6 +57,10 @@ pub(crate) fn relative(value: &Value, now: &Value) -> String {
     }
 }
 
+pub(crate) fn timestamp(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
 fn duration(milliseconds: f64) -> String {
     match milliseconds / 1e3 {
         ..0.01 => format!("{milliseconds:.2}ms"),
@@ -65,8 +75,4 @@ fn duration(milliseconds: f64) -> String {
 
 fn number(value: &Value, format: fn(f64) -> String) -> String {
     value.as_f64().map_or_else(|| UNKNOWN.into(), format)
-}
-
-fn timestamp(value: &Value) -> Option<Timestamp> {
-    value.as_str()?.parse().ok()
 }

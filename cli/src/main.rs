@@ -11,19 +11,22 @@ mod follow;
 mod format;
 mod operation;
 mod output;
+mod pages;
 mod render;
+mod shell;
 
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::arguments::{Arguments, Command};
+use crate::arguments::{Arguments, Command, Page};
 use crate::client::AdminClient;
 use crate::error::CommandError;
-use crate::format::segment;
-use crate::operation::execute;
+use crate::format::{list, query, segment};
+use crate::operation::Operation;
 use crate::output::Output;
+use crate::pages::List;
 
 fn main() -> ExitCode {
     run(Arguments::parse()).unwrap_or_else(|error| {
@@ -41,26 +44,74 @@ fn run(Arguments { command, connection, json }: Arguments) -> Result<ExitCode, C
             return Ok(ExitCode::from(u8::from(cluster["level"] != "well")));
         }
         Command::Members => {
-            let cluster = client.get("cluster", "members")?;
-            let nodes = json!({ "at": cluster["at"], "members": cluster["members"], "clients": cluster["clients"] });
-            out.print(&nodes, render::members)
+            out.print(&select(&client.get("cluster", "members")?, &["members", "clients", "versions"]), render::members)
         }
         Command::Errors => {
             let cluster = client.get("cluster", "kinds")?;
-            let failures: Vec<_> =
-                format::list(&cluster["kinds"]).iter().flat_map(|it| format::list(&it["failures"])).collect();
+            let failures: Vec<_> = list(&cluster["kinds"]).iter().flat_map(|it| list(&it["failures"])).collect();
             out.print(&json!({ "at": cluster["at"], "failures": failures }), render::errors)
         }
+        Command::Top => out.print(&top(&client.cluster_with("hottest")?), render::top),
+        Command::Storage => out.print(&storage(&client.cluster_with("storage")?), render::storage),
+        Command::Calls { filter, page: Page { limit: None, after: None } } if filter.query().is_empty() => {
+            out.print(&select(&client.cluster_with("durable_calls")?, &["durable_calls"]), render::call_counts)
+        }
+        Command::Calls { filter, page } => {
+            let calls = List { path: "calls", filter: &filter.query(), field: "calls", default_limit: 20 };
+            calls.print(client, out, page, render::calls)
+        }
         Command::Grain { grain } => out.print(&client.get(&grain.path(), "kind")?, render::grain),
-        Command::Events { follow: true } => follow::follow(client, out),
-        Command::Events { follow: false } => out.print(&json!({ "events": client.events()? }), render::events),
-        Command::Drain { member, grace, options } => {
-            execute(client, out, &format!("members/{}/drain", segment(&member)), &options, grace)
+        Command::Grains { kind, page } => {
+            let path = &format!("grains/{}", segment(kind.name()));
+            let names = List { path, filter: "", field: "names", default_limit: 100 };
+            names.print(client, out, page, |buffer, page| render::names(buffer, kind.name(), page))
         }
-        Command::Host { member, options } => {
-            execute(client, out, &format!("members/{}/host", segment(&member)), &options, None)
+        Command::Data { grain, collection, limit, after } => {
+            let limit = limit.map(|limit| limit.to_string());
+            let query = query([
+                ("collection", collection.as_deref()),
+                ("limit", limit.as_deref()),
+                ("after", after.as_deref()),
+            ]);
+            let data = client.get(&format!("{}/data?{query}", grain.path()), "collections")?;
+            out.print(&data, if collection.is_some() { render::collections } else { render::data })
         }
-        Command::End { grain, options } => execute(client, out, &format!("{}/end", grain.path()), &options, None),
+        Command::Events { follow: true, .. } => follow::follow(client, out),
+        Command::Events { follow: false, no_fold } => {
+            out.print(&json!({ "events": client.events(!no_fold && !json)? }), render::events)
+        }
+        Command::Drain { member, grace, options } => Operation::Drain(member, grace).execute(client, out, &options),
+        Command::Host { member, options } => Operation::Host(member).execute(client, out, &options),
+        Command::End { grain, options } => Operation::End(grain).execute(client, out, &options),
+        Command::Retry { calls, options } => Operation::Retry(calls.filter).execute(client, out, &options),
+        Command::Discard { calls, options } => Operation::Discard(calls.filter).execute(client, out, &options),
+        Command::Erase { grain, options } => Operation::Erase(grain).execute(client, out, &options),
     }?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns some fields of the cluster document, and its time.
+fn select(cluster: &Value, fields: &[&str]) -> Value {
+    ["at"].iter().chain(fields).filter_map(|field| Some((*field, cluster.get(field)?.clone()))).collect()
+}
+
+fn top(cluster: &Value) -> Value {
+    let methods = list(&cluster["kinds"]).iter().flat_map(|kind| {
+        list(&kind["methods"]).iter().filter_map(Value::as_object).cloned().map(|mut method| {
+            method.insert("kind".into(), kind["name"].clone());
+            method
+        })
+    });
+    let mut top = select(cluster, &["hottest", "slowest", "running"]);
+    top["methods"] = methods.collect();
+    top
+}
+
+fn storage(cluster: &Value) -> Value {
+    let mut storage = select(cluster, &["storage"]);
+    for nodes in ["members", "clients"] {
+        let node = |node: &Value| json!({ "name": node["name"], "storage": node["storage"] });
+        storage[nodes] = list(&cluster[nodes]).iter().map(node).collect();
+    }
+    storage
 }

@@ -1,46 +1,77 @@
-//! Runs `drain`, `host` and `end` in three steps: show the plan, ask for confirmation, send the command.
+//! Runs a command that changes something in three steps: show the plan, ask for confirmation, send the command.
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdin, stdout};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::arguments::OperationOptions;
+use crate::arguments::{Filter, OneGrain, OperationOptions};
 use crate::client::AdminClient;
 use crate::error::CommandError;
-use crate::format::text;
-use crate::output::{Output, print_stderr};
+use crate::format::{segment, timestamp};
+use crate::output::{Output, render_stderr};
 use crate::render;
 
 /// Added to the grace period. With default timing the server times out first and reports the reason.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(crate) fn execute(
-    client: &AdminClient,
-    out: &mut Output,
-    path: &str,
-    options: &OperationOptions,
-    grace: Option<u32>,
-) -> Result<(), CommandError> {
-    let query = grace.map(|seconds| format!("?grace={seconds}")).unwrap_or_default();
-    let plan = client.get(&format!("{path}{query}"), "text")?;
-    if options.dry_run {
-        return out.print(&plan, render::message);
+pub(crate) enum Operation {
+    /// The member, and the grace period in seconds.
+    Drain(String, Option<u32>),
+    Host(String),
+    End(OneGrain),
+    Erase(OneGrain),
+    Retry(Filter),
+    Discard(Filter),
+}
+
+impl Operation {
+    pub(crate) fn execute(
+        mut self,
+        client: &AdminClient,
+        out: &mut Output,
+        options: &OperationOptions,
+    ) -> Result<(), CommandError> {
+        let grace = if let Self::Drain(_, grace) = self { grace } else { None };
+        let query = grace.map(|seconds| format!("?grace={seconds}")).unwrap_or_default();
+        let plan = client.get(&format!("{}{query}", self.path()), "text")?;
+        if options.dry_run {
+            return out.print(&plan, render::plan);
+        }
+        let token = client.token(matches!(self, Self::Erase(_) | Self::Discard(_)))?;
+        let prompts = !options.yes && stdin().is_terminal() && stderr().is_terminal();
+        // Use stderr if stdout must be a single JSON document, or if it is redirected and the user must see the plan.
+        if out.is_json() || (prompts && !stdout().is_terminal()) {
+            render_stderr(&plan, render::plan);
+        } else {
+            out.print(&plan, render::plan)?;
+        }
+        if !(options.yes || (prompts && is_confirmed())) {
+            return Err(CommandError::NotConfirmed);
+        }
+        self.limit_to(&plan);
+        let body = json!({ "why": options.why.as_deref().unwrap_or_default(), "grace": grace });
+        let timeout = OPERATION_TIMEOUT + Duration::from_secs(grace.unwrap_or_default().into());
+        out.print(&client.post(&self.path(), &token, &body, timeout)?, render::message)
     }
-    let token = client.token()?;
-    let prompts = !options.yes && stdin().is_terminal() && stderr().is_terminal();
-    // Use stderr if stdout must be a single JSON document, or if it is redirected and the user must see the plan.
-    if out.is_json() || (prompts && !stdout().is_terminal()) {
-        print_stderr(&text(&plan["text"]));
-    } else {
-        out.print(&plan, render::message)?;
+
+    fn path(&self) -> String {
+        match self {
+            Self::Drain(member, _) => format!("members/{}/drain", segment(member)),
+            Self::Host(member) => format!("members/{}/host", segment(member)),
+            Self::End(grain) => format!("{}/end", grain.path()),
+            Self::Erase(grain) => format!("{}/erase", grain.path()),
+            Self::Retry(filter) => format!("calls/retry?{}", filter.query()),
+            Self::Discard(filter) => format!("calls/discard?{}", filter.query()),
+        }
     }
-    if !(options.yes || (prompts && is_confirmed())) {
-        return Err(CommandError::NotConfirmed);
+
+    /// The confirmation does not cover calls that arrive while the user reads the plan.
+    fn limit_to(&mut self, plan: &Value) {
+        if let Self::Retry(filter) | Self::Discard(filter) = self {
+            filter.limit_to(timestamp(&plan["until"]));
+        }
     }
-    let body = json!({ "why": options.why.as_deref().unwrap_or_default(), "grace": grace });
-    let timeout = OPERATION_TIMEOUT + Duration::from_secs(grace.unwrap_or_default().into());
-    out.print(&client.post(path, &token, &body, timeout)?, render::message)
 }
 
 fn is_confirmed() -> bool {

@@ -41,6 +41,19 @@ pub(crate) fn print_stderr(text: &str) {
     drop(writeln!(stderr(), "{}", escape(text)));
 }
 
+/// Prints a document as text to standard error.
+pub(crate) fn render_stderr(document: &Value, render: fn(&mut TextBuffer, &Value)) {
+    let mut buffer = TextBuffer { text: String::new(), has_colours: false };
+    render(&mut buffer, document);
+    drop(stderr().write_all(buffer.text.as_bytes()));
+}
+
+/// Whether a character could control the terminal, start a line or change the text direction.
+pub(crate) fn needs_escape(it: char) -> bool {
+    it.is_control()
+        || matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 impl Output {
     pub(crate) const fn new(is_json: bool) -> Self {
         Self { is_json, is_closed: false }
@@ -56,7 +69,11 @@ impl Output {
 
     /// Prints a document as one line of JSON, or as text using `render`. A broken pipe is not an error, so that the
     /// exit code keeps its meaning.
-    pub(crate) fn print(&mut self, document: &Value, render: fn(&mut TextBuffer, &Value)) -> Result<(), CommandError> {
+    pub(crate) fn print(
+        &mut self,
+        document: &Value,
+        render: impl Fn(&mut TextBuffer, &Value),
+    ) -> Result<(), CommandError> {
         let mut buffer = TextBuffer { text: String::new(), has_colours: has_colours() };
         if self.is_json {
             buffer.line(Style::Plain, &document.to_string());
@@ -129,11 +146,9 @@ fn has_colours() -> bool {
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for it in text.chars() {
-        let is_layout =
-            matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
         match it {
             '\n' => escaped += "\\n",
-            _ if it.is_control() || is_layout => escaped += &format!("\\u{:04x}", u32::from(it)),
+            _ if needs_escape(it) => escaped += &format!("\\u{:04x}", u32::from(it)),
             _ => escaped.push(it),
         }
     }

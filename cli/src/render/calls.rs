@@ -1,0 +1,110 @@
+//! `calls`, and the plans and results of operations.
+
+use serde_json::Value;
+
+use super::parts::{NO_STORAGE, field, stored, texts, time_field};
+use crate::format::{list, rate, relative, text};
+use crate::output::Column::{Left, Right};
+use crate::output::Style::{self, Bad, Heading, Plain, Warning};
+use crate::output::TextBuffer;
+use crate::shell;
+
+pub(crate) fn call_counts(buffer: &mut TextBuffer, document: &Value) {
+    let (counts, now) = (&document["durable_calls"], &document["at"]);
+    match &counts["at"] {
+        _ if counts.is_null() => return buffer.line(Plain, NO_STORAGE),
+        Value::Null => buffer.line(Warning, "The count is incomplete. A filter, such as --status, lists the calls."),
+        at => buffer.line(Heading, &format!("{}; counted {}", totals(counts), relative(at, now))),
+    }
+    let row = |it: &Value| {
+        let [status, count, kind, method] = texts(it, ["status", "count", "kind", "method"]);
+        let [attempts, error] = texts(it, ["attempts", "error"]);
+        (style(it, Plain), [status, noun(it).into(), count, kind, method, relative(&it["since"], now), attempts, error])
+    };
+    let columns = [
+        Left("STATUS"),
+        Left("TYPE"),
+        Right("COUNT"),
+        Left("KIND"),
+        Left("METHOD"),
+        Left("OLDEST"),
+        Right("ATTEMPTS"),
+        Left("ERROR"),
+    ];
+    buffer.table(columns, list(&counts["groups"]).iter().map(row));
+
+    let row = |it: &Value| {
+        let [count, trend] = texts(it, ["count", "trend"]);
+        let change =
+            it["change"].as_f64().map(|it| format!("{}{}", if it < 0.0 { '-' } else { '+' }, rate(&it.abs().into())));
+        (Warning, [shell::grain(it), count, relative(&it["since"], now), trend, text(&change.into())])
+    };
+    let columns = [Left("BACKLOG OF"), Right("WAITING"), Left("OLDEST"), Left("TREND"), Right("CHANGE/S")];
+    buffer.table(columns, list(&counts["backlogs"]).iter().map(row));
+    if let [first, ..] = list(&counts["groups"]) {
+        buffer
+            .paragraph(Plain, &format!("To list the first group: gristmill calls {}", shell::filter(&first["filter"])));
+    }
+}
+
+pub(crate) fn calls(buffer: &mut TextBuffer, page: &Value) {
+    match list(&page["calls"]) {
+        [] => buffer.line(Plain, "No durable call or job matches."),
+        calls => calls.iter().for_each(|it| call(buffer, it, &page["at"])),
+    }
+}
+
+/// Renders the dry run of an operation. The summary comes last, next to the prompt.
+pub(crate) fn plan(buffer: &mut TextBuffer, plan: &Value) {
+    list(&plan["calls"]).iter().for_each(|it| call(buffer, it, &plan["until"]));
+    buffer.paragraph(Plain, &text(&plan["text"]));
+}
+
+/// Renders the result of an operation.
+pub(crate) fn message(buffer: &mut TextBuffer, document: &Value) {
+    buffer.line(Plain, &text(&document["text"]));
+}
+
+pub(super) fn totals(counts: &Value) -> String {
+    ["refused", "failing", "waiting", "scheduled", "running"].map(|it| format!("{} {it}", text(&counts[it]))).join(", ")
+}
+
+pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
+    let [status, method, id, attempts] = texts(call, ["status", "method", "id", "attempts"]);
+    buffer.paragraph(style(call, Heading), &format!("{status} {} {method} of {}", noun(call), shell::grain(call)));
+    field(buffer, "id", &shell::quoted(&id));
+    field(buffer, "sender", &shell::grain(&call["sender"]));
+    time_field(buffer, "sent", &call["sent"], now);
+    if status == "refused" {
+        time_field(buffer, "refused", &call["since"], now);
+    } else {
+        time_field(buffer, "next", &call["next_attempt"], now);
+    }
+    if call["attempts"].as_u64() > Some(0) {
+        field(buffer, "attempts", &attempts);
+    }
+    for name in ["steps", "error"].into_iter().filter(|name| !call[name].is_null()) {
+        field(buffer, name, &text(&call[name]));
+    }
+    if call["has_fallback"] == true {
+        field(buffer, "fallback", "yes");
+    }
+    if call["message"].is_object() {
+        field(buffer, "message", &stored(&call["message"]));
+    }
+    if call["metadata"].as_object().is_some_and(|it| !it.is_empty()) {
+        field(buffer, "metadata", &text(&call["metadata"]));
+    }
+}
+
+fn noun(call: &Value) -> &'static str {
+    if call["job"] == true { "job" } else { "call" }
+}
+
+fn style(call: &Value, normal: Style) -> Style {
+    match call["status"].as_str() {
+        Some("refused") => Bad,
+        Some("failing") => Warning,
+        _ => normal,
+    }
+}

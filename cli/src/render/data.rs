@@ -1,0 +1,56 @@
+//! `data` and `grains`.
+
+use serde_json::{Value, json};
+
+use super::calls::call;
+use super::parts::{field, stored, stored_lines, texts};
+use crate::format::{list, text};
+use crate::output::Column::Left;
+use crate::output::Style::{Heading, Plain};
+use crate::output::TextBuffer;
+use crate::shell;
+
+pub(crate) fn data(buffer: &mut TextBuffer, data: &Value) {
+    let grain = shell::grain(data);
+    if let state @ Value::Object(_) = &data["state"] {
+        let [format, bytes, schema] = texts(state, ["format", "bytes", "schema"]);
+        buffer.line(Heading, &format!("state of {grain}: {format}, {bytes} bytes, schema {schema}"));
+        stored_lines(state).iter().for_each(|line| buffer.line(Plain, &format!("  {line}")));
+    } else {
+        buffer.line(Heading, &format!("{grain} has no stored state."));
+    }
+    collections(buffer, data);
+    let counts = ["waiting", "scheduled", "refused", "jobs", "replies", "reminders"];
+    let counts = counts.map(|name| format!("{name} {}", text(&data["counts"][name])));
+    buffer.paragraph(Heading, &format!("counts: {}", counts.join(", ")));
+    list(&data["calls"]).iter().for_each(|it| call(buffer, it, &data["at"]));
+    if data["more_calls"] == true {
+        buffer.paragraph(Plain, &format!("More calls: gristmill calls {grain} --limit 1000"));
+    }
+}
+
+pub(crate) fn collections(buffer: &mut TextBuffer, data: &Value) {
+    for collection in list(&data["collections"]) {
+        let [name, count] = texts(collection, ["name", "count"]);
+        let name = shell::quoted(&name);
+        buffer.paragraph(Heading, &format!("collection {name}: {count} {}", if count == "1" { "row" } else { "rows" }));
+        // Keys are indented, so that none can pose as a heading.
+        let row = |row: &Value| (Plain, [format!("  {}", text(&row["key"])), stored(&row["value"])]);
+        buffer.table([Left("  KEY"), Left("VALUE")], list(&collection["rows"]).iter().map(row));
+        if let Some(next) = collection["next"].as_str() {
+            let (grain, next) = (shell::grain(data), shell::quoted(next));
+            buffer.line(Plain, "");
+            field(buffer, "more", &format!("gristmill data {grain} --collection {name} --after {next}"));
+        }
+    }
+}
+
+/// Lists grains in the form that other commands take.
+pub(crate) fn names(buffer: &mut TextBuffer, kind: &str, page: &Value) {
+    match list(&page["names"]) {
+        [] => buffer.line(Plain, "No stored grains."),
+        names => {
+            names.iter().for_each(|name| buffer.line(Plain, &shell::grain(&json!({ "kind": kind, "name": name }))))
+        }
+    }
+}
