@@ -1,4 +1,5 @@
-# Alert rules for Prometheus. They expect one scrape job per cluster, covering all its members and clients.
+# Alert rules for Prometheus. They expect one scrape job per cluster, covering all its members and clients, and a
+# scrape and evaluation interval of at most 15 s. troubleshooting.md has an entry for each alert.
 # The thresholds are a starting point: adjust them to your service level objectives.
 groups:
   - name: gristmill
@@ -19,6 +20,85 @@ groups:
         annotations:
           summary: "The p99 latency of calls to {{ $labels.kind }} is above 1 s"
 
+      # Adds the application version to the calls that each member runs.
+      - record: version:gristmill_served_calls:increase1m
+        expr: |
+          sum by (job, version, outcome) (
+            increase(gristmill_served_calls_total[1m]) * on (job, instance) group_left (version) gristmill_info
+          )
+
+      - record: version:gristmill_served_calls_failed:ratio1m
+        expr: |
+          sum by (job, version) (version:gristmill_served_calls:increase1m{outcome="failed"})
+            / (sum by (job, version) (version:gristmill_served_calls:increase1m) > 0)
+
+      # Failures of all versions are left to GristmillCallsFail.
+      - alert: GristmillVersionFails
+        expr: |
+          version:gristmill_served_calls_failed:ratio1m >= 0.01
+            > on (job) group_left 10 * min by (job) (version:gristmill_served_calls_failed:ratio1m)
+            and on (job, version) version:gristmill_served_calls:increase1m{outcome="failed"} >= 3
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "Version {{ $labels.version }} fails {{ $value | humanizePercentage }} of the calls that it runs"
+
+      - alert: GristmillGrainIsHot
+        expr: |
+          max by (job, kind) (gristmill_hottest_grain_calls_per_second) >= 100
+            >= 0.75 * sum by (job, kind) (rate(gristmill_served_calls_total[1m]))
+            and sum by (job, kind) (gristmill_grains) > 1
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: "One {{ $labels.kind }} grain gets most of its kind's calls: {{ $value | humanize }} per second"
+
+      - alert: GristmillMethodIsStuck
+        expr: gristmill_longest_running_call_seconds > 30
+        labels: { severity: ticket }
+        annotations:
+          summary: "A method has been running on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+
+      - alert: GristmillJobStepIsStuck
+        expr: gristmill_longest_running_step_seconds > 600
+        labels: { severity: ticket }
+        annotations:
+          summary: "A step of a job has been running on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+
+      - alert: GristmillStorageIsDown
+        expr: max by (job) (gristmill_storage_outage_seconds) > 15
+        labels: { severity: page }
+        annotations:
+          summary: "A member's storage reads or writes have failed or hung for {{ $value | humanizeDuration }}"
+
+      - alert: GristmillStorageFails
+        expr: |
+          max by (job) (
+            (sum by (job, instance) (increase(gristmill_storage_operations_total{outcome="failed"}[1m])) >= 3)
+              / sum by (job, instance) (increase(gristmill_storage_operations_total[1m]))
+          ) >= 0.01
+            unless max by (job) (gristmill_storage_outage_seconds) > 15
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of a member's storage operations are failing"
+
+      - alert: GristmillStorageIsSlow
+        expr: |
+          max by (job, type) (histogram_quantile(0.5, rate(gristmill_storage_operation_duration_seconds_bucket[1m])))
+            > 0.25
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: "A member's median storage {{ $labels.type }} takes {{ $value | humanizeDuration }}"
+
+      - alert: GristmillStorageConnectionsAreExhausted
+        expr: gristmill_storage_connections_in_use >= (gristmill_storage_connections_limit > 0)
+        for: 45s
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} is using all of its {{ $value }} database connections"
+
       - alert: GristmillStoredCallsWait
         expr: max by (job) (gristmill_stored_calls_wait_seconds) > 60
         for: 5m
@@ -34,12 +114,19 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} durable calls are queued for their grains"
 
-      - alert: GristmillDurableCallsFail
-        expr: sum by (job) (gristmill_durable_calls_failing) > 0
-        for: 15m
+      - alert: GristmillGrainHasBacklog
+        expr: max by (job) (gristmill_durable_calls_largest_backlog) >= 1000
+        for: 30s
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} durable calls have failed and are being retried"
+          summary: "{{ $value | humanize }} durable calls are queued for one grain"
+
+      - alert: GristmillDurableCallsFail
+        expr: sum by (job) (gristmill_durable_calls_failing) > 0
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value | humanize }} durable calls or jobs have failed and are being retried"
 
       - alert: GristmillTooManyScheduledCalls
         expr: sum by (job) (gristmill_durable_calls_scheduled) > 1000000
@@ -50,10 +137,17 @@ groups:
 
       - alert: GristmillDurableCallsAreRefused
         expr: sum by (job) (gristmill_durable_calls_refused) > 0
-        for: 5m
+        for: 30s
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value | humanize }} dead letters are waiting to be retried or removed"
+          summary: "{{ $value | humanize }} dead letters are waiting to be retried or discarded"
+
+      - alert: GristmillDurableCallsAreNotCounted
+        expr: max by (job) (gristmill_durable_calls_count_age_seconds) > 300
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Durable calls were last counted {{ $value | humanizeDuration }} ago, so their alerts are outdated"
 
       # A stopped process exports nothing. The second line detects it in any job with Gristmill metrics in the last day.
       - alert: GristmillNodeDoesNotServe
@@ -64,6 +158,16 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.instance }} is not ready, or cannot be scraped"
+
+      # The usual size is the median, which ignores the additional members of a rolling upgrade.
+      - alert: GristmillMemberIsLost
+        expr: |
+          max by (job) (gristmill_members) < max by (job) (quantile_over_time(0.5, gristmill_members[1h]))
+            and max by (job) (max_over_time(gristmill_dead_members[30m])) > 0
+        for: 30s
+        labels: { severity: ticket }
+        annotations:
+          summary: "A member has died and has not been replaced; members left: {{ $value }}"
 
       - alert: GristmillTooFewMembers
         expr: max by (job) (gristmill_members + gristmill_witness or gristmill_members) < 3
