@@ -1,11 +1,10 @@
 //! Authentication, roles and CSRF protection.
 
 use axum::Router;
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use gristmill_admin::{Admin, AdminError, Role, User};
 
 use crate::node::{Node, PASSWORD, member, until};
-use crate::server::TestServer;
+use crate::server::{TestServer, basic};
 
 const READ_PATHS: [&str; 7] =
     ["/", "/metrics", "/api/session", "/api/cluster", "/api/events", "/api/history", "/api/grains/account/alice"];
@@ -90,8 +89,4 @@ async fn nested_router_uses_the_login_function() {
         .run(&["end", "account/alice", "--yes", "--header", "Cookie: session=1", "--header", "X-User: carol"])
         .assert_text(0, "Requested deactivation");
     until(|| server.request("GET", "/api/events", &login), |it| it.text.contains("carol"));
-}
-
-fn basic(user: &str) -> String {
-    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{PASSWORD}")))
 }

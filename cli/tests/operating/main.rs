@@ -4,9 +4,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // tests may panic
 
 mod access;
+mod bank;
+mod calls;
+mod data;
 mod errors;
 mod follow;
 mod health;
+mod incidents;
 mod limits;
 mod metrics;
 mod node;

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _, stderr};
 use std::process::{Command, Stdio};
 
-use gristmill::{ClusterActor, ClusterConfig, GrainError};
+use gristmill::storage::MemoryStorage;
+use gristmill::{
+    ClusterActor, ClusterConfig, ClusterIdentity, Commit, GrainError, GrainStorage, Record, StorageFuture,
+};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::node::{AccountClient, Node, member, until};
+use crate::node::{AccountClient, Node, block_on, member, until};
 use crate::server::TestServer;
 
 #[gristmill::grain("a\"b\\c\nd")]
@@ -24,6 +27,24 @@ impl Odd for Oddity {
     }
 }
 
+/// A storage backend that has a connection pool, like PostgreSQL.
+#[derive(Debug, Default)]
+struct Pooled(MemoryStorage);
+
+impl GrainStorage for Pooled {
+    fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
+        self.0.load(grain)
+    }
+
+    fn commit<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, ()> {
+        self.0.commit(commit)
+    }
+
+    fn connection_usage(&self) -> Option<(usize, usize)> {
+        Some((3, 10))
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_counts_each_client_call_once() {
     let node = Node::start(member()).await;
@@ -31,7 +52,7 @@ async fn member_counts_each_client_call_once() {
     let (_client, context) = ClusterActor::start_client(config).await.unwrap();
     let (account, mut calls) = (AccountClient::new(&context, "alice"), 0.0);
     let call_and_poll = || {
-        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(account.deposit(1))).unwrap();
+        block_on(account.deposit(1)).unwrap();
         calls += 1.0;
         node.server.get("/api/cluster").json()
     };
@@ -56,7 +77,7 @@ async fn metric_labels_are_escaped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documented_metrics_match_the_exported_ones() {
-    let node = Node::start(member()).await;
+    let node = Node::start(member().storage(Pooled::default())).await;
     node.account("alice").deposit(1).await.unwrap();
     let scrape = node.server.get("/metrics").text;
     let types = scrape.lines().filter_map(|line| line.strip_prefix("# TYPE gristmill_")?.split_once(' '));
@@ -65,11 +86,13 @@ async fn documented_metrics_match_the_exported_ones() {
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `gristmill_")?.split_once("` |"));
     let listed: BTreeSet<_> = rows.map(|(name, _)| name.to_owned()).collect();
     assert!(served == listed, "not documented: {:?}, not served: {:?}", &served - &listed, &listed - &served);
+    assert!(scrape.contains("_connections_in_use 3") && scrape.contains("_connections_limit 10"), "{scrape}");
+    node.server.run(&["storage"]).assert_text(0, "3 of 10 connections in use");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scrape_passes_promtool_check_metrics() {
-    let node = Node::start(member().kind(Oddity::kind(|| Oddity))).await;
+    let node = Node::start(member().storage(Pooled::default()).kind(Oddity::kind(|| Oddity))).await;
     node.account("alice").deposit(1).await.unwrap();
     OddClient::new(&node.context, "one").touch().await.unwrap();
     let scrape = node.server.get("/metrics").assert_text(200, "gristmill_call_duration_seconds_bucket").text.clone();

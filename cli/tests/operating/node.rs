@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError};
+use gristmill::{Cluster, ClusterActor, ClusterConfig, ClusterConfigBuilder, ClusterContext, GrainError, StartError};
 use gristmill_admin::{Admin, Role};
 
 use crate::server::TestServer;
@@ -36,9 +36,9 @@ pub(crate) struct Node {
     pub(crate) config: ClusterConfig,
     pub(crate) context: ClusterContext,
     pub(crate) address: String,
-    /// An admin server without authentication.
+    /// An admin server without authentication, and with data access.
     pub(crate) server: TestServer,
-    _cluster: Cluster,
+    pub(crate) cluster: Cluster,
 }
 
 pub(crate) fn member() -> ClusterConfigBuilder {
@@ -49,9 +49,21 @@ pub(crate) fn member() -> ClusterConfigBuilder {
 impl Node {
     pub(crate) async fn start(config: ClusterConfigBuilder) -> Self {
         let config = config.build().unwrap();
-        let server = TestServer::serve(Admin::new(&config)).await;
-        let (_cluster, context) = ClusterActor::start_member(config.clone()).await.unwrap();
-        Self { config, address: context.address().to_string(), context, server, _cluster }
+        Self::serve(config.clone(), ClusterActor::start_member(config)).await
+    }
+
+    pub(crate) async fn start_client(config: ClusterConfigBuilder) -> Self {
+        let config = config.build().unwrap();
+        Self::serve(config.clone(), ClusterActor::start_client(config)).await
+    }
+
+    async fn serve(
+        config: ClusterConfig,
+        start: impl Future<Output = Result<(Cluster, ClusterContext), StartError>>,
+    ) -> Self {
+        let server = TestServer::serve(Admin::new(&config).data_access("localhost")).await;
+        let (cluster, context) = start.await.unwrap();
+        Self { config, address: context.address().to_string(), context, server, cluster }
     }
 
     /// Starts an admin server with the operator `oncall` and the viewer `guest`.
@@ -63,6 +75,11 @@ impl Node {
     pub(crate) fn account(&self, name: &str) -> AccountClient {
         AccountClient::new(&self.context, name)
     }
+}
+
+/// Awaits a call where the test cannot, as in a closure.
+pub(crate) fn block_on<T>(call: impl IntoFuture<Output = T>) -> T {
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(call.into_future()))
 }
 
 /// Polls until the condition holds, and returns the last value.

@@ -1,5 +1,7 @@
 //! Read-only commands.
 
+use axum::extract::RawQuery;
+use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::json;
 
@@ -52,7 +54,21 @@ async fn grain_shows_former_owner_reminders_and_durable_calls() {
         .run(&["grain", "account/alice"])
         .assert_text(0, "b:1, until that member died 5min ago\n")
         .assert_text(0, "\ninterest  in 20s    24h\n")
-        .assert_text(0, "\nsend          mail/bob  -           2  full\n");
+        .assert_text(0, "\nsend          mail/bob  dead letter         2  full\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_shows_unchecked_parts_and_events_are_folded() {
+    let cluster = json!({ "level": "well", "unchecked": ["The durable calls are not counted yet."] });
+    let events = async |RawQuery(query): RawQuery| {
+        let times = if query.as_deref() == Some("fold=true") { 7 } else { 1 };
+        Json(json!({ "events": [{ "text": "stalled", "times": times, "since": "2026-01-01T12:00:00Z" }] }))
+    };
+    let server = TestServer::from_router(Router::new().route("/api/events", get(events)).fallback(Json(cluster))).await;
+    server.run(&["status"]).assert_text(0, "\nunchecked: The durable calls are not counted yet.\n");
+    server.run(&["events"]).assert_text(0, "stalled (7 times since 2026-01-01T12:00:00Z)\n");
+    server.run(&["events", "--no-fold"]).assert_text(0, "stalled\n");
+    server.run(&["events", "--json"]).assert_text(0, r#""times":1"#);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,6 +4,7 @@ use std::io::{Write as _, read_to_string};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use gristmill_admin::Admin;
 use serde_json::Value;
 use ureq::http::Request;
@@ -35,6 +36,17 @@ impl TestServer {
 
     pub(crate) fn get(&self, path: &str) -> Reply {
         self.request("GET", path, &[])
+    }
+
+    /// Sends a command with a CSRF token.
+    pub(crate) fn post(&self, path: &str, user: Option<&str>) -> Reply {
+        let login = user.map(basic);
+        let mut headers: Vec<_> = login.iter().map(|login| ("authorization", &**login)).collect();
+        let session = self.request("GET", "/api/session", &headers).json();
+        let token = session["token"].as_str().unwrap();
+        let cookie = format!("gristmill-token={token}");
+        headers.extend([("gristmill-token", token), ("cookie", &cookie)]);
+        self.request("POST", path, &headers)
     }
 
     pub(crate) fn request(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Reply {
@@ -70,6 +82,22 @@ impl TestServer {
     pub(crate) fn run(&self, arguments: &[&str]) -> Reply {
         run(&mut self.command(arguments))
     }
+
+    /// Runs the CLI with arguments that a user has pasted into a shell.
+    pub(crate) fn run_in_shell(&self, arguments: &str) -> Reply {
+        let mut shell = Command::new("bash");
+        shell.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("GRISTMILL_URL", &self.0);
+        run(shell.args(["-c", &format!(r#"exec "$0" {arguments}"#), env!("CARGO_BIN_EXE_gristmill")]))
+    }
+}
+
+pub(crate) fn basic(user: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{PASSWORD}")))
+}
+
+#[track_caller]
+pub(crate) fn items(array: &Value) -> &[Value] {
+    array.as_array().unwrap_or_else(|| panic!("not an array: {array}"))
 }
 
 pub(crate) fn run(command: &mut Command) -> Reply {
