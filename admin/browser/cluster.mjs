@@ -2,22 +2,16 @@
 
 import assert from 'node:assert/strict';
 
-import { HOSTILE, LOGIN, openTab, startNode, until } from './support.mjs';
+import { HOSTILE, openTab, startNode, timed, until, visit } from './support.mjs';
 
 /** On a loaded machine, other problems can push the expected one from the headline into the list below it. */
 const HEALTH = '#headline, #problems';
 const READY_BUTTON = '.command [aria-disabled=false]';
 
-export async function testCluster(seed, served) {
+export async function testCluster(seed) {
   const starts = ['member', 'member', 'gateway'].map(role => startNode(role, seed.name));
   const [tab, second, third, gateway] = await Promise.all([openTab(), ...starts]);
-  const url = gateway.url.replace('//', `//${LOGIN}@`);
-  if (process.env.PAGE_FROM_FILES) {
-    // The browser caches the credentials only from a request that reaches the node.
-    await tab.page.goto(url);
-    await tab.page.route(({ pathname }) => pathname === '/', route => route.fulfill(served));
-  }
-  await tab.page.goto(url);
+  await visit(tab, gateway);
   await tab.showsInEachLayout('start', '#members', '3 up');
 
   await grainFails(tab, gateway);
@@ -26,12 +20,6 @@ export async function testCluster(seed, served) {
   // This comes after the other member tests, because the member may be evicted before it resumes.
   await memberStalls(tab, second);
   await updatesStop(tab, gateway);
-}
-
-async function timed(situation, shown, goal = '3 s') {
-  const start = performance.now();
-  await shown;
-  console.log(`${situation}: shown after ${((performance.now() - start) / 1000).toFixed(1)} s (goal: ${goal})`);
 }
 
 async function grainFails({ page, shows, showsInEachLayout, find, tabTo, closePane }, gateway) {

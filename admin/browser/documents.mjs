@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 
-import { generate } from './generated.mjs';
+import { LARGE_NUMBER, generate } from './generated.mjs';
 import { HOSTILE, openTab, until } from './support.mjs';
 
 export async function testDocuments(served) {
@@ -13,7 +13,8 @@ export async function testDocuments(served) {
     requests.push(`${method} ${url}`);
     if (/^\/admin\/?$/.test(url)) return response.writeHead(200, served.headers).end(served.body);
     const found = documents[url.replace('/admin/api/', '')];
-    response.writeHead(found ? 200 : 503).end(JSON.stringify(found ?? { error: 'it is starting' }));
+    response.writeHead(found ? 200 : url.endsWith('retired/r') ? 404 : 503)
+      .end(JSON.stringify(found ?? { error: 'there is no such document' }));
   });
   await once(server.listen(0, '127.0.0.1').unref(), 'listening');
   const url = `http://127.0.0.1:${server.address().port}/admin`;
@@ -27,7 +28,9 @@ export async function testDocuments(served) {
   await shows('#totals', '1,000,000');
   await printDraw(page, 'first draw');
   await showsInEachLayout('large', '#kinds', HOSTILE);
-  assert(!requests.includes('GET /admin/api/events'));
+  assert(!requests.some(request => request.includes('/api/events')));
+  await shows('#events', '12 times since');
+  await chartsShowValues(tab);
   await page.click('#members .more');
   await page.click('#kinds .more');
   await shows('#members', 'shop-99:7711');
@@ -40,15 +43,89 @@ export async function testDocuments(served) {
   await closePane();
   await find('a/b/c/d');
   await shows('#pane', 'settle every 60\xa0min, due in 10\xa0min');
+  assert.equal(await page.getAttribute('.command .primary', 'aria-disabled'), 'true');
+  await shows('#pane', 'expire to payment/eu, due in 60\xa0s');
+  await shows('#pane .calls', 'dead letter for 21\xa0s');
+  assert.doesNotMatch(await tab.textOf('#pane'), /overdue/);
   await closePane();
   await tabTo('payment');
   await page.keyboard.press('Enter');
   await shows('#pane', 'Call outcomes');
   await closePane();
   assert.equal(await tab.focused(), 'payment');
+  await searchContinues(tab, requests);
+  await unhostedGrainHasData(tab, requests);
+  await uncheckedIsNotGreen(tab, documents.cluster);
   assert(requests.every(request => request.startsWith('GET')), 'a viewer sent a command');
   await page.close();
   server.close();
+}
+
+async function chartsShowValues({ page, shows, textOf }) {
+  const figure = '#kinds tbody tr:first-child td:nth-child(2)';
+  await shows(figure, /5,000\/s\s+0\s+13:01\s+13:31\s+now/);
+  await page.hover(`${figure} .chart`, { position: { x: 0.5, y: 10 } });
+  await shows(figure, '13:01: 2,100/s');
+  await page.mouse.move(0, 0);
+  await shows(figure, 'now');
+
+  await page.focus('#kinds .minute');
+  await page.keyboard.press('Home');
+  await page.keyboard.press('ArrowRight');
+  await shows(figure, '13:02: 2,175/s');
+  await page.keyboard.press('Tab');
+  await shows(figure, 'now');
+
+  const touch = await page.context().newCDPSession(page);
+  async function tap({ x, y }) {
+    await touch.send('Input.dispatchTouchEvent', { type: 'touchStart', touchPoints: [{ x: x + 1, y: y + 10 }] });
+    await touch.send('Input.dispatchTouchEvent', { type: 'touchEnd', touchPoints: [] });
+  }
+  await tap(await page.locator(`${figure} .chart`).boundingBox());
+  assert.match(await textOf(figure), /13:01: 2,100\/s/);
+  await tap({ x: 5, y: 300 });
+  await shows(figure, 'now');
+  await page.evaluate(() => scrollTo(0, 0));
+}
+
+async function searchContinues({ page, shows, showsInEachLayout, focused, tabTo, closePane }, requests) {
+  await page.click('#groups td:last-child a');
+  await shows('#pane .calls', 'capture-0');
+  await tabTo('Show more');
+  await page.keyboard.press('Enter');
+  await showsInEachLayout('calls', '#pane .calls', 'capture-1');
+  await shows('#pane .calls', LARGE_NUMBER);
+  await page.focus('.toolbar .action');
+  await page.keyboard.press('Enter');
+  await shows('#preview', '2 calls will be sent again.');
+  await shows('#confirm', 'You have read-only access.');
+  await page.press('#confirm-run', 'Enter');
+  await page.keyboard.press('Escape');
+  assert.equal(await focused(), 'Retry all that match…');
+  assert.equal(requests.filter(request => request.includes('/calls?status')).length, 4, 'the search was repeated');
+  await closePane();
+}
+
+async function unhostedGrainHasData({ page, shows, showsInEachLayout, find, closePane }, requests) {
+  await find('retired/r');
+  await shows('#pane', 'There is no such document.');
+  await shows('#pane .calls', 'capture-2');
+  await shows('#pane', 'Erase…');
+  assert(!requests.some(request => request.includes('/data')), 'the data was loaded without a click');
+  await page.getByRole('button', { name: 'Show the data' }).click();
+  await shows('#data', `"id": ${LARGE_NUMBER},`);
+  await page.getByRole('button', { name: 'Show more rows' }).click();
+  await showsInEachLayout('unhosted', '#data', /first[^]*second/);
+  await closePane();
+}
+
+async function uncheckedIsNotGreen({ page, showsInEachLayout }, cluster) {
+  Object.assign(cluster, {
+    level: 'well', headline: 'No problem was found.', problems: [], unchecked: ['Durable calls are not counted yet.'],
+    storage: null, durable_calls: null, versions: null, hottest: null, slowest: null, running: null,
+  });
+  await showsInEachLayout('unchecked', '#unchecked', 'Durable calls are not counted yet.');
+  assert.equal(await page.locator('#health .mark.well').count(), 0);
 }
 
 async function updatesPreserveUiState({ page, shows, textOf, focused }, cluster) {
@@ -56,10 +133,11 @@ async function updatesPreserveUiState({ page, shows, textOf, focused }, cluster)
   async function update() {
     [...cluster.members, ...cluster.kinds].forEach(row => { row.calls += 1; });
     cluster.seen_by += '1';
+    cluster.headline = cluster.headline.replace(/\d+(?= %)/, share => Number(share) + 1);
     await shows('#source', cluster.seen_by);
   }
   await page.evaluate(() => {
-    const headline = document.getElementById('headline');
+    const headline = document.getElementById('announcement');
     window.announced = [headline.textContent];
     new MutationObserver(() => announced.push(headline.textContent))
       .observe(headline, { subtree: true, childList: true, characterData: true });
@@ -85,7 +163,7 @@ async function updatesPreserveUiState({ page, shows, textOf, focused }, cluster)
   await printDraw(page, 'update with all rows unfolded');
   await shows(firstRow, 'shop-50:7711');
   assert.equal(await selection(), selected);
-  assert(await page.evaluate(() => announced.every((text, index) => text !== announced[index - 1])));
+  assert.equal(await page.evaluate(() => announced.length), 1, 'a new percentage was announced');
 }
 
 /** Runs in the page. Measures the time from parsing the cluster document to the end of layout. */

@@ -6,9 +6,8 @@ import { browser, servedPage, startNode, stopNodes } from './support.mjs';
 
 try {
   const seed = await startNode('member');
-  const served = await servedPage(seed);
-  await testDocuments(served);
-  await testCluster(seed, served);
+  await testDocuments(await servedPage(seed));
+  await testCluster(seed);
   console.log(`ok: the dashboard test passed in ${process.uptime().toFixed(0)} s`);
 } finally {
   stopNodes();

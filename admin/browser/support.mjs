@@ -6,9 +6,10 @@ import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const { CHROMIUM, OPERATED, PAGE_FROM_FILES, PLAYWRIGHT, SCREENSHOTS } = process.env;
-const DEADLINE = 60_000;
-const PASSWORD = 'browser-test';
+const DEADLINE = 90_000;
 
+export const PASSWORD = 'browser-test';
+export const GREETING = /^(\S+) serves its dashboard at (\S+)/;
 export const LOGIN = `oncall:${PASSWORD}`;
 export const HOSTILE = '<img src=x onerror=alert(1)></script> مرحبا';
 
@@ -19,7 +20,10 @@ export const browser = await createRequire(import.meta.url)(PLAYWRIGHT).chromium
 
 /** Polls until the condition returns a truthy value, and returns that value. */
 export async function until(condition, describe = () => `never true: ${condition}`) {
-  for (const end = performance.now() + DEADLINE; performance.now() < end; await sleep(40)) {
+  const start = performance.now();
+  const waited = () => performance.now() - start;
+  // A long wait polls less often, to save CPU time.
+  for (; waited() < DEADLINE; await sleep(waited() < 2000 ? 40 : 250)) {
     const value = await condition();
     if (value) return value;
   }
@@ -35,7 +39,7 @@ export async function startNode(role, seed = '') {
   const child = spawn(OPERATED, [role, seed], { env, stdio: ['pipe', 'pipe', 'inherit'] });
   children.push(child);
   let greeting;
-  createInterface(child.stdout).on('line', line => { greeting ??= line.match(/^(\S+) serves its dashboard at (\S+)/); });
+  createInterface(child.stdout).on('line', line => { greeting ??= line.match(GREETING); });
   await until(() => greeting || child.exitCode !== null);
   assert(greeting, `a ${role} did not start`);
   return { child, name: greeting[1], url: greeting[2] };
@@ -49,9 +53,26 @@ export async function servedPage({ url }) {
   if (!PAGE_FROM_FILES) return { headers, body: await response.text() };
   const read = name => readFileSync(new URL(`../page/${name}`, import.meta.url), 'utf8');
   const nonce = `nonce="${policy.match(/nonce-(\w+)/)[1]}"`;
-  const script = ['elements.js', 'overview.js', 'panes.js', 'live.js'].map(read).join('');
+  const script = read('../src/routes.rs').match(/\w+\.js\b/g).map(read).join('');
   const parts = `<style ${nonce}>${read('style.css')}</style><script type="module" ${nonce}>${script}</script></head>`;
   return { headers, body: read('index.html').replace('</head>', () => parts) };
+}
+
+/** Opens the dashboard of a node, or a pane of it. */
+export async function visit({ page }, node, { login = LOGIN, fragment = '' } = {}) {
+  const url = `${node.url.replace('//', `//${login}@`)}/${fragment}`;
+  await page.goto(url);
+  if (!PAGE_FROM_FILES) return;
+  // The browser has cached the credentials, which it does only for a request that reaches the node.
+  const served = await servedPage(node);
+  await page.route(({ pathname }) => pathname === '/', route => route.fulfill(served));
+  await page.reload();
+}
+
+/** Prints how long a wait takes. Times are never asserted: they depend on the load. */
+export async function timed(situation, shown, goal = '3 s', start = performance.now()) {
+  await shown;
+  console.log(`${situation}: shown after ${((performance.now() - start) / 1000).toFixed(1)} s (goal: ${goal})`);
 }
 
 /** Chromium logs every HTTP error. These statuses are expected while members join and leave. */
@@ -73,12 +94,13 @@ export async function openTab(isExpected = isApiError) {
     return visible.map(node => node.innerText).join('\n');
   }, selector);
 
+  /** Waits for one of the alternatives, which are strings or regular expressions. */
   async function shows(selector, ...alternatives) {
     let text;
     await until(async () => {
       assert.deepEqual(errors, []);
       text = await textOf(selector);
-      return alternatives.some(expected => text.includes(expected));
+      return alternatives.some(expected => (expected.test ? expected.test(text) : text.includes(expected)));
     }, () => `${selector} never showed "${alternatives.join('" or "')}"; last text: ${text}`);
   }
 
@@ -89,10 +111,11 @@ export async function openTab(isExpected = isApiError) {
       const faults = await page.evaluate(() => ({
         overflows: [...document.querySelectorAll('html, dialog')].some(node => node.scrollWidth > node.clientWidth),
         hasParsedText: document.images.length > 0,
-        showsNoValue: /\b(undefined|null|NaN)\b|\[object/.test(document.body.innerText),
+        showsNoValue: /\b(undefined|NaN)\b|(?<!": ?)\bnull\b|\[object/.test(document.body.innerText),
       }));
       const variant = `${situation}-${width}-${colorScheme}`;
-      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${variant}.png`, fullPage: true });
+      const isCovered = SCREENSHOTS && await page.locator('dialog[open]').count() > 0;
+      if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/${variant}.png`, fullPage: !isCovered });
       for (const [fault, isFound] of Object.entries(faults)) assert(!isFound, `${variant}: ${fault}`);
     }
   }

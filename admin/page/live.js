@@ -1,27 +1,11 @@
-// Requests, polling and navigation. All times are in milliseconds.
+// Polling, and the events of the page. All times are in milliseconds.
 
 const STALE_AFTER = 5000;
-const READ_TIMEOUT = 8000;
-const COMMAND_TIMEOUT = 300_000;
-
-/** An absolute URL: a relative one would inherit `user:password@`, which `fetch` rejects. */
-const API = `${location.origin}${location.pathname.replace(/\/$/, '')}/api/`;
-
-/** Fetches a JSON document. Errors have a user-facing message, and a `status` if the node rejected the request. */
-async function request(path, options = {}, timeout = READ_TIMEOUT) {
-  if (/\/\.\.?(\/|$)/.test(path)) throw new Error('a browser cannot request the names "." and ".."');
-  const response = await fetch(API + path, { ...options, signal: AbortSignal.timeout(timeout) }).catch(error => {
-    throw new Error(error.name === 'TimeoutError' ? 'this node is not responding' : 'this node cannot be reached');
-  });
-  const body = await response.json().catch(() => null);
-  if (response.ok && body) return body;
-  if (body?.error) throw Object.assign(new Error(body.error), { status: response.status });
-  throw new Error(`invalid response (HTTP ${response.status})`);
-}
 
 function draw() {
   drawOverview();
   drawPane();
+  drawConfirmation();
 }
 
 /** Calls `load` repeatedly, never concurrently, while the tab is visible. The returned function polls immediately. */
@@ -73,14 +57,15 @@ const pollHistory = poll(15_000, async () => {
 
 const pollEvents = poll(2000, async () => {
   if (!wantsAllEvents() && !latest.events) return;
-  latest.events = wantsAllEvents() ? await request('events').then(({ events }) => events, () => null) : null;
+  const log = wantsAllEvents() ? await request('events?fold=true').catch(() => null) : null;
+  latest.events = log?.events ?? null;
   draw();
 });
 
 const pollPane = poll(1500, async () => {
   // A late response must not update a pane that was opened in the meantime.
   const target = pane;
-  if (!target) return;
+  if (!target || target.view) return;
   if (target.name) {
     const result = await request(grainPath(target)).then(grain => ({ grain, error: null }), error => ({ error }));
     Object.assign(target, result);
@@ -94,54 +79,6 @@ const pollPane = poll(1500, async () => {
   drawPane();
 });
 
-async function runCommand(key, command, reason) {
-  const why = reason.value;
-  commands.set(key, { ...command, isRunning: true, mark: 'draining', text: 'In progress…' });
-  drawPane();
-  try {
-    latest.session = await request('session');
-    const headers = { 'content-type': 'application/json', 'gristmill-token': latest.session.token };
-    const options = { method: 'POST', headers, body: JSON.stringify({ why }) };
-    const done = await request(command.path, options, COMMAND_TIMEOUT);
-    commands.set(key, { mark: 'well', text: done.text });
-    if (reason.value === why) reason.value = '';
-  } catch ({ status, message }) {
-    commands.set(key, { mark: 'bad', text: `${status < 500 ? 'Rejected' : 'Outcome unknown'}: ${message}` });
-  }
-  if (pane?.key === key) pane.plan = null;
-  drawPane();
-  await pollCluster();
-  pollPane();
-}
-
-function navigate() {
-  const { member, kind, name } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  const dialog = byId('pane');
-  if (!commands.get(pane?.key)?.isRunning) commands.delete(pane?.key);
-  pane = member ? { member } : kind ? { kind, name } : null;
-  // This returns the focus to where it was before the dialog opened.
-  if (!pane) dialog.close();
-  else pane.key = JSON.stringify(pane);
-  drawPane();
-  if (!pane) return;
-  if (!dialog.open) showDialog();
-  dialog.scrollTop = 0;
-  byId('pane-title').focus();
-  pollPane();
-}
-
-/** The dialog is modal on narrow screens, where it covers the overview. */
-function showDialog() {
-  byId('pane').close();
-  if (narrow.matches) byId('pane').showModal();
-  else byId('pane').show();
-}
-
-/** An empty fragment would scroll to the top. */
-function closePane() {
-  location.hash = 'overview';
-}
-
 byId('search').addEventListener('submit', event => {
   event.preventDefault();
   const query = byId('query').value.trim();
@@ -154,7 +91,12 @@ byId('search').addEventListener('submit', event => {
 });
 
 addEventListener('keydown', event => {
-  if (event.key === 'Escape' && pane) closePane();
+  if (event.key === 'Escape' && pane) {
+    // Otherwise the browser would also close the dialog below.
+    event.preventDefault();
+    if (confirmation) closeConfirmation();
+    else closePane();
+  }
   if (event.key === '/' && !event.ctrlKey && !event.metaKey && !event.target.matches('input')) {
     event.preventDefault();
     byId('query').focus();
@@ -163,6 +105,7 @@ addEventListener('keydown', event => {
 });
 addEventListener('hashchange', navigate);
 byId('pane').addEventListener('cancel', closePane);
+byId('confirm').addEventListener('cancel', closeConfirmation);
 narrow.addEventListener('change', () => {
   const focused = document.activeElement;
   if (pane) showDialog();

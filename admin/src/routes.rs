@@ -66,7 +66,21 @@ async fn dashboard() -> impl IntoResponse {
     const STYLE: &str = include_str!("../page/style.css");
     const SCRIPT: &str = concat!(
         include_str!("../page/elements.js"),
+        include_str!("../page/format.js"),
+        include_str!("../page/state.js"),
+        include_str!("../page/tables.js"),
+        include_str!("../page/charts.js"),
+        include_str!("../page/members.js"),
+        include_str!("../page/kinds.js"),
+        include_str!("../page/activity.js"),
+        include_str!("../page/storage.js"),
+        include_str!("../page/durable.js"),
+        include_str!("../page/events.js"),
         include_str!("../page/overview.js"),
+        include_str!("../page/calls.js"),
+        include_str!("../page/data.js"),
+        include_str!("../page/commands.js"),
+        include_str!("../page/grain.js"),
         include_str!("../page/panes.js"),
         include_str!("../page/live.js"),
     );
