@@ -96,7 +96,7 @@ impl ClusterView {
     }
 
     /// The time since which this node has reached no member.
-    pub(crate) fn isolated_since(&self) -> Option<u64> {
+    fn isolated_since(&self) -> Option<u64> {
         self.nodes.get(&self.seen_by)?.report.isolated.as_ref()?;
         self.logged_at(&self.seen_by, ISOLATED_EVENT)
     }
@@ -125,8 +125,12 @@ impl ClusterView {
     async fn poll(&mut self, context: &ClusterContext) {
         let topology = context.topology();
         let (own, mut others) = self.fetch_reports(context, &topology).await;
+        let previous = self.at;
         (self.at, self.topology, self.seen_by) = (now(), topology, own.name.clone());
-        self.nodes.values_mut().for_each(|node| node.is_polled = false);
+        for node in self.nodes.values_mut() {
+            let was_polled = std::mem::take(&mut node.is_polled);
+            node.unresponsive.take_if(|_| !was_polled);
+        }
         // Use the same order on every node, so that behind a load balancer an event gets its id from the same reporter.
         others.push(own);
         others.sort_by_key(|response| response.id);
@@ -142,9 +146,22 @@ impl ClusterView {
                 *self.minutes.entry(at).or_default().entry(kind).or_default() += &calls;
             }
         }
+        self.date_outages(previous);
         let oldest = self.at.saturating_sub(61 * MINUTE);
         self.nodes.retain(|_, node| node.polled_at >= oldest);
         self.minutes.retain(|at, _| *at >= oldest);
+    }
+
+    /// Polls happen only on request, so they cannot tell when a node fell silent, nor whether it has responded since
+    /// the `previous` one. A suspicion, or the isolation of this node, can.
+    fn date_outages(&mut self, previous: u64) {
+        let (now, isolated, sightings) = (self.at, self.isolated_since(), self.sightings());
+        let suspected: BTreeMap<_, _> = sightings.iter().map(|(name, it)| (String::from(*name), it.since)).collect();
+        for (name, node) in &mut self.nodes {
+            let Some((since, _)) = &mut node.unresponsive else { continue };
+            let known = suspected.get(name).copied().flatten().into_iter().chain(isolated).fold(now, u64::min);
+            *since = if known <= previous + node::STALE_AFTER { known.min(*since) } else { known };
+        }
     }
 
     /// Returns the local node's response, and those of the other nodes.

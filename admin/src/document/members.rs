@@ -69,9 +69,8 @@ impl<'a> Row<'a> {
             NodeState::Dead => {
                 last(|note| note.level() == Level::Error).map(|it| (Some(it.at), it.why.clone())).or_else(sighted)
             }
-            // Polls happen only on request, so they cannot tell when an outage began. The node's own log can.
             NodeState::Silent => unresponsive
-                .map(|(since, error)| (view.isolated_since().or(Some(*since)), error.to_string()))
+                .map(|(since, error)| (Some(*since), error.to_string()))
                 .or_else(|| Some((Some(node?.polled_at), "it has not rejoined".into()))),
             NodeState::Draining | NodeState::Drained => {
                 last(|note| note.subject() == Subject::Operators).map(|Note { at, text, why, .. }| {

@@ -60,8 +60,7 @@ impl Node {
     }
 
     pub(super) fn update(&mut self, response: Result<NodeReport, ReportError>, now: u64) -> ReportDelta {
-        let silent_since =
-            self.unresponsive.take().filter(|_| now.abs_diff(self.polled_at) <= STALE_AFTER).map(|(since, _)| since);
+        let silent_since = self.unresponsive.take().map(|(since, _)| since);
         (self.is_polled, self.polled_at) = (true, now);
         let mut report = match response {
             Ok(report) => report,

@@ -1,5 +1,5 @@
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::sync::Mutex;
 
@@ -51,6 +51,8 @@ pub(crate) struct Failures {
     failures: Mutex<VecDeque<Failure>>,
     /// Kept separately, because rejections are routine and would evict the failures.
     rejections: Mutex<VecDeque<Failure>>,
+    /// The first and the last failure of each kind that keeps failing. The list forgets the first.
+    streaks: Mutex<BTreeMap<String, (u64, u64)>>,
 }
 
 impl Failures {
@@ -61,6 +63,9 @@ impl Failures {
             return;
         }
         let (at, text) = (time_of_day(), truncated(error));
+        if outcome.is_failure() {
+            self.extend_streak(&grain.kind, at);
+        }
         let list = if outcome.is_failure() { &self.failures } else { &self.rejections };
         let Ok(mut list) = list.try_lock() else { return };
         let repeats = |it: &&mut Failure| {
@@ -72,6 +77,25 @@ impl Failures {
         }
         let (grain, method, outcome) = (grain.clone(), truncated(method), outcome.into());
         push_bounded(&mut list, MAX_ENTRIES, Failure { grain, method, outcome, text, times: 1, since: at, at });
+    }
+
+    /// The time since which each kind has had failures without a pause of a minute.
+    pub(crate) fn failing_since(&self) -> BTreeMap<String, u64> {
+        let (streaks, now) = (lock(&self.streaks), time_of_day());
+        let current = streaks.iter().filter(|(_, (_, last))| now < last + DUPLICATE_WINDOW);
+        current.map(|(kind, (first, _))| (kind.clone(), *first)).collect()
+    }
+
+    fn extend_streak(&self, kind: &str, at: u64) {
+        let Ok(mut streaks) = self.streaks.try_lock() else { return };
+        if let Some((_, last)) = streaks.get_mut(kind).filter(|(_, last)| at < last + DUPLICATE_WINDOW) {
+            *last = at;
+            return;
+        }
+        streaks.retain(|_, (_, last)| at < *last + DUPLICATE_WINDOW);
+        if streaks.len() < MAX_ENTRIES {
+            streaks.insert(kind.into(), (at, at));
+        }
     }
 
     /// Returns up to `limit` failures and up to `limit` rejections, newest first.
@@ -100,5 +124,15 @@ mod tests {
         let kept = failures.last(9, |it| it.outcome().is_failure());
         assert!(kept.iter().map(|it| (it.times, it.text.chars().count())).eq([(1_000, 2), (1, 501)]));
         assert_eq!(failures.last(9_000, |_| true).len(), MAX_ENTRIES + 2);
+    }
+
+    #[test]
+    fn streak_keeps_its_start_until_a_pause() {
+        let (failures, now) = (Failures::default(), time_of_day());
+        (0..10).rev().for_each(|ago| failures.extend_streak("steady", now - ago * DUPLICATE_WINDOW / 2));
+        [3, 0].into_iter().for_each(|ago| failures.extend_streak("paused", now - ago * DUPLICATE_WINDOW));
+        failures.extend_streak("ended", now - DUPLICATE_WINDOW);
+        let expected = [("paused".into(), now), ("steady".into(), now - 9 * DUPLICATE_WINDOW / 2)];
+        assert_eq!(failures.failing_since(), expected.into());
     }
 }

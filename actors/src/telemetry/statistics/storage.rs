@@ -67,7 +67,10 @@ struct Condition {
 #[derive(Debug, Clone, Copy)]
 struct Trouble {
     since: Instant,
+    /// The weighted number of ticks with an attempt.
     ticks: u32,
+    /// The number of ticks from the first attempt to the last, and since that.
+    span: u32,
     idle_ticks: u32,
 }
 
@@ -148,8 +151,13 @@ impl Operations {
         let ticks = if failed > before.1 { FAILURE_TICKS } else { (self.in_flight.load(Relaxed) > 0).into() };
         condition.trouble = match condition.trouble {
             _ if succeeded > before.0 => None,
-            None => (ticks > 0).then_some(Trouble { since: now, ticks, idle_ticks: 0 }),
-            Some(it) if ticks > 0 => Some(Trouble { ticks: it.ticks.saturating_add(ticks), idle_ticks: 0, ..it }),
+            None => (ticks > 0).then_some(Trouble { since: now, ticks, span: 1, idle_ticks: 0 }),
+            Some(it) if ticks > 0 => Some(Trouble {
+                ticks: it.ticks.saturating_add(ticks),
+                span: it.span.saturating_add(it.idle_ticks + 1),
+                idle_ticks: 0,
+                ..it
+            }),
             Some(it) => Some(Trouble { idle_ticks: it.idle_ticks + 1, ..it }).filter(|it| it.idle_ticks < IDLE_TICKS),
         };
     }
@@ -170,7 +178,7 @@ impl Operations {
 
 impl Condition {
     fn down_since(&self) -> Option<Instant> {
-        self.trouble.filter(|trouble| trouble.ticks >= OUTAGE_TICKS).map(|trouble| trouble.since)
+        self.trouble.filter(|trouble| trouble.ticks.min(trouble.span) >= OUTAGE_TICKS).map(|trouble| trouble.since)
     }
 }
 
@@ -221,7 +229,7 @@ mod tests {
     fn outage_needs_repeated_failures_and_ends_with_a_read() {
         let monitor = StorageMonitor::default();
         let fail_both = || [&monitor.reads, &monitor.writes].into_iter().for_each(fail);
-        assert_eq!(after_ticks(&monitor, 2, fail_both), [false, false]);
+        assert_eq!(after_ticks(&monitor, OUTAGE_TICKS - 1, fail_both), [false, false]);
         assert_eq!(after_ticks(&monitor, 1, fail_both), [true, true]);
         assert_eq!(after_ticks(&monitor, 9, || monitor.reads.begin().end(Some(&StorageError::NoTurns))), [true, true]);
         assert_eq!(monitor.report(None).reads.error.unwrap(), "connection refused");

@@ -114,14 +114,14 @@ fn is_recent(view: &ClusterView, node: &str, failure: &Failure) -> bool {
     failure.outcome().is_failure() && now < failure.at + RECENT_WINDOW
 }
 
-/// Returns the end of the first minute in a kind's current run of failing minutes. It uses the history, because nodes
-/// keep only their most recent errors.
+/// Returns the first of a kind's failures that lies in its current run of minutes with a high error rate.
 fn failing_since(view: &ClusterView, kind: &str) -> Option<u64> {
-    let has_failed = |end: &u64| {
-        view.minutes
-            .get(&end.saturating_sub(MINUTE))
-            .and_then(|it| it.get(kind))
-            .is_some_and(|calls| error_rate(calls) >= ERROR_RATE_THRESHOLD)
+    let has_failed = |start: &u64| {
+        let calls = view.minutes.get(start).and_then(|minute| minute.get(kind));
+        calls.is_some_and(|calls| error_rate(calls) >= ERROR_RATE_THRESHOLD)
     };
-    (0..=view.at / MINUTE).rev().map(|minute| minute * MINUTE).take_while(has_failed).last()
+    let current = view.at - view.at % MINUTE;
+    let run = (0..view.at / MINUTE).rev().map(|minute| minute * MINUTE).take_while(has_failed).last();
+    let first = view.reports().filter_map(|(_, node)| node.report.diagnostics.as_ref()?.failing_since.get(kind)).min();
+    first.map(|first| run.unwrap_or(current).max(*first)).or(run.map(|start| start + MINUTE))
 }

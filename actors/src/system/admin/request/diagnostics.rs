@@ -1,5 +1,7 @@
 //! The part of a node's report that only `gristmill-admin` reads.
 
+use std::collections::BTreeMap;
+
 use gristmill_core::membership::Downing;
 
 use crate::node::Node;
@@ -42,6 +44,9 @@ pub struct Diagnostics {
     /// When its topology last changed.
     #[prost(uint64, optional, tag = "10")]
     pub topology_since: Option<u64>,
+    /// By kind, the first of its recent failures.
+    #[prost(btree_map = "string, uint64", tag = "11")]
+    pub failing_since: BTreeMap<String, u64>,
 }
 
 impl Diagnostics {
@@ -66,6 +71,7 @@ impl Diagnostics {
             has_metrics: telemetry.metrics.is_on(),
             needs_majority: node.config.downing != Downing::Off,
             topology_since,
+            failing_since: statistics.failures.failing_since(),
         }
     }
 }
