@@ -104,7 +104,7 @@ impl Wallet {
             match order {
                 Order::Credit(to, cents) => _ = turn.send(wallet(to).credit(cents, memo())),
                 Order::Refund(to) => _ = turn.send(wallet(to).refund(memo())),
-                Order::Charge(to) => _ = turn.send(wallet(to).charge(memo())).or(turn.me().add(500, memo())),
+                Order::Charge(to) => turn.send(wallet(to).charge(memo())).or(turn.me().add(500, memo())),
                 Order::Later(to) => _ = turn.after(DAY).send(wallet(to).add(1, format!("{SECRET} {number}"))),
                 Order::Park(to) => _ = turn.send(VaultClient::new(turn, to).keep(u128::MAX, memo())),
                 Order::Add(to) => _ = turn.send(wallet(to).add(1, memo())),

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use gristmill::report::internal::{CallCommand, CallQuery, Diagnostics, Filter, Inspector, Status};
 use gristmill::report::{Outcome, Wanted};
 use gristmill::storage::StorageError;
@@ -75,10 +76,10 @@ async fn racing_retries_with_lost_replies_run_each_call_once() {
     becomes(async || rows(&cluster, b'R').await.len(), 600).await;
     is_open.store(true, Ordering::SeqCst);
     let commits = Arc::new(AtomicU64::new(0));
-    cluster.storage().before(async |_| Ok(sleep(Duration::from_millis(3)).await));
+    cluster.storage().before(|_| sleep(Duration::from_millis(3)).map(Ok));
     cluster.storage().after(move |operation| {
         let is_command = matches!(operation, StorageOperation::Commit(commit) if commit.state.is_none());
-        let is_lost = is_command && commits.fetch_add(1, Ordering::SeqCst) % 3 == 0;
+        let is_lost = is_command && commits.fetch_add(1, Ordering::SeqCst).is_multiple_of(3);
         async move { if is_lost { Err(StorageError::Failed("the reply was lost".into())) } else { Ok(()) } }
     });
     let retry = async |member: usize| {
@@ -161,9 +162,9 @@ async fn idle_member_notices_a_slow_and_a_hanging_backend() {
     };
     sleep(20 * SECOND).await;
     assert_eq!(condition().await, (false, false));
-    cluster.storage().before(async |_| Ok(sleep(Duration::from_millis(400)).await));
+    cluster.storage().before(|_| sleep(Duration::from_millis(400)).map(Ok));
     becomes(condition, (true, false)).await;
-    cluster.storage().before(async |_| Ok(sleep(40 * SECOND).await));
+    cluster.storage().before(|_| sleep(40 * SECOND).map(Ok));
     becomes(async || condition().await.1, true).await;
     cluster.storage().heal();
     becomes(condition, (false, false)).await;
