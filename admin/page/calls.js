@@ -37,7 +37,6 @@ function prospect({ status, since, next_attempt: next }) {
   if (!next) return null;
   const isDue = elapsed(next) >= 0;
   if (status === 'failing') return isDue ? 'retry is due' : ['retry ', fromNow(next)];
-  if (status === 'running') return !isDue && ['resumes ', fromNow(next)];
   return isDue ? ['overdue by ', age(next)] : ['due ', fromNow(next)];
 }
 
@@ -47,10 +46,9 @@ function callItem(call) {
   const { id, kind, name, status, sender, sent, attempts, error, steps, message, metadata } = call;
   const action = (command, label) => button('.action', label, () => confirmCalls(command, { id, kind, name }),
     { 'aria-label': `${label}: ${call.method} to ${kind}/${name}` });
-  const recorded = Array.isArray(steps) ? steps.length : steps;
   const notes = [
     attempts > 0 && count(attempts, 'failed attempt'),
-    recorded > 0 && count(recorded, 'recorded step'),
+    steps > 0 && count(steps, 'recorded step'),
     call.has_fallback && 'has a fallback',
   ].filter(Boolean);
   const pairs = Object.entries(metadata ?? {}).map(([key, value]) => `${key}: ${value}`);

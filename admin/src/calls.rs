@@ -111,7 +111,7 @@ pub(crate) async fn execute(
             text += &format!(" Skipped {skipped} that had changed in the meantime, or that resume jobs.");
         }
         match error {
-            Some(error) if count > 0 => Err(ApiError::from(error).after(&text)),
+            Some(error) if count > 0 => Err(ApiError::partial(&text, &error)),
             Some(error) => Err(error.into()),
             None => Ok(Json(json!({ "text": text, "count": count, "skipped": skipped }))),
         }

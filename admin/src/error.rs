@@ -19,9 +19,10 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, why)
     }
 
-    /// Puts what has succeeded before the error.
-    pub(crate) fn after(self, done: &str) -> Self {
-        Self(self.0, format!("{done} Then an error occurred: {}", self.1))
+    /// The error of a command that has partly succeeded. Its status is never 4xx, which tells clients that nothing has
+    /// changed.
+    pub(crate) fn partial(done: &str, error: &InspectError) -> Self {
+        Self(StatusCode::GATEWAY_TIMEOUT, format!("{done} Then an error occurred: {error}"))
     }
 }
 
@@ -67,5 +68,18 @@ impl From<OperatorError> for ApiError {
             OperatorError::Leaving | OperatorError::LastHost { .. } => Self::new(StatusCode::CONFLICT, error),
             error => Self::new(StatusCode::GATEWAY_TIMEOUT, error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_success_is_not_reported_as_a_rejection() {
+        let error = InspectError::Unsupported("a member is too old".into());
+        let ApiError(status, text) = ApiError::partial("Discarded 3 calls.", &error);
+        assert!(ApiError::from(error).0.is_client_error() && status.is_server_error(), "{status}");
+        assert!(text.starts_with("Discarded 3 calls.") && text.contains("a member is too old"), "{text}");
     }
 }

@@ -133,8 +133,10 @@ impl Connections {
         let all = self.states.iter().filter(|state| !state.is_closed()).map(|state| (state, *state.borrow()));
         let waiting: Vec<_> =
             all.filter_map(|(state, it)| Some((state, it.is_authenticated, it.evictable()?))).collect();
-        let spares = waiting.iter().filter(|(_, is_authenticated, _)| !is_authenticated).count() > MIN_UNAUTHENTICATED;
-        match waiting.into_iter().min_by_key(|(_, is_authenticated, from)| (*is_authenticated == spares, *from)) {
+        let unauthenticated = waiting.iter().filter(|(_, is_authenticated, _)| !is_authenticated).count();
+        let prefers_authenticated = unauthenticated <= MIN_UNAUTHENTICATED;
+        let is_last_resort = |is_authenticated: bool| is_authenticated != prefers_authenticated;
+        match waiting.into_iter().min_by_key(|(_, is_authenticated, from)| (is_last_resort(*is_authenticated), *from)) {
             Some((_, _, from)) if from > now => return from,
             Some((state, _, from)) => state.send_modify(|it| {
                 // A request may have arrived in the meantime.

@@ -2,7 +2,7 @@
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  success; for status: the cluster is healthy
+  0  success; for status: no problem was found
   1  the cluster has problems (status)
   2  usage error, or not confirmed
   3  no response; the operation may have started
