@@ -126,7 +126,7 @@ impl Admin {
     /// Listens on `host:port`. On a loopback address with no authentication configured, every request has the operator
     /// role.
     ///
-    /// The server speaks HTTP/1.1. It keeps at most 128 connections, and closes idle and slow ones.
+    /// The server keeps at most 128 connections, and closes idle and slow ones.
     ///
     /// # Errors
     /// See [`AdminError`].

@@ -1,4 +1,5 @@
-//! The HTTP/1.1 server of [`Admin::serve`](crate::Admin::serve), with its limits on connections.
+//! The HTTP server of [`Admin::serve`](crate::Admin::serve), with its limits on connections. Like `axum::serve`, it also
+//! speaks HTTP/2 in a program that enables that.
 //!
 //! The process shares its file descriptors with the cluster's connections, so this port may take only a few. A full
 //! server that stopped accepting would fail its health checks. It evicts a waiting connection instead, preferably one
@@ -20,9 +21,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::serve::Listener;
 use futures_util::{StreamExt as _, stream};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -98,7 +99,8 @@ struct Connection {
 enum Phase {
     /// Since this time, the server waits for the client to read a response or to send the head of a request.
     Waiting(Instant),
-    Handling,
+    /// The number of requests, which only HTTP/2 lets exceed 1.
+    Handling(usize),
     Evicted,
 }
 
@@ -170,13 +172,15 @@ async fn accept(mut listener: impl Listener, router: Router, shutdown: Cancellat
 }
 
 async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     handler: Handler,
     mut changes: watch::Receiver<Connection>,
     shutdown: CancellationToken,
 ) {
     let service = service_fn(move |request| handler.clone().handle(request));
-    let connection = http1::Builder::new().max_buf_size(MAX_HEAD_BYTES).serve_connection(TokioIo::new(stream), service);
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().max_buf_size(MAX_HEAD_BYTES);
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
     let (mut connection, mut is_stopping) = (pin!(connection), false);
     loop {
         let Connection { phase, is_authenticated, .. } = *changes.borrow_and_update();
@@ -184,7 +188,7 @@ async fn serve(
         let expired = async {
             match phase {
                 Phase::Waiting(since) => sleep_until(since + timeout).await,
-                Phase::Handling => pending().await,
+                Phase::Handling(_) => pending().await,
                 Phase::Evicted => {}
             }
         };
@@ -212,15 +216,7 @@ struct Handler {
 
 impl Handler {
     async fn handle(self, request: Request<Incoming>) -> io::Result<Response> {
-        let begins = self.state.send_if_modified(|it| {
-            if it.phase != Phase::Evicted {
-                it.phase = Phase::Handling;
-            }
-            it.phase == Phase::Handling
-        });
-        if !begins {
-            return Err(io::ErrorKind::ConnectionAborted.into());
-        }
+        let _in_flight = InFlight::begin(&self.state).ok_or(io::ErrorKind::ConnectionAborted)?;
         let is_health_check = ["/livez", "/alive", "/readyz", "/ready"].contains(&request.uri().path());
         let permit = (!is_health_check).then(|| self.requests.try_acquire());
         let Ok(response) = match permit {
@@ -230,11 +226,37 @@ impl Handler {
             }
             _ => TowerToHyperService::new(self.router).call(request.map(with_timeout)).await,
         };
-        self.state.send_modify(|it| {
-            it.is_authenticated |= response.extensions().get::<Authenticated>().is_some();
-            it.phase = Phase::Waiting(Instant::now());
-        });
+        self.state.send_modify(|it| it.is_authenticated |= response.extensions().get::<Authenticated>().is_some());
         Ok(response)
+    }
+}
+
+/// A request that is being handled. An HTTP/2 client can cancel it and keep the connection.
+struct InFlight<'a>(&'a watch::Sender<Connection>);
+
+impl<'a> InFlight<'a> {
+    /// Returns `None` if the connection has been evicted.
+    fn begin(state: &'a watch::Sender<Connection>) -> Option<Self> {
+        let begins = state.send_if_modified(|it| {
+            it.phase = match it.phase {
+                Phase::Waiting(_) => Phase::Handling(1),
+                Phase::Handling(requests) => Phase::Handling(requests + 1),
+                Phase::Evicted => return false,
+            };
+            true
+        });
+        begins.then(|| Self(state))
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|it| {
+            it.phase = match it.phase {
+                Phase::Handling(requests @ 2..) => Phase::Handling(requests - 1),
+                _ => Phase::Waiting(Instant::now()),
+            };
+        });
     }
 }
 

@@ -4,6 +4,7 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::routing::{get, post};
 use futures_util::FutureExt as _;
+use hyper::client::conn::http2;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -135,4 +136,17 @@ async fn stopping_waits_for_the_requests_in_flight() {
     timeout(COMMAND_TIME + Duration::from_secs(1), port.task).await.unwrap().unwrap();
     assert!(port.backlog.is_closed());
     assert!(read(command).await.ends_with("done"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn http2_connection_is_idle_only_after_its_last_request() {
+    let port = Port::open();
+    let (client, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(port.send("").await)).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let get = |path| client.clone().send_request(Request::get(format!("http://a{path}")).body(Body::empty()).unwrap());
+    let (command, health) = tokio::join!(get("/command"), get("/livez"));
+    assert_eq!([command.unwrap().status(), health.unwrap().status()], [StatusCode::OK; 2]);
+
+    timeout(Duration::from_secs(1), get("/command")).await.unwrap_err();
+    drop(timeout(KEEP_ALIVE_TIMEOUT * 2, connection).await.expect("a cancelled request holds the connection"));
 }
