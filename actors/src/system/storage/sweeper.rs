@@ -1,4 +1,4 @@
-//! Runs a [`Sweeper`] and two [`Upkeep`]s for each slot that this member owns.
+//! Runs a [`Sweeper`] and the [`Upkeep`]s for each slot that this member owns.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::mem::replace;
@@ -34,34 +34,46 @@ type MachineHandler<M> = fn(&mut M, u64, Response, &mut Outbox<Request, CallEven
 /// Sweeps for as long as the node runs. Returns if the storage backend does not support transactions.
 pub(crate) async fn sweep(cluster: ClusterContext, storage: Store) {
     let (runner, metrics) = (|| SlotRunner::new(&cluster, &storage), &cluster.instance().telemetry.metrics);
-    let upkeep = |job| move |slot| Upkeep::new(job, slot, rand::random());
+    let upkeep = |job, slot| Upkeep::new(job, slot, rand::random());
     let (oldest_counted, counted) = (watch::Sender::new(None), &cluster.instance().telemetry.durable_calls);
-    let wakes = runner().run(Sweeper::new, Sweeper::handle, |sweepers| {
-        let oldest = sweepers.values().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
-        metrics
-            .stored_calls_wait
-            .set(Duration::from_millis(oldest.map_or(0, |since| wall_clock().saturating_sub(since))));
-    });
-    let calls = runner().run(upkeep(Job::Calls), Upkeep::handle, |slots| {
-        let sum = |count: fn(Census) -> u64| slots.values().map(Upkeep::census).map(count).sum();
-        metrics.durable_calls_waiting.set(sum(|census| census.waiting));
-        metrics.durable_calls_failing.set(sum(|census| census.failing));
-        metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
-        metrics.durable_calls_refused.set(sum(|census| census.refused));
-        oldest_counted.send_replace(slots.values().filter_map(|slot| slot.census().oldest).min());
-        *lock(counted) = summarize(slots);
-    });
+    let wakes = runner().run(
+        |slot| [Sweeper::new(slot)],
+        Sweeper::handle,
+        |sweepers| {
+            let oldest = sweepers.values().flatten().filter_map(Sweeper::oldest).chain(*oldest_counted.borrow()).min();
+            metrics
+                .stored_calls_wait
+                .set(Duration::from_millis(oldest.map_or(0, |since| wall_clock().saturating_sub(since))));
+        },
+    );
+    let calls = runner().run(
+        |slot| Job::CALLS.map(|job| upkeep(job, slot)),
+        Upkeep::handle,
+        |slots| {
+            let censuses = || slots.values().flatten().map(Upkeep::census);
+            let sum = |count: fn(Census) -> u64| censuses().map(count).sum();
+            metrics.durable_calls_waiting.set(sum(|census| census.waiting));
+            metrics.durable_calls_failing.set(sum(|census| census.failing));
+            metrics.durable_calls_scheduled.set(sum(|census| census.scheduled));
+            metrics.durable_calls_refused.set(sum(|census| census.refused));
+            oldest_counted.send_replace(censuses().filter_map(|census| census.oldest).min());
+            *lock(counted) = summarize(slots);
+        },
+    );
     let retention = milliseconds(cluster.instance().config.idempotency_retention);
-    tokio::join!(wakes, calls, runner().run(upkeep(Job::Answers { retention }), Upkeep::handle, |_| {}));
+    let answers = runner().run(|slot| [upkeep(Job::Answers { retention }, slot)], Upkeep::handle, |_| {});
+    tokio::join!(wakes, calls, answers);
 }
 
-fn summarize(slots: &BTreeMap<u8, Upkeep>) -> CountedCalls {
+fn summarize(slots: &BTreeMap<u8, [Upkeep; Job::CALLS.len()]>) -> CountedCalls {
     let mut all = CountedCalls::default();
-    for (slot, upkeep) in slots {
-        let (summary, at) = upkeep.summary();
-        all.summary.merge(summary);
-        all.slots |= u32::from(at.is_some()) << slot;
-        all.at = all.at.into_iter().chain(at).min();
+    for (slot, tables) in slots {
+        let ends = tables.each_ref().map(Upkeep::summary).map(|(summary, at)| {
+            all.summary.merge(summary);
+            at
+        });
+        all.slots |= u32::from(ends.iter().all(Option::is_some)) << slot;
+        all.at = ends.into_iter().chain([all.at]).flatten().min();
     }
     all
 }
@@ -81,8 +93,13 @@ impl<'a> SlotRunner<'a> {
         Self { cluster, storage, wakes: JoinSet::new(), woken: HashSet::new(), is_failing: false }
     }
 
-    /// Keeps a state machine for each slot that this member owns, and calls `publish` after each round of ticks.
-    async fn run<M>(mut self, new: impl Fn(u8) -> M, handle: MachineHandler<M>, publish: impl Fn(&BTreeMap<u8, M>)) {
+    /// Keeps state machines for each slot that this member owns, and calls `publish` after each round of ticks.
+    async fn run<M, const N: usize>(
+        mut self,
+        new: impl Fn(u8) -> [M; N],
+        handle: MachineHandler<M>,
+        publish: impl Fn(&BTreeMap<u8, [M; N]>),
+    ) {
         let mut machines = BTreeMap::new();
         loop {
             for slot in 0..keys::SLOTS {
@@ -92,8 +109,12 @@ impl<'a> SlotRunner<'a> {
                     .is_none_or(|owner| owner.id != self.cluster.id())
                 {
                     machines.remove(&slot);
-                } else if self.tick(machines.entry(slot).or_insert_with(|| new(slot)), handle).await.is_none() {
-                    return;
+                    continue;
+                }
+                for machine in machines.entry(slot).or_insert_with(|| new(slot)) {
+                    if self.tick(machine, handle).await.is_none() {
+                        return;
+                    }
                 }
             }
             publish(&machines);

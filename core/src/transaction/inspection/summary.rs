@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::mem::swap;
 
 use gristmill_messages::ClusterIdentity;
 
@@ -117,7 +118,7 @@ impl Summary {
         self.add_group(Group { status, is_job, grain, method, error, is_prefix, count: 1, since, attempts, waited });
     }
 
-    /// Adds the calls of other slots.
+    /// Adds the calls of other slots or tables.
     pub fn merge(&mut self, other: Self) {
         other.groups.into_iter().for_each(|group| self.add_group(group));
         other.backlogs.into_iter().for_each(|backlog| self.add_backlog(backlog));
@@ -158,7 +159,7 @@ impl Summary {
 
     fn add_backlog(&mut self, backlog: Backlog) {
         match self.backlogs.iter_mut().find(|known| known.grain == backlog.grain) {
-            Some(known) => known.absorb(&backlog),
+            Some(known) => known.merge(backlog),
             None => self.backlogs.push(backlog),
         }
         self.backlogs.sort_by_key(|it| (Reverse(if it.count >= LARGE_BACKLOG { it.count } else { 0 }), it.since));
@@ -223,6 +224,17 @@ impl Backlog {
     pub fn change(&self) -> Option<f64> {
         let seconds = self.at.saturating_sub(self.earlier_at).max(1) as f64 / 1e3;
         (self.earlier_count > 0).then(|| (self.count as f64 - self.earlier_count as f64) / seconds)
+    }
+
+    /// Adds the grain's calls in another table. The trend is that of the larger part.
+    fn merge(&mut self, mut other: Self) {
+        if other.count > self.count {
+            swap(self, &mut other);
+        }
+        if self.earlier_count > 0 {
+            self.earlier_count += other.count;
+        }
+        self.absorb(&Self { at: self.at, ..other });
     }
 
     fn absorb(&mut self, other: &Self) {

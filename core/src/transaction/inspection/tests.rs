@@ -91,7 +91,7 @@ fn passes_report_a_backlog_and_its_trend() {
         let entries = numbers.map(|number| entry(Table::Inbox, ("account", "hot"), number, |_| {}));
         entries.map(|entry| (entry.key, encoded(&entry.call))).collect()
     };
-    let mut upkeep = Upkeep::new(Job::Calls, keys::slot(&("account", "hot").into()), 0);
+    let mut upkeep = Upkeep::new(Job::Calls(Table::Inbox), keys::slot(&("account", "hot").into()), 0);
     let mut after = |rows: &Rows, ticks, now| {
         (0..ticks).for_each(|_| tick(&mut upkeep, rows, now));
         let (summary, at) = upkeep.summary();
@@ -103,6 +103,37 @@ fn passes_report_a_backlog_and_its_trend() {
     assert_eq!(after(&inbox(500..1_200), 1, NOW + 10_000), (Some((1_200, None)), 1_200, Some(NOW)));
     assert_eq!(after(&inbox(500..1_200), 1, NOW + 10_000), (Some((700, Some(-50.0))), 700, Some(NOW + 10_000)));
     assert_eq!(after(&inbox(500..9_000), 2, NOW + 20_000), (Some((998, Some(29.8))), 998, Some(NOW + 10_000)));
+}
+
+#[test]
+fn backlog_does_not_delay_the_count_of_other_tables() {
+    let calls = [(Table::Inbox, 5_000), (Table::DeadLetters, 140), (Table::Schedule, 3)].into_iter();
+    let entries =
+        calls.flat_map(|(table, count)| (0..count).map(move |it| entry(table, ("account", "hot"), it, |_| {})));
+    let rows: Rows = entries.map(|entry| (entry.key, encoded(&entry.call))).collect();
+    let counted = Job::CALLS.map(|job| {
+        let mut upkeep = Upkeep::new(job, keys::slot(&("account", "hot").into()), 0);
+        tick(&mut upkeep, &rows, NOW);
+        let (summary, at) = upkeep.summary();
+        (summary.groups.iter().map(|group| group.count).sum::<u64>(), at)
+    });
+    assert_eq!(counted, [(499, None), (140, Some(NOW)), (3, Some(NOW))]);
+}
+
+#[test]
+fn backlog_in_two_tables_has_the_trend_of_the_larger_part() {
+    let pass = |table, count: u64, now| {
+        let mut summary = Summary::default();
+        (0..count).for_each(|number| summary.add(&entry(table, ("account", "hot"), number, |_| {}), now));
+        summary
+    };
+    let earlier = pass(Table::Inbox, 2_000, NOW).following(&Summary::default());
+    let inbox = pass(Table::Inbox, 1_500, NOW + 10_000).following(&earlier);
+    let schedule = pass(Table::Schedule, 700, NOW + 12_000).following(&Summary::default());
+    for (mut all, other) in [(inbox.clone(), schedule.clone()), (schedule, inbox)] {
+        all.merge(other);
+        assert_eq!(Vec::from_iter(all.backlogs.iter().map(|it| (it.count, it.change()))), [(2_200, Some(-50.0))]);
+    }
 }
 
 #[test]

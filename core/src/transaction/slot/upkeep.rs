@@ -40,10 +40,10 @@ pub enum Job {
     },
     /// Every 10 s, a page in each tick: counts the calls, sends the fallbacks of those that have waited for a day,
     /// removes orphaned markers, and restores missing `D` rows. Much less often while the backend has an old snapshot.
-    Calls,
+    Calls(Table),
 }
 
-/// The durable calls of a slot, by status.
+/// The durable calls of a table in a slot, by status.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 #[allow(missing_docs)] // as in `DurableCallStatus`
 pub struct Census {
@@ -138,17 +138,21 @@ struct Page {
 }
 
 impl Job {
-    const fn tables(self) -> &'static [Table] {
+    /// Each table of calls has its own passes, so that a backlog does not delay the count of the dead letters.
+    pub const CALLS: [Self; 3] =
+        [Self::Calls(Table::Inbox), Self::Calls(Table::DeadLetters), Self::Calls(Table::Schedule)];
+
+    const fn table(self) -> Table {
         match self {
-            Self::Answers { .. } => &[Table::Answers],
-            Self::Calls => &[Table::Inbox, Table::DeadLetters, Table::Schedule],
+            Self::Answers { .. } => Table::Answers,
+            Self::Calls(table) => table,
         }
     }
 
     fn interval(self) -> u64 {
         match self {
             Self::Answers { retention } => retention.clamp(10 * 1_000, 30 * 60 * 1_000),
-            Self::Calls => 10 * 1_000,
+            Self::Calls(_) => 10 * 1_000,
         }
     }
 }
@@ -253,15 +257,11 @@ impl Upkeep {
     fn record(&self) -> ClusterIdentity {
         let job = match self.job {
             Job::Answers { .. } => "answers",
-            Job::Calls => "calls",
+            Job::Calls(Table::DeadLetters) => "dead-letters",
+            Job::Calls(Table::Schedule) => "schedule",
+            Job::Calls(_) => "calls",
         };
         ClusterIdentity::new("gristmill", format!("upkeep/{job}/{}", self.slot))
-    }
-
-    /// The table that the cursor is in, and the one after it.
-    fn tables(&self) -> (Option<Table>, Option<Table>) {
-        let mut tables = self.job.tables().iter().copied().skip_while(|table| !table.has(&self.progress.cursor));
-        (tables.next(), tables.next())
     }
 
     fn begin(&mut self, now: u64, out: &mut SlotOut) {
@@ -273,18 +273,18 @@ impl Upkeep {
     }
 
     fn scan(&mut self, now: u64, out: &mut SlotOut) {
-        if self.tables().0.is_none() {
-            let Some(first) = self.job.tables().first() else { return };
+        let table = self.job.table();
+        // Between passes, or the cursor is of an older version, whose pass over the inbox went on to the other tables.
+        if !table.has(&self.progress.cursor) {
             let Checkpoint { started, counted, .. } = self.progress;
             let deferred = self.snapshot.map_or(0, |since| tracker::pass_interval(since, started));
             if now.abs_diff(started) < self.job.interval().max(deferred) {
                 return;
             }
-            let (cursor, counting) = (first.of_slot(self.slot).start, Census::default());
+            let (cursor, counting) = (table.of_slot(self.slot).start, Census::default());
             self.progress = Checkpoint { cursor, started: now, previous: started.min(now), counting, counted };
             self.summaries.is_from_start = true;
         }
-        let Some(table) = self.tables().0 else { return };
         out.effect(Request::Scan(vec![self.progress.cursor.clone()..table.of_slot(self.slot).end], PAGE));
         self.step = UpkeepStep::Scanning;
     }
@@ -293,11 +293,7 @@ impl Upkeep {
         let (mut progress, is_full) = (self.progress.clone(), rows.len() >= PAGE);
         // The marker of the last call may be on the next page.
         rows.pop_if(|(_, value)| is_full && !value.is_empty());
-        progress.cursor = match (rows.last().filter(|_| is_full), self.tables().1) {
-            (Some((last, _)), _) => keys::after(last),
-            (None, Some(next)) => next.of_slot(self.slot).start,
-            (None, None) => Bytes::new(),
-        };
+        progress.cursor = rows.last().filter(|_| is_full).map(|(last, _)| keys::after(last)).unwrap_or_default();
         let mut page = Page::new(progress, is_full);
         page.summary = self.summaries.counting.clone();
         page.add(self.job, rows, now);
@@ -344,7 +340,7 @@ impl Upkeep {
         if let Some(time) = page.expired_until {
             self.expiry.from = time;
             self.begin(now, out);
-        } else if !self.progress.cursor.is_empty() && (!page.is_full || self.job != Job::Calls) {
+        } else if !self.progress.cursor.is_empty() && matches!(self.job, Job::Answers { .. }) {
             self.scan(now, out);
         }
     }

@@ -229,7 +229,8 @@ impl World {
         // While members disagree, a slot has two owners.
         for slot in slots.repeat(if world.faults.overlap > 0.0 { 2 } else { 1 }) {
             let sweep = |job| Sweep { slot, job, process: 0, machine: None, is_waiting: false };
-            world.sweeps.extend([None, Some(Job::Calls), Some(Job::Answers { retention: DAY })].map(sweep));
+            world.sweeps.extend([None, Some(Job::Answers { retention: DAY })].map(sweep));
+            world.sweeps.extend(Job::CALLS.map(Some).map(sweep));
         }
         world
     }
