@@ -39,7 +39,8 @@ pub struct CountedCalls {
     /// One bit for each slot that has been counted.
     #[prost(uint32, tag = "2")]
     pub slots: u32,
-    /// When the oldest of these counts ended. `None` if there is none, or if the backend has no durable calls.
+    /// When the oldest count ended, or when the member took over a slot that it has not counted yet. `None` if it has
+    /// no slots, or if the backend has no durable calls.
     #[prost(uint64, optional, tag = "3")]
     pub at: Option<u64>,
 }

@@ -73,7 +73,7 @@ fn summarize(slots: &BTreeMap<u8, [Upkeep; Job::CALLS.len()]>) -> CountedCalls {
             at
         });
         all.slots |= u32::from(ends.iter().all(Option::is_some)) << slot;
-        all.at = ends.into_iter().chain([all.at]).flatten().min();
+        all.at = tables.iter().filter_map(Upkeep::uncounted_since).chain(all.at).min();
     }
     all
 }

@@ -45,13 +45,11 @@ impl Filter {
     /// Whether the item meets all conditions.
     #[must_use]
     pub fn matches(&self, item: &Item) -> bool {
-        let is = |wanted: &Option<String>, actual: &str| wanted.as_deref().is_none_or(|wanted| wanted == actual);
         let changed = if item.status() == Status::Refused { item.since } else { item.sent };
         self.status.is_none_or(|status| status == item.status)
             && self.is_job.is_none_or(|is_job| is_job == item.is_job)
-            && is(&self.kind, &item.grain.kind)
-            && is(&self.name, &item.grain.identity)
-            && is(&self.method, &item.method)
+            && self.allows_grain(&item.grain)
+            && self.method.as_ref().is_none_or(|method| *method == item.method)
             && self.error.as_deref().is_none_or(|part| item.error.contains(part))
             && self.id.as_ref().is_none_or(|id| *id == item.id)
             && self.until.is_none_or(|until| changed <= until)
@@ -61,7 +59,7 @@ impl Filter {
     #[must_use]
     pub fn needs_jobs_of(&self, entry: &Entry) -> bool {
         let may_match = self.allows([Status::Running]) || self.allows([Status::Failing]) && entry.call.failures > 0;
-        entry.is_wake_up() && may_match && self.is_job != Some(false)
+        entry.is_wake_up() && may_match && self.is_job != Some(false) && self.allows_grain(&entry.call.target())
     }
 
     /// The rows to read, from the one with the key `from`, or from the first if that is empty. The inboxes come last,
@@ -98,6 +96,11 @@ impl Filter {
             (_, Some(kind), None) => (0..keys::SLOTS).map(|slot| table.of_kind(slot, kind)).collect(),
             (_, None, _) => vec![table.all()],
         }
+    }
+
+    fn allows_grain(&self, grain: &ClusterIdentity) -> bool {
+        self.kind.as_ref().is_none_or(|kind| *kind == grain.kind)
+            && self.name.as_ref().is_none_or(|name| *name == grain.identity)
     }
 
     fn allows<const N: usize>(&self, any: [Status; N]) -> bool {

@@ -114,10 +114,27 @@ fn backlog_does_not_delay_the_count_of_other_tables() {
     let counted = Job::CALLS.map(|job| {
         let mut upkeep = Upkeep::new(job, keys::slot(&("account", "hot").into()), 0);
         tick(&mut upkeep, &rows, NOW);
+        assert_eq!(upkeep.uncounted_since(), Some(NOW));
         let (summary, at) = upkeep.summary();
         (summary.groups.iter().map(|group| group.count).sum::<u64>(), at)
     });
     assert_eq!(counted, [(499, None), (140, Some(NOW)), (3, Some(NOW))]);
+}
+
+#[test]
+fn old_snapshot_does_not_defer_the_count_of_dead_letters() {
+    let scans_again = Job::CALLS.map(|job| {
+        let (mut upkeep, mut out) = (Upkeep::new(job, 0, 0), Outbox::new());
+        for response in [Response::Tick(Some(0)), Response::Loaded(None), Response::Scanned(Rows::new())] {
+            upkeep.handle(NOW, response, &mut out);
+        }
+        upkeep.handle(NOW + 600_000, Response::Tick(Some(0)), &mut out);
+        upkeep.handle(NOW + 600_000, Response::Scanned(Rows::new()), &mut out);
+        out.drain_effects().for_each(drop);
+        upkeep.handle(NOW + 610_000, Response::Tick(Some(0)), &mut out);
+        out.drain_effects().next().is_some()
+    });
+    assert_eq!(scans_again, [false, true, false]);
 }
 
 #[test]
@@ -150,6 +167,15 @@ fn wake_up_is_listed_only_if_it_is_itself_in_trouble() {
     assert_eq!(status(NOW + 1, 2, "job `ship`: `a`: b"), row(false, Status::Failing, "ship", "`a`: b"));
     assert_eq!(status(NOW + 1, 2, "unknown call"), row(true, Status::Failing, "+job", "unknown call"));
     assert_eq!(status(NOW - 60_000, 0, ""), row(true, Status::Waiting, "+job", ""));
+}
+
+#[test]
+fn search_reads_only_the_jobs_of_grains_that_it_selects() {
+    let wake_up = entry(Table::Schedule, ("order", "a"), 0, |call| (call.method, call.next) = ("+job".into(), NOW));
+    let filter =
+        |kind: &str, name: &str| Filter { kind: Some(kind.into()), name: Some(name.into()), ..Filter::default() };
+    let filters = [Filter::default(), filter("order", "a"), filter("order", "b"), filter("cart", "a")];
+    assert_eq!(filters.map(|filter| filter.needs_jobs_of(&wake_up)), [true, true, false, false]);
 }
 
 #[test]

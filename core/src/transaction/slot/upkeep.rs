@@ -89,6 +89,8 @@ struct Summaries {
     /// That of the last pass that this member has read entirely, and the time at which it ended.
     counted: Summary,
     counted_at: Option<u64>,
+    /// When this member took over the slot.
+    first_tick: Option<u64>,
 }
 
 /// The data of the record.
@@ -186,10 +188,17 @@ impl Upkeep {
         (self.summaries.counted.updated_by(&self.summaries.counting), self.summaries.counted_at)
     }
 
+    /// The time since which no pass has ended, which makes a first pass that never ends noticeable too.
+    #[must_use]
+    pub fn uncounted_since(&self) -> Option<u64> {
+        self.summaries.counted_at.or(self.summaries.first_tick)
+    }
+
     /// Processes one input.
     pub fn handle(&mut self, now: u64, response: Response, out: &mut SlotOut) {
         if let Response::Tick(horizon) = response {
             self.snapshot = horizon.map(|_| self.snapshot.unwrap_or(now));
+            self.summaries.first_tick.get_or_insert(now);
         }
         match (response, replace(&mut self.step, UpkeepStep::Idle)) {
             (Response::Tick(_), _) if self.version.is_none() => {
@@ -277,7 +286,9 @@ impl Upkeep {
         // Between passes, or the cursor is of an older version, whose pass over the inbox went on to the other tables.
         if !table.has(&self.progress.cursor) {
             let Checkpoint { started, counted, .. } = self.progress;
-            let deferred = self.snapshot.map_or(0, |since| tracker::pass_interval(since, started));
+            // An old snapshot keeps the rows of handled calls, which makes a pass expensive. Dead letters are few.
+            let snapshot = self.snapshot.filter(|_| table != Table::DeadLetters);
+            let deferred = snapshot.map_or(0, |since| tracker::pass_interval(since, started));
             if now.abs_diff(started) < self.job.interval().max(deferred) {
                 return;
             }
