@@ -58,7 +58,7 @@ use crate::node::context::ClusterContext;
 use crate::persistence::Driver;
 use crate::runtime::clock::since_1970;
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::{Begun, KindSlot, Registration};
+use crate::telemetry::statistics::{Begun, KindSlot, Registration, RunningWork};
 pub use gristmill_core::placement::DeactivationReason;
 
 /// A virtual actor: its state is private to one activation, and it handles one message at a time.
@@ -307,9 +307,9 @@ impl GrainContext {
     }
 
     /// Lists a call, or a step of a job, as still running until the result is dropped.
-    fn register_running(&self, method: &str, step: Option<&str>, since: Instant) -> Option<Registration> {
+    fn register_running(&self, method: &str, work: RunningWork<'_>, since: Instant) -> Option<Registration> {
         let running = &self.cluster.instance().telemetry.statistics.running;
-        self.counters.is_counted().then(|| running.register(&self.identity, method, step, since))
+        self.counters.is_counted().then(|| running.register(&self.identity, method, work, since))
     }
 
     /// Records an error of this grain in the telemetry and in the span.

@@ -11,7 +11,10 @@ function searchCalls(target, filter, limit) {
   return continueSearch(target);
 }
 
-/** Loads pages until one has a call. Closing the pane ends the search. */
+/**
+ * Loads pages until one has a call. Closing the pane ends the search. A grain's pane loads only one: it has the calls
+ * that the grain stores, and the rest of the search reads the schedules of all other grains.
+ */
 function continueSearch(target) {
   const { search } = target;
   return loadInto(search, async () => {
@@ -22,7 +25,7 @@ function continueSearch(target) {
       const listed = new Set(search.calls.map(callKey));
       search.calls.push(...page.calls.filter(call => !listed.has(callKey(call))));
       Object.assign(search, { next: page.next, at: search.at ?? page.at });
-    } while (page.calls.length === 0 && page.next && pane === target && target.search === search);
+    } while (page.calls.length === 0 && page.next && target.view === 'calls' && pane === target && target.search === search);
   });
 }
 
@@ -31,7 +34,7 @@ const ago = time => [age(time), ' ago'];
 const fromNow = time => timeTag(time, `in ${duration(Math.max(1000, -elapsed(time)), integer)}`);
 
 /** What happens to the call next. Nothing happens to a dead letter, whatever its times are. */
-function prospect({ status, since, next_attempt: next }) {
+function nextAttemptText({ status, since, next_attempt: next }) {
   if (status === 'refused') return since ? ['dead letter for ', age(since)] : 'dead letter';
   if (status === 'waiting') return since && ['queued for ', age(since)];
   if (!next) return null;
@@ -55,7 +58,7 @@ function callItem(call) {
   return tag('li.call', { key: callKey(call) },
     tag('div', tag('p', callTarget(call)),
       tag('p.dim', sender && ['from ', grainLink(sender)], sender && sent && ', ', sent && ago(sent))),
-    tag('div', tag('p', badge(status), ' ', dim(prospect(call))), tag('p.dim', notes.join(', '))),
+    tag('div', tag('p', badge(status), ' ', dim(nextAttemptText(call))), tag('p.dim', notes.join(', '))),
     tag('div.details', error && tag('p.error', { dir: 'auto' }, error),
       message && tag('p.code', { dir: 'auto' }, compactValue(message)),
       pairs.length > 0 && tag('p.code.dim', { dir: 'auto' }, pairs.join(', '))),
@@ -69,8 +72,8 @@ function searchResults(target) {
       ['Call, sender and age', 'Status', 'Last error and message'].map(label => tag('span', label))),
     tag('ul.calls', calls.map(callItem)),
     error && warning(`Cannot list the calls: ${error.message}`),
-    calls.length === 0 && !error && tag('p.dim.footnote', isLoading ? 'Searching…' : 'None.'),
-    next && (calls.length > 0 || error) && button('.more', isLoading ? 'Searching…' : 'Show more',
+    calls.length === 0 && !error && tag('p.dim.footnote', isLoading ? 'Searching…' : next ? 'None so far.' : 'None.'),
+    next && (calls.length > 0 || !isLoading) && button('.more', isLoading ? 'Searching…' : 'Show more',
       () => continueSearch(target), { isReady: !isLoading }),
   ];
 }

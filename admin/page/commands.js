@@ -110,7 +110,8 @@ async function runConfirmed(command) {
   command.isRunning = true;
   origin.outcome = command.outcome = { mark: 'draining', text: 'In progress…' };
   draw();
-  origin.outcome = command.outcome = await post(command.pathFor(preview), byId('confirm-reason').value);
+  const why = byId('confirm-reason').value;
+  origin.outcome = command.outcome = await post(command.pathFor(preview), why, preview.seconds);
   command.isRunning = false;
   if (command === confirmation && command.outcome.isDone) {
     closeConfirmation();

@@ -17,12 +17,11 @@ const GROUP_COLUMNS = [{
 { label: 'Oldest', cell: oldest },
 { label: 'Count', cell: group => tag('a', { href: callsUrl(group.filter) }, integer(group.count)) }];
 
-function trendText({ trend, change, count: waiting }) {
+function trendText({ trend, change }) {
   if (!trend) return dim('trend not known yet');
   if (trend === 'steady') return tag('span.warn', 'steady');
   const text = `${trend} by ${rounded(Math.abs(change))}/s`;
-  if (trend !== 'shrinking' || !change) return tag('span.bad', text);
-  return [text, dim(', empty in about ', duration(1000 * waiting / Math.abs(change), integer))];
+  return trend === 'shrinking' ? text : tag('span.bad', text);
 }
 
 const BACKLOG_COLUMNS = [

@@ -41,12 +41,13 @@ async function request(path, options = {}, timeout = READ_TIMEOUT) {
   throw new Error(`invalid response (HTTP ${response.status})`);
 }
 
-/** Sends a command. Returns the `text` of its outcome, and a `mark` for it. */
-async function post(path, why) {
+/** Sends a command that should take `seconds`. Returns the `text` of its outcome, and a `mark` for it. */
+async function post(path, why, seconds = 0) {
   try {
     latest.session = await request('session');
     const headers = { 'content-type': 'application/json', 'gristmill-token': latest.session.token };
-    const done = await request(path, { method: 'POST', headers, body: JSON.stringify({ why }) }, COMMAND_TIMEOUT);
+    const options = { method: 'POST', headers, body: JSON.stringify({ why }) };
+    const done = await request(path, options, COMMAND_TIMEOUT + 1000 * seconds);
     return { isDone: true, mark: done.skipped > 0 ? 'warn' : 'well', text: done.text };
   } catch ({ status, message }) {
     return { isDone: false, mark: 'bad', text: `${status < 500 ? 'Rejected' : 'Outcome unknown'}: ${message}` };

@@ -77,13 +77,15 @@ pub(crate) async fn plan(
         (Some(first), true) => format!("At least {matches} {}", action.effect(first)),
         (Some(first), false) => format!("{matches} {}", action.effect(first)),
     };
+    let until = filter.until.unwrap_or_else(|| examples.iter().map(|it| it.since.max(it.sent)).fold(now(), u64::max));
     Ok(Json(json!({
+        "at": time(now()),
         "text": text,
         "seconds": count / CALLS_PER_SECOND,
         "count": count,
         "is_partial": next.is_some(),
         "calls": examples.iter().map(document::call).collect::<Value>(),
-        "until": time(filter.until.unwrap_or_else(|| examples.iter().map(|it| it.since.max(it.sent)).fold(now(), u64::max))),
+        "until": time(until),
     })))
 }
 
@@ -131,7 +133,7 @@ async fn change_all(
         let command = CallCommand { filter: filter.clone(), after, discards: action == Action::Discard };
         let batch = match inspector.change_calls(command).await {
             Ok(batch) => batch,
-            Err(failure) => return (count, skipped, Some(failure)),
+            Err(failure) => return (count, skipped, error.or(Some(failure))),
         };
         next = batch.next.filter(|_| batch.error.is_none() || batch.count > 0);
         (count, skipped, error) = (count + batch.count, skipped + batch.skipped, error.or(batch.error));

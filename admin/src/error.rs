@@ -22,7 +22,10 @@ impl ApiError {
     /// The error of a command that has partly succeeded. Its status is never 4xx, which tells clients that nothing has
     /// changed.
     pub(crate) fn partial(done: &str, error: &InspectError) -> Self {
-        Self(StatusCode::GATEWAY_TIMEOUT, format!("{done} Then an error occurred: {error}"))
+        Self(
+            StatusCode::GATEWAY_TIMEOUT,
+            format!("{done} Other matches may be left, so repeat the command. The error: {error}"),
+        )
     }
 }
 

@@ -128,12 +128,13 @@ fn parts(data: &GrainData) -> Vec<String> {
         data.state.iter().map(|state| format!("its state ({}) with its index entries", count(state.size, "byte")));
     let collections =
         data.collections.iter().map(|it| format!("{} of the collection {:?}", count(it.count, "row"), it.name));
+    let collections = collections.chain(data.has_more_collections.then(|| "further collections".into()));
     let counted = [
         (data.waiting, "waiting call"),
         (data.scheduled, "scheduled or failing call"),
         (data.refused, "dead letter"),
         (data.jobs, "job"),
-        (data.replies, "idempotency key"),
+        (data.replies, "stored reply"),
         (data.reminders, "reminder"),
     ];
     let counted = counted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun));

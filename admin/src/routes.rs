@@ -19,7 +19,11 @@ use crate::query::Parameters;
 use crate::state::{AdminState, SharedState};
 use crate::{calls, commands, document, grains, metrics};
 
+/// The paths of the liveness check and of the readiness check.
+pub(crate) const HEALTH_CHECKS: [[&str; 2]; 2] = [["/livez", "/alive"], ["/readyz", "/ready"]];
+
 pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
+    let [[livez, alive], [readyz, ready]] = HEALTH_CHECKS;
     let liveness = get(async |state: SharedState| health(state.health.alive()));
     let readiness = get(async |state: SharedState| health(state.health.ready()));
     let call_command = |action| {
@@ -44,10 +48,10 @@ pub(crate) fn all(access: Access) -> Router<Arc<AdminState>> {
         .route("/api/members/{member}/drain", get(commands::plan_drain).post(commands::drain))
         .route("/api/members/{member}/host", get(commands::plan_host).post(commands::host))
         .route_layer(from_fn_with_state(Arc::new(access), guard))
-        .route("/livez", liveness.clone())
-        .route("/alive", liveness)
-        .route("/readyz", readiness.clone())
-        .route("/ready", readiness)
+        .route(livez, liveness.clone())
+        .route(alive, liveness)
+        .route(readyz, readiness.clone())
+        .route(ready, readiness)
         .route_layer(map_response(async |it: Response| {
             ([(CACHE_CONTROL, "no-store"), (X_CONTENT_TYPE_OPTIONS, "nosniff")], it)
         }))

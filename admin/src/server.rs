@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::Authenticated;
 use crate::error::ApiError;
+use crate::routes::HEALTH_CHECKS;
 
 const MAX_CONNECTIONS: usize = 128;
 
@@ -217,7 +218,7 @@ struct Handler {
 impl Handler {
     async fn handle(self, request: Request<Incoming>) -> io::Result<Response> {
         let _in_flight = InFlight::begin(&self.state).ok_or(io::ErrorKind::ConnectionAborted)?;
-        let is_health_check = ["/livez", "/alive", "/readyz", "/ready"].contains(&request.uri().path());
+        let is_health_check = HEALTH_CHECKS.as_flattened().contains(&request.uri().path());
         let permit = (!is_health_check).then(|| self.requests.try_acquire());
         let Ok(response) = match permit {
             Some(Err(_)) => {

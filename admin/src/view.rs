@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::report::internal::Diagnostics;
+use gristmill::report::internal::{Diagnostics, event_text};
 use gristmill::report::{CallCounts, NodeReport, ReportError, Sighting, kinds};
 use gristmill::{ClusterContext, MemberId, MemberStatus, Topology};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -31,9 +31,6 @@ const MAX_CLIENTS: usize = 200;
 
 /// One minute in milliseconds, the unit of all times in reports.
 pub(crate) const MINUTE: u64 = 60_000;
-
-/// The text of the event log entry that marks the start of an isolation. It must match the one that nodes write.
-pub(crate) const ISOLATED_EVENT: &str = "reaches no member";
 
 pub(crate) type ByKind = BTreeMap<String, CallCounts>;
 
@@ -98,7 +95,7 @@ impl ClusterView {
     /// The time since which this node has reached no member.
     fn isolated_since(&self) -> Option<u64> {
         self.nodes.get(&self.seen_by)?.report.isolated.as_ref()?;
-        self.logged_at(&self.seen_by, ISOLATED_EVENT)
+        self.logged_at(&self.seen_by, event_text::ISOLATED)
     }
 
     /// For each address, the worst status that any member reports for its newest id. An id is omitted once another one

@@ -12,7 +12,7 @@ use crate::format::{segment, timestamp};
 use crate::output::{Output, render_stderr};
 use crate::render;
 
-/// Added to the grace period. With default timing the server times out first and reports the reason.
+/// Added to the grace period, or to the plan's estimate. With default timing the server times out first and reports the reason.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) enum Operation {
@@ -51,7 +51,8 @@ impl Operation {
         }
         self.limit_to(&plan);
         let body = json!({ "why": options.why.as_deref().unwrap_or_default(), "grace": grace });
-        let timeout = OPERATION_TIMEOUT + Duration::from_secs(grace.unwrap_or_default().into());
+        let expected = grace.map(u64::from).max(plan["seconds"].as_u64()).unwrap_or_default();
+        let timeout = OPERATION_TIMEOUT.saturating_add(Duration::from_secs(expected));
         out.print(&client.post(&self.path(), &token, &body, timeout)?, render::message)
     }
 

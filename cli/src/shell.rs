@@ -18,9 +18,14 @@ pub(crate) fn grain(grain: &Value) -> String {
 
 /// Returns the options for a filter of the API, whose parameters have the same names.
 pub(crate) fn filter(filter: &Value) -> String {
-    let options = ["status", "job", "kind", "name", "method", "error", "id", "until"].into_iter();
-    let options = options.filter(|name| !filter[name].is_null() && filter[name] != "");
-    options.map(|name| format!("--{name} {}", quoted(&text(&filter[name])))).collect::<Vec<_>>().join(" ")
+    // A parameter of a newer server is kept, since the command would select more calls without it.
+    let mut options = Vec::from_iter(filter.as_object().into_iter().flat_map(|it| it.keys().map(String::as_str)));
+    options.sort_by_key(|name| ["status", "job", "kind", "name", "method"].iter().take_while(|it| *it != name).count());
+    let options = options.into_iter().filter(|name| !filter[name].is_null() && filter[name] != "");
+    options
+        .map(|name| format!("{} {}", quoted(&format!("--{name}")), quoted(&text(&filter[name]))))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Quotes a word. Characters that must not reach the terminal need the form `$'…'` of bash, zsh and POSIX.1-2024.

@@ -74,14 +74,14 @@ groups:
       - alert: GristmillStorageFails
         expr: |
           max by (job) (
-            (sum by (job, instance) (increase(gristmill_storage_operations_total{outcome="failed"}[1m])) >= 3)
-              / sum by (job, instance) (increase(gristmill_storage_operations_total[1m]))
+            (sum by (job, instance, type) (increase(gristmill_storage_operations_total{outcome="failed"}[1m])) >= 3)
+              / sum by (job, instance, type) (increase(gristmill_storage_operations_total[1m]))
           ) >= 0.01
             unless max by (job) (gristmill_storage_outage_seconds) > 15
         for: 1m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of a member's storage operations are failing"
+          summary: "{{ $value | humanizePercentage }} of a member's storage reads or writes are failing"
 
       - alert: GristmillStorageIsSlow
         expr: |

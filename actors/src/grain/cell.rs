@@ -30,7 +30,7 @@ use crate::call::{ActivationHandle, ActivationStatus, Envelope, Refused};
 use crate::grain::settings::KindSettings;
 use crate::grain::{Grain, GrainContext};
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::LONG_RUNNING;
+use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 
 /// The number of short-lived tasks that a grain gets before it keeps one. A rarely called grain goes cold immediately,
 /// so a million such grains do not cost a million tasks.
@@ -128,7 +128,7 @@ impl<G: Grain> Cell<G> {
             lock(&self.work).as_deref_mut()
             && since.elapsed() >= LONG_RUNNING
         {
-            *registration = self.context.register_running(method, None, *since).map(Box::new);
+            *registration = self.context.register_running(method, RunningWork::Turn, *since).map(Box::new);
         }
     }
 

@@ -126,17 +126,27 @@ impl Drop for HostedCall {
 
 impl Answer {
     /// Sends the reply to the caller.
-    pub fn send(self, answer: Result<Reply, GrainError>) {
+    pub fn send(mut self, answer: Result<Reply, GrainError>) {
         self.mailbox.context.count_call(&self.method, self.begun, answer.as_ref().err());
         if let Err(error) = &answer {
             self.mailbox.context.record_error(&self.method, self.span.as_deref(), Outcome::of(error), error);
         }
-        self.reply.answer(answer);
+        self.reply.take().answer(answer);
     }
 
     /// Reports to the caller that the message was not handled.
-    pub(crate) fn refuse(self, reason: NotDeliveredReason) {
-        self.reply.not_delivered(reason);
+    pub(crate) fn refuse(mut self, reason: NotDeliveredReason) {
+        self.reply.take().not_delivered(reason);
+    }
+}
+
+impl Drop for Answer {
+    /// Counts a panic as a failure of this member. A one-way message may be dropped for no bad reason.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let error = GrainError::new(ErrorCode::Panicked, "");
+            self.mailbox.context.count_call(&self.method, self.begun, Some(&error));
+        }
     }
 }
 

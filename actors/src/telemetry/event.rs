@@ -1,6 +1,6 @@
 //! The events of a node, as a stream for any number of subscribers.
 
-mod descriptions;
+pub(crate) mod descriptions;
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

@@ -24,7 +24,7 @@ pub use self::failures::Failure;
 pub(crate) use self::failures::Failures;
 pub use self::histogram::{CallCounts, Minute};
 pub use self::running::RunningCall;
-pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration};
+pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration, RunningWork};
 pub use self::served::MethodCalls;
 pub(crate) use self::served::{Begun, KindSlot, Served};
 pub(crate) use self::storage::{Operations, StorageMonitor};

@@ -16,6 +16,7 @@ pub(crate) fn data(grain: &ClusterIdentity, data: &GrainData, calls: &CallPage) 
         "name": grain.identity,
         "state": data.state.as_ref().map(|state| extended(value(state), json!({ "schema": data.schema }))),
         "collections": data.collections.iter().map(collection).collect::<Value>(),
+        "more_collections": data.has_more_collections,
         "counts": counts(data),
         "calls": calls.items.iter().map(call).collect::<Value>(),
         "more_calls": calls.next.is_some(),

@@ -65,7 +65,11 @@ pub(crate) fn capitalized(text: &str) -> String {
 
 /// Formats a count with its noun, such as "1 grain" or "2,000 grains".
 pub(crate) fn count(number: u64, thing: &str) -> String {
-    format!("{} {thing}{}", grouped(number), if number == 1 { "" } else { "s" })
+    match (number, thing.strip_suffix("ly")) {
+        (1, _) => format!("1 {thing}"),
+        (_, Some(stem)) => format!("{} {stem}lies", grouped(number)),
+        (_, None) => format!("{} {thing}s", grouped(number)),
+    }
 }
 
 fn grouped(number: u64) -> String {

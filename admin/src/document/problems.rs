@@ -5,6 +5,8 @@ mod grains;
 mod members;
 mod problem;
 mod storage;
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Reverse;
 
@@ -62,9 +64,10 @@ pub(super) fn headline(problems: &[Problem], is_checked: bool, members: &[Row<'_
         NodeState::Drained => Some(format!("{} is drained", row.name)),
         _ => None,
     });
+    let begins_with_name = problems.first().is_none_or(Problem::has_name);
     let problems = sentence(problems.iter().map(|it| format!("{} {}", it.who, it.text)).collect(), "more problem");
     let problems = match problems {
-        Some(text) if text.starts_with(problem::STORAGE) => capitalized(&text),
+        Some(text) if !begins_with_name => capitalized(&text),
         Some(text) => text,
         None if is_checked => "The cluster is healthy.".into(),
         None => "No problem was found, but not everything could be checked.".into(),

@@ -56,7 +56,8 @@ pub(crate) fn calls(buffer: &mut TextBuffer, page: &Value) {
 
 /// Renders the dry run of an operation. The summary comes last, next to the prompt.
 pub(crate) fn plan(buffer: &mut TextBuffer, plan: &Value) {
-    list(&plan["calls"]).iter().for_each(|it| call(buffer, it, &plan["until"]));
+    let now = plan.get("at").unwrap_or(&plan["until"]);
+    list(&plan["calls"]).iter().for_each(|it| call(buffer, it, now));
     buffer.paragraph(Plain, &text(&plan["text"]));
 }
 
@@ -76,7 +77,7 @@ pub(super) fn call(buffer: &mut TextBuffer, call: &Value, now: &Value) {
     field(buffer, "sender", &shell::grain(&call["sender"]));
     time_field(buffer, "sent", &call["sent"], now);
     if status == "refused" {
-        time_field(buffer, "refused", &call["since"], now);
+        time_field(buffer, "rejected", &call["since"], now);
     } else {
         time_field(buffer, "next", &call["next_attempt"], now);
     }

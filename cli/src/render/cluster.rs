@@ -20,8 +20,9 @@ pub(crate) fn status(buffer: &mut TextBuffer, cluster: &Value) {
     if let storage @ Value::Object(_) = &cluster["storage"] {
         buffer.line(style(&storage["state"]), &format!("storage: {}", storage_summary(storage)));
     }
-    if cluster["durable_calls"]["at"].is_string() {
-        buffer.line(Plain, &format!("durable calls: {}", totals(&cluster["durable_calls"])));
+    if let counted @ Value::String(_) = &cluster["durable_calls"]["at"] {
+        let (totals, age) = (totals(&cluster["durable_calls"]), relative(counted, &cluster["at"]));
+        buffer.line(Plain, &format!("durable calls: {totals}; counted {age}"));
     }
     list(&cluster["unchecked"]).iter().for_each(|it| buffer.line(Warning, &format!("unchecked: {}", text(it))));
     for problem in list(&cluster["problems"]) {
@@ -104,7 +105,6 @@ fn next_commands(problem: &Value) -> impl Iterator<Item = String> {
         (Some("version_fails"), _) => Some("members"),
         (_, Some("storage")) => Some("storage"),
         _ if calls.is_some() || grain.is_some() => None,
-        (Some("delayed_calls"), _) => Some("calls"),
         (Some("dead" | "last_member" | "isolated" | "handover" | "stalled" | "configuration"), _) => Some("events"),
         (_, Some("kind")) => Some("errors"),
         _ => Some("members"),

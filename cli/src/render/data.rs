@@ -10,6 +10,9 @@ use crate::output::Style::{Heading, Plain};
 use crate::output::TextBuffer;
 use crate::shell;
 
+/// More would push the state off the screen.
+const MAX_CALLS: usize = 5;
+
 pub(crate) fn data(buffer: &mut TextBuffer, data: &Value) {
     let grain = shell::grain(data);
     if let state @ Value::Object(_) = &data["state"] {
@@ -20,11 +23,15 @@ pub(crate) fn data(buffer: &mut TextBuffer, data: &Value) {
         buffer.line(Heading, &format!("{grain} has no stored state."));
     }
     collections(buffer, data);
+    if data["more_collections"] == true {
+        buffer.paragraph(Plain, "There are more collections. --collection NAME shows one.");
+    }
     let counts = ["waiting", "scheduled", "refused", "jobs", "replies", "reminders"];
     let counts = counts.map(|name| format!("{name} {}", text(&data["counts"][name])));
     buffer.paragraph(Heading, &format!("counts: {}", counts.join(", ")));
-    list(&data["calls"]).iter().for_each(|it| call(buffer, it, &data["at"]));
-    if data["more_calls"] == true {
+    let calls = list(&data["calls"]);
+    calls.iter().take(MAX_CALLS).for_each(|it| call(buffer, it, &data["at"]));
+    if data["more_calls"] == true || calls.len() > MAX_CALLS {
         buffer.paragraph(Plain, &format!("More calls: gristmill calls {grain} --limit 1000"));
     }
 }

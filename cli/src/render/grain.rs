@@ -9,6 +9,9 @@ use crate::output::Style::{Bad, Heading, Plain, Warning};
 use crate::output::TextBuffer;
 use crate::shell;
 
+/// The length at which the server cuts the list.
+const MAX_STORED_CALLS: usize = 20;
+
 pub(crate) fn grain(buffer: &mut TextBuffer, grain: &Value) {
     let (name, activation, now) = (texts(grain, ["kind", "name"]).join("/"), &grain["activation"], &grain["at"]);
     match grain["unanswered"].as_str() {
@@ -29,6 +32,7 @@ pub(crate) fn grain(buffer: &mut TextBuffer, grain: &Value) {
     }
     if let running @ Value::Object(_) = &activation["running"] {
         field(buffer, "running", &format!("{} for {}", text(&running["method"]), milliseconds(&running["ms"])));
+        field(buffer, "abort", &format!("gristmill end {}", shell::grain(grain)));
     }
     for failure in list(&grain["failures"]) {
         let [method, outcome, what, times, seen_by] = texts(failure, ["method", "outcome", "text", "times", "seen_by"]);
@@ -50,6 +54,9 @@ fn stored(buffer: &mut TextBuffer, grain: &Value) {
     };
     let columns = [Left("DURABLE CALL"), Left("GRAIN"), Left("STATUS"), Right("FAILURES"), Left("REJECTION")];
     buffer.table(columns, list(&grain["stored_calls"]).iter().map(call));
+    if list(&grain["stored_calls"]).len() >= MAX_STORED_CALLS {
+        buffer.paragraph(Plain, &format!("There may be more: gristmill calls {}", shell::grain(grain)));
+    }
     if let Some(error) = grain["storage_error"].as_str().filter(|error| !error.is_empty()) {
         buffer.paragraph(Bad, &format!("Cannot read its reminders and durable calls: {error}"));
     }

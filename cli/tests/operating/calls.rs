@@ -129,7 +129,7 @@ async fn retried_calls_and_jobs_take_effect_exactly_once() {
     assert_eq!((&plan["count"], &plan["is_partial"], items(&plan["calls"]).len()), (&json!(141), &json!(false), 5));
     client.run(&retry).assert_text(2, "141").assert_text(2, "refused call credit of").assert_error(2, "--yes");
 
-    // Without the repair, a retried dead letter is refused again, and the command must not chase it.
+    // Without the repair, a retried dead letter is rejected again.
     assert_eq!(member.run(&[&retry[..], &["--yes", "--json"]].concat()).json()["count"], 141);
     bank.await_calls("refused", 141);
 
@@ -146,6 +146,17 @@ async fn retried_calls_and_jobs_take_effect_exactly_once() {
         let is_audit = |line: &str| line.contains("fixed in 2.1") && line.contains("localhost");
         until(|| server.run(&["events"]), |it| it.text.lines().any(is_audit));
     }
+}
+
+/// A retry has several batches, during which the first calls become dead letters again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_retry_sends_each_dead_letter_once() {
+    let bank = Bank::start().await;
+    bank.send("alice", (0..600).map(|it| Credit(format!("customer {}", it % 7), 1)));
+    let before = BTreeSet::from_iter(ids(&bank.await_calls("refused", 600)));
+    assert_eq!(bank.client.server.run(&["retry", "--status", "refused", "--yes", "--json"]).json()["count"], 600);
+    assert_eq!(BTreeSet::from_iter(ids(&bank.await_calls("refused", 600))), before);
+    bank.await_metric("refused_stored_calls_total", |it| it == 1_200.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -145,12 +145,13 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
             }
         });
     }
-    QuoteClient::new(&bank.client.context, "slow").search().await.unwrap();
 
     for server in bank.servers() {
         assert_eq!(problem(server, "hot_grain")["see"], json!({ "kind": "quote", "name": old }));
-        let top = until(|| server.run(&["top", "--json"]).json(), |it| it["hottest"][0]["name"] == old);
-        assert!(items(&top["slowest"]).iter().any(|it| it["name"] == "slow" && it["method"] == "search"), "{top}");
+        QuoteClient::new(&bank.client.context, "slow").search().await.unwrap();
+        let is_slow = |it: &Value| it["name"] == "slow" && it["method"] == "search";
+        let names_both = |it: &Value| it["hottest"][0]["name"] == old && items(&it["slowest"]).iter().any(is_slow);
+        let top = until(|| server.run(&["top", "--json"]).json(), names_both);
         let price = &top["methods"][0];
         assert!(price["kind"] == "quote" && price["name"] == "price" && price["errors"].as_f64() > Some(0.0), "{top}");
         server.run(&["top"]).assert_text(0, &format!("\nquote/{old} ")).assert_text(0, "\nquote/slow ");
@@ -173,7 +174,8 @@ async fn hot_grain_bad_version_and_lost_member_are_named() {
     bank.await_metric(r#"hottest_grain_calls_per_second{kind="quote"}"#, |it| it >= 100.0);
     bank.await_metric(r#"served_call_duration_seconds_sum{kind="quote",method="search"}"#, |it| it >= 0.3);
     let [on_old, on_new] = bank.metric(r#"served_calls_total{kind="quote",method="price",outcome="failed"}"#);
-    assert!(on_old == 0.0 && on_new >= 3.0, "{on_old} and {on_new}");
+    let [served_by_old, _] = bank.metric(r#"served_calls_total{kind="quote",method="price",outcome="ok"}"#);
+    assert!(served_by_old > 0.0 && on_old == 0.0 && on_new >= 3.0, "{served_by_old}, {on_old} and {on_new}");
 
     let [first, second] = bank.members;
     drop(second.cluster.shutdown(Shutdown::immediate()).await);

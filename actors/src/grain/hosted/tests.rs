@@ -62,6 +62,27 @@ async fn actor_with_a_call_to_answer_is_not_idle() {
     cluster.shutdown(Shutdown::immediate()).await.unwrap();
 }
 
+#[tokio::test]
+async fn panic_counts_as_a_failure_of_the_member() {
+    let (calls, mut kept) = mpsc::unbounded_channel();
+    let kind = Kind::actor("keeper", move || Keeper(calls.clone()));
+    let config = ClusterConfig::builder("hosted").timing(Timing::test()).kind(kind).build().unwrap();
+    let (cluster, context) = ClusterActor::start_member(config).await.unwrap();
+    for panics in [false, true] {
+        let (grain, call) = (context.grain(("keeper", "a")), kept.recv());
+        let handle = async { tokio::spawn(call.await.unwrap().open(|_, answer| fail(answer, panics))).await };
+        let (reply, handled) = tokio::join!(grain.request_encoded("test", Default::default()), handle);
+        assert_eq!((reply.is_err(), handled.is_err()), (true, panics));
+        let served = context.node().telemetry.statistics.served.totals();
+        assert_eq!(served.iter().map(|it| it.calls.failures()).sum::<u64>(), u64::from(panics));
+    }
+    cluster.shutdown(Shutdown::immediate()).await.unwrap();
+
+    async fn fail(answer: Answer, panics: bool) {
+        assert!(!panics, "while it holds {answer:?}");
+    }
+}
+
 /// Fails to start once for each of these errors.
 struct Late(Arc<Mutex<Vec<ActorProcessingErr>>>);
 

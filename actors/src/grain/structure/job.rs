@@ -22,6 +22,7 @@ use crate::call::{ErrorCode, GrainError};
 use crate::grain::durable::turn::{MAX_DUE, Turn};
 use crate::node::context::ClusterContext;
 use crate::runtime::clock::{milliseconds, wall_clock};
+use crate::telemetry::statistics::RunningWork;
 
 /// The argument of a [step](Job::step)'s work.
 #[derive(Debug, Clone)]
@@ -68,7 +69,7 @@ impl<G: GrainState> Job<G> {
         let failures = self.run.lock().failures.as_ref().map_or(0, |failures| failures.of_step(id));
         self.run.lock().unfinished.insert(id);
         let work = async {
-            let _running = self.view.0.register_running(self.method, Some(name), Instant::now());
+            let _running = self.view.0.register_running(self.method, RunningWork::Step(name), Instant::now());
             work(StepContext { key, failures }).await
         };
         match self.run.work(work).await {

@@ -29,7 +29,7 @@ use crate::call::{Call, Envelope, ErrorCode, GrainError, Origin, Refused, Reply,
 use crate::grain::stream::Outlet;
 use crate::grain::{GrainContext, panic_message};
 use crate::persistence::Driver;
-use crate::telemetry::statistics::LONG_RUNNING;
+use crate::telemetry::statistics::{LONG_RUNNING, RunningWork};
 use crate::telemetry::warn_throttled;
 
 /// What the reads of an activation share. Its changes use the same driver, services and view.
@@ -132,7 +132,7 @@ impl<G: GrainState> Reads<G> {
             }
             // `abandoned` wakes this task periodically.
             if registration.is_none() && now - begun >= LONG_RUNNING {
-                registration = self.context.register_running(method.name, None, begun);
+                registration = self.context.register_running(method.name, RunningWork::Read, begun);
             }
             if let Poll::Ready(answer) = read.as_mut().poll(cx) {
                 return Poll::Ready(answer.ok_or_else(Driver::stopping));

@@ -65,6 +65,9 @@ pub struct GrainData {
     /// It has subscribed to a typed topic at some time.
     #[prost(bool, tag = "10")]
     pub has_subscriptions: bool,
+    /// It has collections besides those that are listed.
+    #[prost(bool, tag = "11")]
+    pub has_more_collections: bool,
 }
 
 /// A page of a collection.
@@ -99,7 +102,7 @@ impl GrainQuery {
     pub(super) async fn answer(self, storage: &Store) -> Result<GrainData, StorageError> {
         let grain = &self.grain;
         let count = async |keys: Range<Bytes>| or_default(storage.count_rows(&keys.start..&keys.end).await);
-        let (record, collections, reminders, waiting, scheduled, refused, jobs, replies, subscriptions) = tokio::try_join!(
+        let (record, mut collections, reminders, waiting, scheduled, refused, jobs, replies, subscriptions) = tokio::try_join!(
             storage.load(grain),
             async { or_default(self.collections(storage).await) },
             async { or_default(storage.reminders(grain).await) },
@@ -111,6 +114,8 @@ impl GrainQuery {
             count(subscription_rows(grain)),
         )?;
         let (record, limit) = (record.filter(has_state), if self.rows > 0 { MAX_PAGE_BYTES } else { 0 });
+        let has_more_collections = collections.len() > MAX_COLLECTIONS;
+        collections.truncate(MAX_COLLECTIONS);
         Ok(GrainData {
             schema: record.as_ref().map_or(0, |record| record.schema),
             state: record.map(|record| Excerpt::new(&record.data, limit)),
@@ -123,6 +128,7 @@ impl GrainQuery {
             replies,
             reminders: reminders.len() as u64,
             has_subscriptions: subscriptions > 0,
+            has_more_collections,
         })
     }
 
@@ -133,7 +139,7 @@ impl GrainQuery {
         }
         let rows = keys::collections(&self.grain);
         let mut start = subscription_rows(&self.grain).end;
-        while all.len() < MAX_COLLECTIONS
+        while all.len() <= MAX_COLLECTIONS
             && let Some((key, _)) = storage.first_rows(start..rows.end.clone(), 1).await?.pop()
         {
             let name = key.get(rows.start.len()..).unwrap_or_default().split(|byte| *byte == 0).next();

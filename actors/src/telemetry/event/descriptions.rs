@@ -9,20 +9,23 @@ use crate::telemetry::statistics::Level::{Error, Info, Warning};
 use crate::telemetry::statistics::Note;
 use crate::telemetry::statistics::Subject::{Grains, Members, Operators};
 
-// The admin server finds these entries by their text, including those from 0.1.1 nodes. Do not reword them.
-const JOINED_EVENT: &str = "has joined";
-const DEAD_EVENT: &str = "is dead";
-const ISOLATED_EVENT: &str = "reaches no member";
-const HANDOVER_PENDING_EVENT: &str = "lets calls wait";
+/// The texts by which the admin server finds entries, including those from 0.1.1 nodes. Do not reword them.
+#[allow(missing_docs)]
+pub mod event_text {
+    pub const JOINED: &str = "has joined";
+    pub const DEAD: &str = "is dead";
+    pub const ISOLATED: &str = "reaches no member";
+    pub const HANDOVER_PENDING: &str = "lets calls wait";
+}
 
 impl Events {
     /// Adds an event of this node to the event log.
     pub(super) fn record(&self, event: &ClusterEvent) {
         use ClusterEvent as E;
         let note = match event {
-            E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, JOINED_EVENT, ""),
+            E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, event_text::JOINED, ""),
             E::Fenced { reason, .. } => Note::new(Members, Error, "was fenced and stopped its grains", reason),
-            E::Isolated => Note::new(Members, Error, ISOLATED_EVENT, ""),
+            E::Isolated => Note::new(Members, Error, event_text::ISOLATED, ""),
             E::IsolationEnded => Note::new(Members, Info, "is no longer isolated", ""),
             E::EvictionsHalted { suspects } => {
                 Note::new(Members, Error, "paused evictions", format!("{suspects} members are suspected at once"))
@@ -59,7 +62,7 @@ impl Events {
             }
             E::HandoverPending { identities, .. } => {
                 let why = format!("{identities} grains may still be active on other members");
-                return self.log.add_throttled(Note::new(Grains, Warning, HANDOVER_PENDING_EVENT, why));
+                return self.log.add_throttled(Note::new(Grains, Warning, event_text::HANDOVER_PENDING, why));
             }
             E::ConnectionRefused { from, reason } => {
                 let why = format!("from {from}: {reason}");
@@ -75,13 +78,13 @@ impl Events {
         use MemberStatus::{Dead, Joining, Leaving, Removed, Suspect, Up};
         let (member, note) = match event {
             ClusterEvent::MemberQuarantined { member, reason, .. } => {
-                (member, Note::new(Members, Error, DEAD_EVENT, reason))
+                (member, Note::new(Members, Error, event_text::DEAD, reason))
             }
             ClusterEvent::MemberStatusChanged { member, from, to, .. } => match (from, to) {
                 (_, Joining | Dead) | (None | Some(Dead), Removed) => return,
                 (_, Suspect) => (member, Note::new(Members, Warning, "is suspected", "it does not answer probes")),
                 (Some(Suspect), Up) => (member, Note::new(Members, Info, "has refuted a suspicion", "")),
-                (_, Up) => (member, Note::new(Members, Info, JOINED_EVENT, "")),
+                (_, Up) => (member, Note::new(Members, Info, event_text::JOINED, "")),
                 (_, Leaving) => (member, Note::new(Members, Info, "is leaving", "")),
                 (_, Removed) => (member, Note::new(Members, Info, "has left", "")),
             },

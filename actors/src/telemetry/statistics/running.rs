@@ -48,12 +48,24 @@ pub struct RunningCall {
     /// How long it has been running.
     #[prost(uint64, tag = "4")]
     pub milliseconds: u64,
+    /// The method is a read of a struct grain, for which no other call waits.
+    #[prost(bool, tag = "5")]
+    pub is_read: bool,
+}
+
+/// The kind of code that is running.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum RunningWork<'a> {
+    Turn,
+    Read,
+    Step(&'a str),
 }
 
 impl RunningCall {
-    pub(crate) fn new(grain: &ClusterIdentity, method: &str, step: Option<&str>, since: Instant) -> Self {
-        let (method, step) = (super::truncated(method), step.map(super::truncated));
-        Self { grain: grain.clone(), method, step, milliseconds: milliseconds(since.elapsed()) }
+    pub(crate) fn new(grain: &ClusterIdentity, method: &str, work: RunningWork<'_>, since: Instant) -> Self {
+        let step = if let RunningWork::Step(name) = work { Some(super::truncated(name)) } else { None };
+        let (method, is_read) = (super::truncated(method), matches!(work, RunningWork::Read));
+        Self { grain: grain.clone(), method, step, milliseconds: milliseconds(since.elapsed()), is_read }
     }
 }
 
@@ -62,12 +74,12 @@ impl LongRunning {
         &self,
         grain: &ClusterIdentity,
         method: &str,
-        step: Option<&str>,
+        work: RunningWork<'_>,
         since: Instant,
     ) -> Registration {
-        let table = if step.is_some() { &self.steps } else { &self.calls };
+        let table = if matches!(work, RunningWork::Step(_)) { &self.steps } else { &self.calls };
         let (key, call) =
-            ((since, self.next_id.fetch_add(1, Ordering::Relaxed)), RunningCall::new(grain, method, step, since));
+            ((since, self.next_id.fetch_add(1, Ordering::Relaxed)), RunningCall::new(grain, method, work, since));
         lock(table).insert(key, call);
         Registration(Arc::clone(table), key)
     }

@@ -7,6 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use gristmill_core::topology::Topology;
 use gristmill_messages::ClusterIdentity;
@@ -33,6 +34,9 @@ const EXACT_CALLS: u64 = 512;
 
 /// After these, one call in this many is timed.
 const SAMPLING: u64 = 64;
+
+/// A call that takes this long is worth waiting for a lock.
+const SLOW_CALL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Served {
@@ -219,13 +223,14 @@ impl KindCounters {
         Some(found.unwrap_or_else(|| self.other.get_or_init(|| new(OTHER.into()))))
     }
 
-    /// Records a call that stands for `calls`. It is left out of the grains' ranking if that is locked.
+    /// Records a call that stands for `calls`. A fast one is left out of the grains' ranking if that is locked.
     #[cold]
     fn sample(&self, shard: &Shard, grain: &Arc<ClusterIdentity>, method: &str, begun: Instant, calls: u64) {
         let now = Instant::now();
         let time = now.saturating_duration_since(begun);
         shard.counts.time(time, calls);
-        if let Ok(mut grains) = self.grains.try_lock() {
+        let grains = if time >= SLOW_CALL { Some(lock(&self.grains)) } else { self.grains.try_lock().ok() };
+        if let Some(mut grains) = grains {
             grains.add(grain, method, time, calls, now);
         }
     }
@@ -243,8 +248,6 @@ impl MethodCounters {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn call(served: &Served, grain: &Arc<ClusterIdentity>, method: &str, error: Option<&GrainError>) {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use gristmill::ClusterIdentity;
 use gristmill::report::Level;
-use gristmill::report::internal::{Backlog, Group, LONG_WAIT, Status, Summary};
+use gristmill::report::internal::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Status, Summary};
 use serde_json::json;
 
 use super::problem::{About, Facts, Problem};
@@ -16,11 +17,14 @@ const MAX_ATTEMPTS: u32 = 3;
 /// The number of grains whose backlog is a problem of its own.
 const MAX_BACKLOGS: usize = 3;
 
+/// With a smaller share of its kind's waiting calls, a grain is not to blame for them.
+const MIN_BACKLOG_SHARE: f64 = 0.25;
+
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let Some(summary) = facts.calls.map(|calls| &calls.summary) else { return Vec::new() };
     let mut all = Vec::from_iter(by_kind(summary, Status::Refused).filter_map(|groups| dead_letters(&groups)));
     all.extend(by_kind(summary, Status::Failing).filter_map(|groups| failing(&groups)));
-    let backlogs = Vec::from_iter(summary.backlogs.iter().filter(|it| stands_out(summary, it)).take(MAX_BACKLOGS));
+    let backlogs = Vec::from_iter(summary.backlogs.iter().filter(|it| has_large_share(summary, it)).take(MAX_BACKLOGS));
     all.extend(backlogs.iter().map(|it| backlog(facts, it)));
     all.extend(by_kind(summary, Status::Waiting).filter_map(|groups| delayed(facts, &groups, &backlogs)));
     if !summary.groups.iter().any(|group| matches!(group.status(), Status::Waiting | Status::Failing)) {
@@ -29,19 +33,25 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     all
 }
 
-/// The groups of each kind, the largest first.
+/// The groups of each kind, the largest first. Those that did not fit into the summary have an empty kind.
 fn by_kind(summary: &Summary, status: Status) -> impl Iterator<Item = Vec<&Group>> {
     let mut kinds = BTreeMap::<&str, Vec<_>>::new();
-    let groups = summary.groups.iter().filter(|group| group.status() == status && !group.grain.kind.is_empty());
+    let groups = summary.groups.iter().filter(|group| group.status() == status);
     groups.for_each(|group| kinds.entry(&group.grain.kind).or_default().push(group));
     kinds.into_values()
 }
 
 fn of_kind(level: Level, condition: &'static str, groups: &[&Group], noun: &str) -> Option<Problem> {
     let (first, total) = (groups.first()?, groups.iter().map(|group| group.count).sum());
-    let problem = Problem::new(level, condition, About::Kind(&first.grain.kind), format!("has {}", count(total, noun)));
-    let filter = json!({ "status": status_name(first.status()), "kind": first.grain.kind });
-    Some(problem.since(groups.iter().map(|group| group.since).min()).see(Some(&first.grain)).filter(filter))
+    let (status, calls) = (status_name(first.status()), count(total, noun));
+    let problem = match &*first.grain.kind {
+        "" => Problem::new(level, condition, About::Storage, format!("has {calls} of other kinds and methods"))
+            .filter(json!({ "status": status })),
+        kind => Problem::new(level, condition, About::Kind(kind), format!("has {calls}"))
+            .see(Some(&first.grain))
+            .filter(json!({ "status": status, "kind": kind })),
+    };
+    Some(problem.since(groups.iter().map(|group| group.since).min()))
 }
 
 fn dead_letters(groups: &[&Group]) -> Option<Problem> {
@@ -59,16 +69,18 @@ fn failing(groups: &[&Group]) -> Option<Problem> {
 
 fn main_error(groups: &[&Group]) -> Option<String> {
     let first = groups.first()?;
+    if first.grain.kind.is_empty() {
+        return Some("The list has their errors.".into());
+    }
     let which = if groups.len() == 1 { "The error" } else { "The most frequent error" };
     let error = error_text(first).filter(|_| !first.error.is_empty()).unwrap_or_else(|| "see the list".into());
     Some(format!("{which}, from {}: {error}", first.method))
 }
 
-/// Whether the grain has a notable part of its kind's waiting calls. If not, the kind has the problem.
-fn stands_out(summary: &Summary, backlog: &Backlog) -> bool {
+fn has_large_share(summary: &Summary, backlog: &Backlog) -> bool {
     let groups =
         summary.groups.iter().filter(|it| it.status() == Status::Waiting && it.grain.kind == backlog.grain.kind);
-    4 * backlog.count >= groups.map(|group| group.count).sum()
+    backlog.count as f64 >= MIN_BACKLOG_SHARE * groups.map(|group| group.count).sum::<u64>() as f64
 }
 
 fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) -> Problem {
@@ -81,7 +93,7 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
         }
         Some(change) => format!("It is growing by {change:.1} calls per second."),
     };
-    let stuck = facts.running.iter().find(|it| it.call.grain == *grain && it.call.step.is_none());
+    let stuck = facts.running.iter().find(|it| it.call.grain == *grain && it.call.step.is_none() && !it.call.is_read);
     let cause = match stuck {
         Some(it) => format!(" The grain has been running {} for {}.", it.call.method, duration(it.call.milliseconds)),
         None => cause(facts, &grain.kind).into(),
@@ -94,8 +106,11 @@ fn backlog(facts: &Facts<'_>, backlog @ Backlog { grain, since, .. }: &Backlog) 
 }
 
 fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<Problem> {
-    let oldest = groups.iter().max_by_key(|group| group.waited).filter(|group| group.waited >= LONG_WAIT)?;
-    if named.iter().any(|backlog| backlog.grain == oldest.grain) {
+    let oldest = groups.iter().max_by_key(|group| group.waited)?;
+    let is_unnamed = |grain: &ClusterIdentity| named.iter().all(|backlog| backlog.grain != *grain);
+    let is_large = |it: &&Backlog| it.count >= LARGE_BACKLOG && it.grain.kind == oldest.grain.kind;
+    let has_backlog = facts.calls?.summary.backlogs.iter().filter(is_large).any(|it| is_unnamed(&it.grain));
+    if !(has_backlog || oldest.waited >= LONG_WAIT && is_unnamed(&oldest.grain)) {
         return None;
     }
     let (age, cause) = (duration(facts.view.at.saturating_sub(oldest.since)), cause(facts, &oldest.grain.kind));
@@ -105,7 +120,7 @@ fn delayed(facts: &Facts<'_>, groups: &[&Group], named: &[&Backlog]) -> Option<P
 
 fn cause(facts: &Facts<'_>, kind: &str) -> &'static str {
     let is_hosted = facts.view.topology.members().iter().any(|member| member.kinds.contains(kind));
-    if is_hosted { facts.storage_cause() } else { " No member hosts this kind." }
+    if is_hosted || kind.is_empty() { facts.storage_cause() } else { " No member hosts this kind." }
 }
 
 /// The sweepers see the oldest call of each inbox even where the counts are deferred, or a member is too old to count.

@@ -76,15 +76,17 @@ fn stuck(facts: &Facts<'_>, Running { call, member, since }: &Running<'_>) -> Op
         None if call.milliseconds >= STUCK_CALL => (
             format!("has been running {method} for {time}"),
             format!(
-                "Its other changes wait. Deactivating it aborts the method at its next await; if the method blocks its \
-                 thread, restart {member}.{}",
+                "{} Deactivating the grain aborts the method at its next await; if the method blocks \
+                 its thread, restart {member}.{}",
+                if call.is_read { "It is a read, so other calls do not wait." } else { "Its other changes wait." },
                 facts.storage_cause()
             ),
         ),
         Some(step) if call.milliseconds >= STUCK_STEP => (
             format!("has been in the step {step} of its job {method} for {time}"),
             format!(
-                "The job cannot continue until the step returns. Restarting {member} repeats the step, and discarding the job cancels it."
+                "The job cannot continue until the step returns. Restarting {member} repeats the step, and discarding \
+                 the job cancels it."
             ),
         ),
         _ => return None,

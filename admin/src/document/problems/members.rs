@@ -1,22 +1,17 @@
 //! Problems of nodes, and what follows from them.
 
 use gristmill::Member;
-use gristmill::report::internal::has_witness;
+use gristmill::report::internal::{event_text, has_witness};
 use gristmill::report::{Level, NodeReport, kinds};
 
 use super::problem::{About, Facts, Problem, RECENT_WINDOW};
 use crate::document::format::count;
 use crate::document::members::{NodeState, Row};
 use crate::document::storage::StorageState;
-use crate::view::{ClusterView, ISOLATED_EVENT};
+use crate::view::ClusterView;
 
 /// The shortest pause that counts as a problem, in milliseconds.
 const LONG_PAUSE: u64 = 1_000;
-
-/// The texts of event log entries. They must match those that nodes write.
-const HANDOVER_PENDING_EVENT: &str = "lets calls wait";
-const DEAD_EVENT: &str = "is dead";
-const JOINED_EVENT: &str = "has joined";
 
 /// A member that dies this soon after another has joined, in milliseconds, may have been its predecessor.
 const REPLACEMENT_WINDOW: u64 = 30_000;
@@ -113,8 +108,8 @@ fn last_member(facts: &Facts<'_>) -> Option<Problem> {
     let mut members = facts.members.iter().filter(|row| !row.is_client());
     let only = members.next().filter(|only| only.state == NodeState::Up && members.next().is_none())?;
     let mut changes = facts.view.events.newest_first().map(|event| &event.note);
-    let last = changes.find(|note| [DEAD_EVENT, JOINED_EVENT].contains(&&*note.text))?;
-    (last.text == DEAD_EVENT && last.at > only.since? + REPLACEMENT_WINDOW).then(|| {
+    let last = changes.find(|note| [event_text::DEAD, event_text::JOINED].contains(&&*note.text))?;
+    (last.text == event_text::DEAD && last.at > only.since? + REPLACEMENT_WINDOW).then(|| {
         let effect = format!("{} has died and was not replaced. If this member fails too, all calls fail.", last.about);
         Problem::new(Level::Warning, "last_member", About::Member(only.name), "is the only member left")
             .since(last.at)
@@ -129,14 +124,14 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
     };
     if let Some(why) = &report.isolated {
         let effect = format!("Its calls fail, but the rest of the cluster may be healthy: {why}.");
-        add(Level::Error, "isolated", "is isolated", view.logged_at(who, ISOLATED_EVENT), &effect);
+        add(Level::Error, "isolated", "is isolated", view.logged_at(who, event_text::ISOLATED), &effect);
     }
     if !report.warnings.is_empty() {
         add(Level::Warning, "configuration", "has a configuration warning", None, &report.warnings.join("; "));
     }
     if report.held > 0 {
         let effect = format!("{} cannot activate until the previous owner has finished.", count(report.held, "grain"));
-        let since = view.logged_at(who, HANDOVER_PENDING_EVENT);
+        let since = view.logged_at(who, event_text::HANDOVER_PENDING);
         add(Level::Warning, "handover", "is waiting for a grain handover", since, &effect);
     }
     let pause = report.pauses;

@@ -48,9 +48,6 @@ pub(super) enum About<'a> {
     Storage,
 }
 
-/// The name of [`About::Storage`].
-pub(super) const STORAGE: &str = "the storage backend";
-
 impl Facts<'_> {
     /// A sentence to append to the effect of a problem that the storage backend may have caused, or nothing.
     pub(super) fn storage_cause(&self) -> &'static str {
@@ -68,7 +65,7 @@ impl Problem {
             About::Member(name) => ("member", name.into(), None),
             About::Kind(name) => ("kind", name.into(), None),
             About::Grain(grain) => ("grain", grain.to_string(), Some(grain.clone())),
-            About::Storage => ("storage", STORAGE.into(), None),
+            About::Storage => ("storage", "the storage backend".into(), None),
         };
         Self { level, condition, about, who, text: text.into(), since: None, effect: String::new(), see, filter: None }
     }
@@ -87,6 +84,11 @@ impl Problem {
 
     pub(super) fn filter(self, filter: Value) -> Self {
         Self { filter: Some(filter), ..self }
+    }
+
+    /// Whether `who` is a name, whose case must not change at the start of a sentence.
+    pub(super) fn has_name(&self) -> bool {
+        self.about != "storage"
     }
 
     pub(in crate::document) fn json(&self) -> Value {

@@ -12,6 +12,7 @@ pub use crate::persistence::inspect::{
 };
 pub use crate::system::admin::request::diagnostics::Diagnostics;
 pub use crate::telemetry::CountedCalls;
+pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
 pub use crate::telemetry::statistics::{HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport};
 use crate::telemetry::statistics::{Level, Note, Subject, truncated};

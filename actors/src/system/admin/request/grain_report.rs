@@ -13,7 +13,7 @@ use crate::node::store::Store;
 use crate::node::{Node, PlacementMessage};
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
-use crate::telemetry::statistics::{Failure, MAX_VIEWS, RunningCall, time_of_day, truncated};
+use crate::telemetry::statistics::{Failure, MAX_VIEWS, RunningCall, RunningWork, time_of_day, truncated};
 
 /// The maximum number of entries of each type in a report.
 const MAX_ENTRIES: usize = 20;
@@ -151,7 +151,7 @@ async fn activation(node: &Node, grain: &ClusterIdentity) -> Option<Activation> 
         waiting: status.waiting as u64,
         mailbox: status.mailbox as u64,
         is_busy: status.is_busy,
-        running: status.running.map(|(method, since)| RunningCall::new(grain, &method, None, since)),
+        running: status.running.map(|(method, since)| RunningCall::new(grain, &method, RunningWork::Turn, since)),
     })
 }
 

@@ -1,0 +1,291 @@
+//! Each rule, with a case that it reports and one that it just does not.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use gristmill::report::internal::{
+    CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status, event_text,
+};
+use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
+use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion};
+use prost::Message as _;
+use prost::encoding::{string, uint64};
+
+use crate::document::cluster;
+use crate::view::{ClusterView, MINUTE, Node};
+
+const NOW: u64 = 1_000 * MINUTE;
+const STORAGE_KIND: &str = "gristmill/watcher";
+const WITNESS_KIND: &str = "gristmill/witness";
+const DRAINED_KIND: &str = "gristmill/drained";
+
+/// A healthy cluster, until a case changes it. Member 0 is the oldest, and has the address `m0:1`.
+struct Cluster(ClusterView);
+
+impl Cluster {
+    fn new(members: usize, kinds: &[&str]) -> Self {
+        let mut view = ClusterView::default();
+        let member = |number: usize| {
+            let id = format!("{:032x}", number + 1).parse().unwrap();
+            Member::new(id, format!("m{number}:1"), kinds.iter().map(|kind| (*kind).into()))
+        };
+        let members = Vec::from_iter((0..members).map(member));
+        for member in &members {
+            let mut diagnostics = Diagnostics { window: 10_000, has_metrics: true, ..Diagnostics::default() };
+            (diagnostics.needs_majority, diagnostics.durable_calls.slots) = (true, CountedCalls::ALL_SLOTS);
+            diagnostics.storage.get_or_insert_default().reads.recent = counts(1_000, 0);
+            let node = view.nodes.entry(member.address.to_string()).or_default();
+            (node.id, node.is_polled, node.polled_at) = (member.id.to_string(), true, NOW);
+            (node.report.at, node.report.diagnostics) = (NOW, Some(diagnostics.into()));
+        }
+        (view.at, view.seen_by) = (NOW, "m0:1".into());
+        view.topology = Arc::new(Topology::new(TopologyVersion::default(), members, Vec::new()));
+        Self(view)
+    }
+
+    fn node(&mut self, number: usize) -> &mut Node {
+        self.0.nodes.get_mut(&format!("m{number}:1")).unwrap()
+    }
+
+    fn report(&mut self) -> &mut NodeReport {
+        &mut self.node(0).report
+    }
+
+    fn diagnostics(&mut self) -> &mut Diagnostics {
+        self.report().diagnostics.as_mut().unwrap()
+    }
+
+    fn writes(&mut self) -> &mut OperationsReport {
+        &mut self.diagnostics().storage.as_mut().unwrap().writes
+    }
+
+    fn silence(&mut self, number: usize) {
+        self.node(number).unresponsive = Some((NOW, ReportError::Unanswered("timed out".into())));
+    }
+
+    fn log(&mut self, about: &str, text: &str, at: u64) {
+        let mut note = Note::default();
+        (note.about, note.text, note.at) = (about.into(), text.into(), at);
+        self.0.events.add("m0:1", 1, note);
+    }
+
+    fn serve(&mut self, number: usize, version: &str, calls: CallCounts) {
+        let report = &mut self.node(number).report;
+        report.version = version.into();
+        let method = MethodCalls { kind: "account".into(), method: "pay".into(), calls };
+        report.diagnostics.as_mut().unwrap().methods.push(method);
+    }
+
+    fn run(&mut self, milliseconds: u64, step: Option<&str>, is_read: bool) {
+        let (grain, method, step) = (account("alice"), "pay".into(), step.map(String::from));
+        self.diagnostics().running.push(RunningCall { grain, method, step, milliseconds, is_read });
+    }
+
+    fn group(&mut self, status: Status, grain: ClusterIdentity, count: u64, waited: u64) -> &mut Group {
+        let mut group = Group::default();
+        group.set_status(status);
+        (group.method, group.grain) = (grain.identity.clone(), grain);
+        (group.count, group.waited, group.since) = (count, waited, NOW - waited);
+        let groups = &mut self.diagnostics().durable_calls.summary.groups;
+        groups.push(group);
+        groups.last_mut().unwrap()
+    }
+
+    fn backlog(&mut self, name: &str, count: u64) {
+        self.group(Status::Waiting, account(name), count, 0);
+        let backlogs = &mut self.diagnostics().durable_calls.summary.backlogs;
+        backlogs.insert(0, Default::default());
+        (backlogs[0].grain, backlogs[0].count, backlogs[0].since) = (account(name), count, NOW);
+    }
+
+    /// One line for each problem, and for what is unchecked.
+    fn findings(&self) -> Vec<String> {
+        let document = cluster("shop", &self.0);
+        let line = |it: &serde_json::Value| {
+            ["condition", "who", "text", "effect"].map(|at| it[at].as_str().unwrap()).join(" ")
+        };
+        let unchecked = document["unchecked"].as_array().unwrap().iter().map(|it| format!("unchecked {it}"));
+        let lines = Vec::from_iter(document["problems"].as_array().unwrap().iter().map(line).chain(unchecked));
+        assert_eq!(document["headline"] == "The cluster is healthy.", lines.is_empty(), "{lines:?}");
+        lines
+    }
+}
+
+fn account(name: &str) -> ClusterIdentity {
+    ClusterIdentity::new("account", name)
+}
+
+fn counts(succeeded: u64, failed: u64) -> CallCounts {
+    let (mut outcomes, mut bytes) = ([0; Outcome::ALL.len()], Vec::new());
+    (outcomes[Outcome::Ok as usize], outcomes[Outcome::Failed as usize]) = (succeeded, failed);
+    uint64::encode_packed(1, &outcomes, &mut bytes);
+    CallCounts::decode(&*bytes).unwrap()
+}
+
+fn dead(address: &str) -> Sighting {
+    let mut bytes = Vec::new();
+    [(2, address), (3, "dead")].into_iter().for_each(|(tag, text)| string::encode(tag, &text.into(), &mut bytes));
+    Sighting::decode(&*bytes).unwrap()
+}
+
+/// Records the conditions that the cases have reported.
+#[derive(Default)]
+struct Cases(BTreeSet<String>);
+
+impl Cases {
+    /// Each expected finding is its condition, and a part of its text.
+    #[track_caller]
+    fn check_in(&mut self, mut cluster: Cluster, expected: &[(&str, &str)], change: impl FnOnce(&mut Cluster)) {
+        change(&mut cluster);
+        let found = cluster.findings();
+        let matches = |(line, (condition, part)): (&String, &(&str, &str))| {
+            line.starts_with(&format!("{condition} ")) && line.contains(part)
+        };
+        assert!(found.len() == expected.len() && found.iter().zip(expected).all(matches), "{found:#?}");
+        self.0.extend(expected.iter().map(|(condition, _)| String::from(*condition)));
+    }
+
+    #[track_caller]
+    fn check(&mut self, expected: &[(&str, &str)], change: impl FnOnce(&mut Cluster)) {
+        self.check_in(Cluster::new(2, &["account", STORAGE_KIND]), expected, change);
+    }
+
+    fn storage(&mut self) {
+        self.check(&[], |it| it.writes().recent = counts(10, 2));
+        self.check(&[], |it| it.writes().recent = counts(400, 3));
+        self.check(&[("storage_failing", "0 % of reads and 5 % of writes")], |it| it.writes().recent = counts(57, 3));
+        self.check(&[("storage_slow", "affects only m0:1")], |it| it.writes().slow_since = Some(NOW));
+        self.check(&[("storage_down", "does not complete writes")], |it| it.writes().down_since = Some(NOW));
+    }
+
+    fn members(&mut self) {
+        let with_witness = || Cluster::new(2, &["account", STORAGE_KIND, WITNESS_KIND]);
+        self.check(&[("not_responding", "activate on m0:1, the only member left")], |it| it.silence(1));
+        self.check(&[("not_responding", "are not a majority")], |it| it.silence(0));
+        self.check_in(Cluster::new(3, &["account"]), &[("not_responding", "the 2 other members")], |it| it.silence(0));
+        self.check_in(with_witness(), &[("not_responding", "activate on m1:1")], |it| it.silence(0));
+        self.check_in(with_witness(), &[("storage_down", ""), ("not_responding", "witness is unavailable")], |it| {
+            it.silence(1);
+            it.writes().down_since = Some(NOW);
+        });
+        self.check_in(Cluster::new(1, &[DRAINED_KIND]), &[("no_hosts", "All calls fail")], |_| {});
+        self.check(&[("dead", "m9:1 is dead")], |it| it.report().sightings.push(dead("m9:1")));
+
+        let alone = || Cluster::new(1, &["account"]);
+        self.check_in(alone(), &[("last_member", "m9:1 has died")], |it| it.log("m9:1", event_text::DEAD, 30_001));
+        self.check_in(alone(), &[], |it| it.log("m9:1", event_text::DEAD, 30_000));
+        self.check_in(alone(), &[], |it| {
+            it.log("m9:1", event_text::DEAD, 30_001);
+            it.log("m8:1", event_text::JOINED, 90_000);
+        });
+        self.check(&[], |it| it.log("m9:1", event_text::DEAD, 30_001));
+
+        self.check(&[("isolated", "no route")], |it| it.report().isolated = Some("no route".into()));
+        self.check(&[("configuration", "fsync is off")], |it| it.report().warnings.push("fsync is off".into()));
+        self.check(&[("handover", "2 grains")], |it| it.report().held = 2);
+        for (pause, ago, expected) in [(1_000, 0, &[("stalled", "1.0 s")][..]), (999, 0, &[]), (1_000, 30_000, &[])] {
+            self.check(expected, |it| (it.report().pauses.last, it.report().pauses.at) = (pause, NOW - ago));
+        }
+    }
+
+    fn grains(&mut self) {
+        self.check(&[], |it| it.run(29_999, None, false));
+        self.check(&[("stuck", "pay for 30 s Its other changes wait")], |it| it.run(30_000, None, false));
+        self.check(&[("stuck", "other calls do not wait")], |it| it.run(30_000, None, true));
+        self.check(&[], |it| it.run(10 * MINUTE - 1, Some("quote"), false));
+        self.check(&[("stuck", "step quote of its job pay for 10 min")], |it| {
+            it.run(10 * MINUTE, Some("quote"), false)
+        });
+
+        for (failed, expected) in [(0, &[("version_fails", "m1:1 fails 50 %")][..]), (10, &[])] {
+            self.check(expected, |it| {
+                it.serve(0, "1.0", counts(100, failed));
+                it.serve(1, "2.0", counts(50, 50));
+            });
+        }
+        self.check(&[("kind_fails", "fails 1 %")], |it| {
+            drop(it.report().calls.insert("account".into(), counts(99, 1)))
+        });
+        for (ago, expected) in [(29_999, &[("recent_errors", "account/alice")][..]), (30_000, &[])] {
+            let mut failure = Failure::default();
+            (failure.grain, failure.at) = (account("alice"), NOW - ago);
+            self.check(expected, |it| it.report().failures.push(failure));
+        }
+        let hot = &[("hot_grain", "100 calls per second")][..];
+        for (calls, all, grains, expected) in
+            [(1_000, 1_300, 2, hot), (999, 999, 2, &[]), (1_000, 1_400, 2, &[]), (1_000, 1_000, 1, &[])]
+        {
+            self.check(expected, |it| {
+                it.serve(0, "", counts(all, 0));
+                it.report().grains.insert("account".into(), grains);
+                it.diagnostics().hottest.push(HotGrain { grain: account("alice"), calls });
+            });
+        }
+    }
+
+    fn durable_calls(&mut self) {
+        let refused = |it: &mut Cluster, grain| it.group(Status::Refused, grain, 140, 0).error = "closed".into();
+        self.check(&[("dead_letters", "account has 140 dead letters")], |it| refused(it, account("alice")));
+        self.check(&[("dead_letters", "140 dead letters of other kinds")], |it| {
+            refused(it, ClusterIdentity::default())
+        });
+        let failing = &[("failing_calls", "1 failing durable call")][..];
+        for (attempts, waited, expected) in [(2, 29_999, &[][..]), (3, 0, failing), (1, 30_000, failing)] {
+            self.check(expected, |it| it.group(Status::Failing, account("alice"), 1, waited).attempts = attempts);
+        }
+
+        self.check(&[], |it| it.backlog("alice", 999));
+        self.check(&[("backlog", "account/alice has a backlog of 1,000")], |it| it.backlog("alice", 1_000));
+        for (is_read, ending) in [(false, "shrinks. The grain has been running pay"), (true, "shrinks.")] {
+            let mut cluster = Cluster::new(1, &["account", STORAGE_KIND]);
+            cluster.backlog("alice", 1_000);
+            cluster.run(5_000, None, is_read);
+            assert!(cluster.findings()[0].trim_end_matches(" for 5 s.").ends_with(ending));
+        }
+        self.check(&[("delayed_calls", "account has 5,000 waiting")], |it| {
+            ["a", "b", "c", "d", "e"].into_iter().for_each(|name| it.backlog(name, 1_000));
+        });
+        for (waited, expected) in [(29_999, &[][..]), (30_000, &[("delayed_calls", "No member hosts this kind")])] {
+            self.check(expected, |it| it.group(Status::Waiting, ("cart", "a").into(), 1, waited).attempts = 0);
+        }
+        for (counted, expected) in [(0, &[][..]), (MINUTE, &[("delayed_calls", "has delayed durable calls")])] {
+            self.check(expected, |it| {
+                (it.report().stored_calls_wait, it.diagnostics().durable_calls.at) = (MINUTE, Some(NOW - counted));
+            });
+        }
+    }
+}
+
+#[test]
+fn each_documented_condition_is_reported_at_its_threshold() {
+    let mut cases = Cases::default();
+    [Cases::storage, Cases::members, Cases::grains, Cases::durable_calls].into_iter().for_each(|run| run(&mut cases));
+
+    let read =
+        |path| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(path)).unwrap();
+    let (manual, alerts) = (read("admin.md"), read("operations/alerts.yml"));
+    let rows = manual.lines().skip_while(|line| !line.starts_with("| condition |")).skip(2);
+    let rows = rows.take_while(|line| !line.is_empty()).map(|line| Vec::from_iter(line.split(" | ")));
+    let documented = rows.map(|row| {
+        let alert = row[2].trim_matches('`');
+        assert!(alert == "none" || alerts.contains(&format!("alert: {alert}\n")), "{row:?}");
+        row[0].trim_matches(['|', ' ', '`']).to_owned()
+    });
+    assert_eq!(documented.collect::<BTreeSet<_>>(), cases.0);
+}
+
+#[test]
+fn cluster_is_healthy_only_if_everything_was_checked() {
+    let mut cases = Cases::default();
+    cases.check(&[], |it| it.diagnostics().durable_calls.at = Some(NOW - 5 * MINUTE));
+    cases
+        .check(&[("unchecked", "last counted 6 min")], |it| it.diagnostics().durable_calls.at = Some(NOW - 6 * MINUTE));
+    cases.check(&[("unchecked", "older version")], |it| it.report().diagnostics = None);
+    cases.check(&[("unchecked", "metrics disabled")], |it| it.diagnostics().has_metrics = false);
+    let alone = || Cluster::new(1, &["account", STORAGE_KIND]);
+    cases.check_in(alone(), &[("unchecked", "not all been counted")], |it| it.diagnostics().durable_calls.slots = 1);
+    cases.check_in(alone(), &[("unchecked", "No member has read")], |it| {
+        it.diagnostics().storage = Some(Default::default());
+    });
+}
