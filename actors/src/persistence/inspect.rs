@@ -7,6 +7,8 @@ mod commands;
 mod error;
 mod grain;
 mod list;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
