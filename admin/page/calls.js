@@ -78,9 +78,12 @@ function searchResults(target) {
   ];
 }
 
+/** What the form holds, even if the user has not searched for it yet. */
+const typedFilter = () => filterOf({ ...pane.filter, ...Object.fromEntries(new FormData(byId('filter'))) });
+
 /** Shows the calls for what the form holds, with these changes. */
 function applyFilter(changes) {
-  const filter = { ...pane.filter, ...Object.fromEntries(new FormData(byId('filter'))), ...changes };
+  const filter = { ...typedFilter(), ...changes };
   if (callsUrl(filterOf(filter)) === callsUrl(pane.filter)) searchCalls(pane, pane.filter);
   else location.hash = callsUrl(filterOf(filter));
 }
@@ -111,7 +114,7 @@ function filterForm(filter) {
 function callsPane(target) {
   const { filter, search } = target;
   const isSpecific = Boolean(filter.status || filter.id);
-  const all = (command, label) => button('.action', label, () => confirmCalls(command, filter),
+  const all = (command, label) => button('.action', label, () => confirmCalls(command, typedFilter()),
     { isReady: isSpecific && search.calls.length > 0 });
   const listed = `${integer(search.calls.length)} listed${search.next ? ', and more may match' : ''}`;
   return [

@@ -79,7 +79,7 @@ function confirmErase(grain) {
     title: ['Erase ', isolated(`${grain.kind}/${grain.name}`), '?'],
     path,
     pathFor: () => path,
-    name: grain.name,
+    name: escaped(grain.name).replaceAll('\n', '\\n'),
     isDestructive: true,
     isEmpty: preview => preview.is_empty,
     label: () => 'Erase permanently',

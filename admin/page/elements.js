@@ -50,12 +50,16 @@ function patch(parent, ...children) {
     if (!nodes.has(key)) nodes.set(key, create(child));
     const node = nodes.get(key);
     if (child.tagName) updateElement(node, child);
-    else updateText(node, String(child));
+    else updateText(node, escaped(String(child)));
     // Moving a node would lose its focus and selection, so move its siblings instead.
     if (node === next || node.contains(document.activeElement) || holdsSelection(node)) next = node.nextSibling;
     else parent.insertBefore(node, next);
   }
 }
+
+/** Makes visible what would otherwise be invisible, or would reverse the text around it. */
+const escaped = text => text.replace(/(?!\n)[\p{Cc}\p{Bidi_Control}]/gu,
+  letter => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`);
 
 function create({ tagName }) {
   if (tagName === 'svg' || tagName === 'path') return document.createElementNS('http://www.w3.org/2000/svg', tagName);

@@ -51,10 +51,11 @@ function kindPane({ kind: name }) {
   return [
     kindFacts(kind),
     part('Methods', kind.methods?.length > 0 ? plainTable('methods', kind.methods, METHOD_COLUMNS, it => it.name, 10)
-      : tag('p.dim', 'None has run.')),
+      : tag('p.dim', 'None has run in the last few seconds.')),
     stored,
     failuresView(kind.failures),
-    part('Call outcomes', outcomes.length > 0 ? facts(Object.fromEntries(outcomes)) : tag('p.dim', 'No calls.')),
+    part('Call outcomes', outcomes.length > 0 ? facts(Object.fromEntries(outcomes))
+      : tag('p.dim', 'No recent calls. Durable calls count only under Methods.')),
     part('History', tag('div.heading', minutePicker()),
       figure('calls', 'Calls/s', rounded(metric(kind, 'calls'))),
       figure('errors', 'Errors', errorShare(metric(kind, 'errors'))),

@@ -2,10 +2,13 @@
 
 use axum::body::Bytes;
 use axum::extract::Path;
+use axum::http::StatusCode;
 use axum::{Extension, Json};
-use gristmill::ClusterIdentity;
 use gristmill::monitoring::Operation;
-use gristmill::report::internal::{self, CallPage, CallQuery, Filter, GrainData, GrainQuery, Inspector, NameQuery};
+use gristmill::report::internal::{
+    self, CallPage, CallQuery, Filter, GrainData, GrainQuery, InspectError, Inspector, NameQuery,
+};
+use gristmill::{ClusterContext, ClusterIdentity};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -77,10 +80,11 @@ pub(crate) async fn data(
 }
 
 pub(crate) async fn plan_erase(state: SharedState, Path(grain): Path<(String, String)>) -> CommandResult {
-    let grain = ClusterIdentity::from(grain);
-    let data = Inspector(state.context()?).grain(GrainQuery { grain: grain.clone(), ..GrainQuery::default() }).await?;
+    let (grain, context) = (ClusterIdentity::from(grain), state.context()?);
+    let data = sizes(&context, &grain).await?;
     let parts = parts(&data);
     let mut text = match parts.split_last() {
+        None if context.owner(&grain).is_none() => unknown(&grain) + ". Check the spelling.",
         None => format!("{grain} has no stored data. Erasing it only deactivates it."),
         Some((last, [])) => format!("Erasing {grain} deletes {last}. {AFTER_ERASURE}"),
         Some((last, others)) => format!("Erasing {grain} deletes {} and {last}. {AFTER_ERASURE}", others.join(", ")),
@@ -107,19 +111,33 @@ pub(crate) async fn erase(
 ) -> CommandResult {
     user.check_data_access()?;
     let (grain, options, context) = (ClusterIdentity::from(grain), CommandOptions::parse(&body)?, state.context()?);
+    let is_empty = parts(&sizes(&context, &grain).await?).is_empty();
+    if is_empty && context.owner(&grain).is_none() {
+        return Err(ApiError::new(StatusCode::NOT_FOUND, unknown(&grain)));
+    }
     internal::record_command(&context, Operation::Erase(grain.clone()), &user.name, &options.why);
     detached(async move {
         let result = Inspector(context.clone()).erase(grain.clone()).await;
-        let (why, verb) = (
-            result.as_ref().err().map(ToString::to_string),
-            if result.is_ok() { "has erased" } else { "failed to erase" },
-        );
+        let (verb, text) = match (&result, is_empty) {
+            (Err(_), _) => ("failed to erase", String::new()),
+            (Ok(()), true) => ("has found no data of", format!("{grain} had no stored data. Check the spelling.")),
+            (Ok(()), false) => ("has erased", format!("Erased {grain}.")),
+        };
+        let why = result.as_ref().err().map(ToString::to_string);
         internal::record_result(&context, &format!("{verb} {grain}, for {}", user.name), why.as_deref());
         state.invalidate().await;
         result?;
-        Ok(Json(json!({ "text": format!("Erased {grain}.") })))
+        Ok(Json(json!({ "text": text, "was_empty": is_empty })))
     })
     .await
+}
+
+async fn sizes(context: &ClusterContext, grain: &ClusterIdentity) -> Result<GrainData, InspectError> {
+    Inspector(context.clone()).grain(GrainQuery { grain: grain.clone(), ..GrainQuery::default() }).await
+}
+
+fn unknown(grain: &ClusterIdentity) -> String {
+    format!("{grain} has no stored data, and no member hosts its kind")
 }
 
 /// What a grain has stored, in words.

@@ -93,7 +93,7 @@ impl AdminClient {
         let request = self.authenticate(request, Some(format!("{TOKEN}={token}"))).header(TOKEN, token);
         self.read(request.content_type("application/json").send(body.to_string()), "text").map_err(
             |error| match error {
-                CommandError::NoResponse { why, .. } | CommandError::Unavailable(why) => {
+                CommandError::NoResponse { why, .. } | CommandError::Unavailable(why) | CommandError::Timeout(why) => {
                     CommandError::UnknownOutcome(why)
                 }
                 error => error,
@@ -127,6 +127,7 @@ impl AdminClient {
             (401 | 403, why) => CommandError::AccessDenied(why.unwrap_or_else(|| head.status.to_string())),
             (404, Some(why)) => CommandError::NotFound(why),
             (400..500, Some(why)) => CommandError::Rejected(why),
+            (504, Some(why)) => CommandError::Timeout(why),
             (500.., Some(why)) => CommandError::Unavailable(why),
             _ => no_response(format!("got {}, but not from a Gristmill admin server", head.status)),
         })

@@ -21,6 +21,8 @@ pub(crate) enum CommandError {
     NoResponse { url: String, why: String },
     #[error("the node is unavailable: {0}. Try again, or use another node with --url.")]
     Unavailable(String),
+    #[error("{0}. `gristmill status` shows whether a member or the storage backend is down.")]
+    Timeout(String),
     #[error("the operation may have started: {0}. Check `gristmill events` before you retry.")]
     UnknownOutcome(String),
     #[error("access denied: {0}. Check --user and GRISTMILL_PASSWORD, or --header.")]
@@ -37,7 +39,7 @@ impl CommandError {
     pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::NotConfirmed | Self::Output(_) => 2,
-            Self::NoResponse { .. } | Self::Unavailable(_) | Self::UnknownOutcome(_) => 3,
+            Self::NoResponse { .. } | Self::Unavailable(_) | Self::Timeout(_) | Self::UnknownOutcome(_) => 3,
             Self::AccessDenied(_) => 4,
             Self::NotFound(_) | Self::Rejected(_) | Self::OldServer(_) => 5,
         }

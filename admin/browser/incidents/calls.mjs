@@ -37,9 +37,14 @@ async function paymentsAreRetried(tab, member) {
   await click('Show more');
   await shows('.toolbar', '100 listed');
 
-  // The filter is in the URL.
+  // A command heeds a filter that was typed but not searched for.
   await page.getByLabel('Error contains').fill('(order 1077)');
-  await page.keyboard.press('Enter');
+  await click('Discard all that match');
+  await shows('#preview', /^1 dead letter/);
+  await click('Cancel');
+
+  // The filter is in the URL.
+  await page.getByLabel('Error contains').press('Enter');
   await shows('.toolbar', /^1 listed/);
   await page.reload();
   await shows('#pane .calls', 'account/customer-37');

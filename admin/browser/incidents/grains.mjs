@@ -69,6 +69,7 @@ export async function customerData() {
   await tab.shows('#data', /statement collection, 2 rows[^]*welcome credit[^]*order 17/);
   await tab.shows('#pane .calls', /charge_fee[^]*due in 30\sd[^]*199/);
   await aliceIsErased(tab);
+  await oddNameCanBeReadAndTyped(tab, member);
   await tab.page.close();
   cluster.stop();
 }
@@ -82,6 +83,16 @@ async function dataIsHidden({ page, shows, showsInEachLayout, textOf, click }) {
   await shows('#confirm', 'You have no data access');
   assert.equal(await page.getAttribute('#confirm-run', 'aria-disabled'), 'true');
   await page.close();
+}
+
+async function oddNameCanBeReadAndTyped(tab, member) {
+  const [name, shown] = ['a\tb\u202ec', 'a\\u0009b\\u202ec'];
+  await member.type(`open ${name}`);
+  await tab.page.evaluate(name => { location.hash = new URLSearchParams({ kind: 'account', name }); }, name);
+  await tab.shows('#pane-title', `account/${shown}`);
+  await tab.click('Erase…');
+  await tab.page.fill('#confirm-name', shown);
+  await tab.confirm('Erase permanently', 'a test account');
 }
 
 async function aliceIsErased(tab) {

@@ -49,7 +49,11 @@ fn stored(buffer: &mut TextBuffer, grain: &Value) {
     buffer.table([Left("REMINDER"), Left("DUE"), Right("EVERY")], list(&grain["reminders"]).iter().map(reminder));
     let call = |it: &Value| {
         let [method, failures, refusal] = texts(it, ["method", "failures", "refusal"]);
-        let status = if it["refusal"].is_string() { "dead letter".into() } else { format!("due {}", due(it)) };
+        let (status, failures) = match it["refusal"] {
+            Value::String(_) if it["failures"] == 0 => ("dead letter".into(), text(&Value::Null)),
+            Value::String(_) => ("dead letter".into(), failures),
+            _ => (format!("due {}", due(it)), failures),
+        };
         (Plain, [method, shell::grain(it), status, failures, refusal])
     };
     let columns = [Left("DURABLE CALL"), Left("GRAIN"), Left("STATUS"), Right("FAILURES"), Left("REJECTION")];

@@ -245,3 +245,13 @@ async fn cluster_without_storage_says_so() {
         node.server.run(command).assert_error(5, "storage backend");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn erasing_a_misspelled_grain_is_not_reported_as_done() {
+    let bank = Bank::start().await;
+    let server = &bank.client.server;
+    server.run(&["erase", "walet/alice", "--yes"]).assert_error(5, "no member hosts its kind");
+    server.run(&["erase", "wallet/alcie", "--yes"]).assert_text(0, "wallet/alcie had no stored data");
+    let events = until(|| server.run(&["events"]), |it| it.text.contains("has found no data of wallet/alcie"));
+    assert!(!events.text.contains("has erased"), "{}", events.text);
+}

@@ -55,6 +55,7 @@ pub struct RunningCall {
 
 /// The kind of code that is running.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(not(feature = "serde"), allow(dead_code))] // only struct grains have reads and jobs
 pub(crate) enum RunningWork<'a> {
     Turn,
     Read,
