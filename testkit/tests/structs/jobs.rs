@@ -1,6 +1,7 @@
 //! Durable jobs.
 
 mod moves;
+mod operator_races;
 mod operators;
 mod steps;
 mod waits;

@@ -14,6 +14,7 @@ mod lifecycle;
 mod log;
 mod metadata;
 mod migration;
+mod operator_races;
 mod operators;
 mod races;
 mod reads;
