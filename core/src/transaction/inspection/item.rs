@@ -110,6 +110,9 @@ impl Item {
         }
         let (status, since) = match entry.status(now) {
             DurableCallStatus::Refused => (Status::Refused, call.refused),
+            // An operator has run it early.
+            DurableCallStatus::Failing if call.due > now => (Status::Failing, call.sent.min(now)),
+            DurableCallStatus::Waiting if call.due > now => (Status::Waiting, call.next.max(call.sent).min(now)),
             DurableCallStatus::Failing => (Status::Failing, call.waits_since().min(now)),
             DurableCallStatus::Waiting => (Status::Waiting, call.waits_since().min(now)),
             DurableCallStatus::Scheduled => (Status::Scheduled, call.sent),
