@@ -25,6 +25,12 @@ pub(super) fn backoff(failures: u32) -> u64 {
     (FIRST_BACKOFF << failures.saturating_sub(1).min(16)).min(MAX_BACKOFF)
 }
 
+/// The sum of the backoffs after this many failures.
+pub(super) fn total_backoff(failures: u32) -> u64 {
+    let growing = failures.min(16);
+    (1..=growing).map(backoff).sum::<u64>() + u64::from(failures - growing) * MAX_BACKOFF
+}
+
 pub(super) fn truncated(error: &str) -> &str {
     error.get(..error.floor_char_boundary(MAX_ERROR_BYTES)).unwrap_or_default()
 }

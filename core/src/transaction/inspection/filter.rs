@@ -33,7 +33,7 @@ pub struct Filter {
     pub error: Option<String>,
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub id: Option<Bytes>,
-    /// It was sent by this time and, if it is a dead letter, also rejected.
+    /// It was sent by this time and, if it is a dead letter or the filter has a status, already had its status.
     #[prost(uint64, optional, tag = "8")]
     pub until: Option<u64>,
     /// The grain that stores it. That is its target, or the sender of a scheduled call.
@@ -45,7 +45,8 @@ impl Filter {
     /// Whether the item meets all conditions.
     #[must_use]
     pub fn matches(&self, item: &Item) -> bool {
-        let changed = if item.status() == Status::Refused { item.since } else { item.sent };
+        let needs_status = self.status.is_some() || item.status() == Status::Refused;
+        let changed = if needs_status { item.has_status_since() } else { item.sent };
         self.status.is_none_or(|status| status == item.status)
             && self.is_job.is_none_or(|is_job| is_job == item.is_job)
             && self.allows_grain(&item.grain)

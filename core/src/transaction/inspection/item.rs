@@ -147,6 +147,15 @@ impl Item {
         Self { status, is_job: true, method, error, since: call.sent, attempts: call.failures, ..Self::new(call) }
     }
 
+    /// When it got its status. The first failure of a call is not stored, so this is the latest time that its backoffs
+    /// allow.
+    pub(super) fn has_status_since(&self) -> u64 {
+        match self.next_attempt.filter(|_| self.status() == Status::Failing && !self.is_job) {
+            Some(next) => next.saturating_sub(retry::total_backoff(self.attempts)).max(self.since),
+            None => self.since,
+        }
+    }
+
     fn new(call: &StoredCall) -> Self {
         Self {
             id: call.id.clone(),
