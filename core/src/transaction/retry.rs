@@ -13,7 +13,7 @@ use super::stored::keys::Table;
 /// The backoff after the first failure. It doubles with each one.
 const FIRST_BACKOFF: u64 = 1_000;
 
-const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
+pub(super) const MAX_BACKOFF: u64 = 10 * 60 * 1_000;
 
 /// How long a call with a fallback is tried.
 pub(super) const FALLBACK_TIMEOUT: u64 = 24 * 60 * 60 * 1_000;

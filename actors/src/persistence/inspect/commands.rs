@@ -76,7 +76,7 @@ impl CallCommand {
             Ok(()) => self.change_jobs(cluster, storage, &jobs, &mut changed).await.err(),
             Err(error) => Some(error.into()),
         };
-        if let Some(Match { item, .. }) = calls.first().filter(|_| !self.discards) {
+        if let Some(Match { item, .. }) = matches.first().filter(|_| !self.discards) {
             wake(cluster.clone(), item.grain.clone(), &Due::default()).await;
         }
         changed
@@ -109,7 +109,8 @@ impl CallCommand {
     ) -> Result<(), InspectError> {
         let Some(Match { entry: wake_up, item }) = jobs.first() else { return Ok(()) };
         if !self.discards {
-            return Ok(changed.add(change(storage, wake_up, |entry| self.rows(entry)).await, jobs.len())?);
+            let commit = Commit::new(None, wake_up.end_backoffs(wall_clock()));
+            return Ok(changed.add(storage.commit(&commit).await, jobs.len())?);
         }
         let grain = cluster.grain(item.grain.clone()).idempotent();
         for job in jobs {

@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::ClusterIdentity;
 
-use crate::transaction::changes::{DurableCallStatus, Entry};
+use crate::transaction::changes::{Changes, DurableCallStatus, Entry};
 use crate::transaction::job::{JOB, Jobs};
 use crate::transaction::retry;
+use crate::transaction::stored::commit::RowChange;
 use crate::transaction::stored::format::StoredCall;
 
 /// A wake-up that is overdue by less than this is about to run, and not of interest by itself.
@@ -178,5 +179,15 @@ impl Entry {
     #[must_use]
     pub fn is_wake_up(&self) -> bool {
         self.call.method == JOB && self.is_scheduled()
+    }
+
+    /// The changes that end the backoffs of this wake-up's jobs: a copy of it in the inbox, which runs before it is due.
+    /// Moving the wake-up itself is not enough, because it may be due already, and any turn may replace it.
+    #[must_use]
+    pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
+        let (StoredCall { kind, name, method, id, sender, .. }, mut changes) = (self.call.clone(), Changes::default());
+        let (sent, due) = (now, now + retry::MAX_BACKOFF);
+        changes.send(&StoredCall { kind, name, method, id, sender, sent, due, ..StoredCall::default() });
+        changes.take_rows()
     }
 }
