@@ -120,7 +120,10 @@ impl CallCommand {
                 continue;
             }
             let request = Some(job::Request::Discard(()));
-            let message = job::Message { job: job.item.id.clone(), request, ..job::Message::default() };
+            // A job that was selected because it fails is spared if it has recovered.
+            let failures = if self.filter.status.is_some() { job.item.attempts } else { 0 };
+            let position = job::Position { steps: job.item.steps, failures };
+            let message = job::Message { job: job.item.id.clone(), position, request, ..job::Message::default() };
             let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
             let is_discarded = reply.data.decode().ok().and_then(|reply: job::Reply| reply.is_discarded);
             *if is_discarded.ok_or_else(InspectError::older_version)? {

@@ -95,7 +95,7 @@ pub enum Request {
     /// The runner begins no further step, and releases all jobs but these.
     #[prost(message, tag = "10")]
     Heartbeat(Heartbeat),
-    /// An operator cancels the job, whatever its runner and position.
+    /// An operator cancels the job, whatever its runner. If the position has failures, not after a further step.
     #[prost(message, tag = "12")]
     Discard(()),
 }

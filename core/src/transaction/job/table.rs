@@ -197,7 +197,8 @@ impl Jobs {
     #[must_use]
     pub fn admit(&self, Message { runner, job, position, request, .. }: &Message, me: Runner) -> Admission {
         if *request == Some(Request::Discard(())) {
-            return if self.jobs.contains_key(job) { Admission::New } else { Admission::Stale };
+            let is_meant = |job: &Job| position.failures == 0 || position.steps == job.progress.position.steps;
+            return if self.jobs.get(job).is_some_and(is_meant) { Admission::New } else { Admission::Stale };
         }
         // A runner that has lost its activation cannot know what has happened to a free job.
         let job = self.jobs.get(job).filter(|job| job.progress.runner.unwrap_or(me) == *runner);
