@@ -1,5 +1,7 @@
 //! Retries and discards the durable calls and jobs that match a filter.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use gristmill_core::transaction::inspection::Filter;
@@ -7,6 +9,7 @@ use gristmill_core::transaction::job::{self, JOB};
 use gristmill_core::transaction::{Due, Entry, MAX_ROWS};
 use gristmill_storage::{Commit, RowChange, StorageError};
 use prost::Message;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::InspectError;
 use super::list::{Match, search};
@@ -18,6 +21,9 @@ use crate::runtime::clock::wall_clock;
 
 /// The number of calls and jobs that one request changes.
 const BATCH: usize = 250;
+
+/// Shorter than the timeout of the request, which would lose the number of calls that were changed.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The number of grains whose calls are changed concurrently.
 const CONCURRENT_GRAINS: usize = 32;
@@ -55,12 +61,13 @@ pub struct Changed {
 
 impl CallCommand {
     pub(super) async fn execute(self, cluster: &ClusterContext, storage: &Store) -> Result<Changed, InspectError> {
+        let deadline = Instant::now() + BATCH_TIMEOUT;
         let (mut matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
         // Dead letters are stored by id, but should be sent again in their original order.
         matches
             .sort_by_cached_key(|Match { item, .. }| (item.grain.kind.clone(), item.grain.identity.clone(), item.sent));
         let grains = matches.chunk_by(|one, other| one.item.grain == other.item.grain);
-        let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches)).collect();
+        let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches, deadline)).collect();
         let mut all = Changed { next, ..Changed::default() };
         for changed in stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect::<Vec<_>>().await {
             (all.count, all.skipped) = (all.count + changed.count, all.skipped + changed.skipped);
@@ -69,15 +76,26 @@ impl CallCommand {
         Ok(all)
     }
 
-    async fn change_grain(&self, cluster: &ClusterContext, storage: &Store, matches: &[Match]) -> Changed {
+    async fn change_grain(
+        &self,
+        cluster: &ClusterContext,
+        storage: &Store,
+        matches: &[Match],
+        deadline: Instant,
+    ) -> Changed {
         let mut changed = Changed::default();
         let (jobs, calls): (Vec<_>, Vec<_>) = matches.iter().partition(|it| it.entry.is_wake_up());
-        changed.error = match self.change_calls(storage, &calls, &mut changed).await {
-            Ok(()) => self.change_jobs(cluster, storage, &jobs, &mut changed).await.err(),
-            Err(error) => Some(error.into()),
+        let late = || InspectError::Failed("the storage backend or a grain is too slow: repeat the command".into());
+        let change = async {
+            if Instant::now() >= deadline {
+                return Err(late());
+            }
+            self.change_calls(storage, &calls, &mut changed).await?;
+            self.change_jobs(cluster, storage, &jobs, &mut changed).await
         };
+        changed.error = timeout_at(deadline, change).await.unwrap_or_else(|_| Err(late())).err();
         if let Some(Match { item, .. }) = matches.first().filter(|_| !self.discards) {
-            wake(cluster.clone(), item.grain.clone(), &Due::default()).await;
+            _ = timeout_at(deadline, wake(cluster.clone(), item.grain.clone(), &Due::default())).await;
         }
         changed
     }
