@@ -344,7 +344,9 @@ fn deletion_depends_on_the_calls_that_it_has_read() {
     assert!(matches!(alice.flush()[..], [Effect::Scan(Scan::Commit, ..)]));
     let (scheduled, stored) = (Table::Schedule.key(&grain("alice"), &[&[1; 16]]), encoded(&call("alice", NOW)));
     let due = keys::due(&scheduled, NOW);
-    let found = vec![(due.clone(), Bytes::new()), (inbox_key(0), stored.clone()), (scheduled.clone(), stored)];
+    let found = vec![(due.clone(), Bytes::new()), (scheduled.clone(), stored.clone())];
+    assert!(matches!(alice.step(Input::Scanned(Scan::Commit, Ok(found)))[..], [Effect::Scan(Scan::Commit, ..)]));
+    let found = vec![(inbox_key(0), stored)];
     let rows = vec![(due, RowChange::Remove), (inbox_key(0), RowChange::Remove), (scheduled, RowChange::Clear)];
     let deletes = Write { rows, ..replaces(LOADED, NewState::Nothing) };
     assert_eq!(alice.step(Input::Scanned(Scan::Commit, Ok(found))), [Commit(deletes)]);

@@ -28,7 +28,7 @@ impl Deletion {
         // Version 0.1.1 leaves `D` rows at the old times of cancelled calls. Only a scan of the slot finds them.
         let mut ranges = vec![keys::collections(grain), Table::Due.of_slot(keys::slot(grain))];
         ranges.push(keys::prefixed(keys::jobs(grain, &[])));
-        let tables = [Table::Answers, Table::Inbox, Table::DeadLetters, Table::Schedule];
+        let tables = [Table::Answers, Table::DeadLetters, Table::Schedule];
         ranges.extend(tables.map(|table| table.of_grain(grain)));
         Self { ranges }
     }
@@ -44,6 +44,9 @@ impl Deletion {
         for range in take(&mut self.ranges) {
             if let Some((last, _)) = rows.iter().filter(|(key, _)| range.contains(key)).nth(PAGE - 1) {
                 self.ranges.push(keys::after(last)..range.end);
+            } else if Table::DeadLetters.has(&range.start) {
+                // Only now, or a dead letter that an operator retries might be found in neither place.
+                self.ranges.push(Table::Inbox.of_grain(grain));
             }
         }
         let (schedule, mut events) = (Table::Schedule.of_grain(grain), Vec::new());
