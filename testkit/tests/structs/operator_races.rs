@@ -1,7 +1,9 @@
 //! An operator's commands, while the calls that they select change.
 
+mod open;
+
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -46,6 +48,17 @@ impl Desk {
 
     fn send_to_nobody(&mut self, turn: &Turn<Self>, delay: Duration) {
         turn.after(delay).send(NobodyClient::new(turn, "a").receive());
+    }
+
+    /// Schedules `close` in place of the one that is scheduled.
+    fn close_at(&mut self, turn: &Turn<Self>, time: u64, number: u64) {
+        turn.at(UNIX_EPOCH + Duration::from_millis(time)).named("close").send(turn.me().close(time, number));
+    }
+
+    /// Like a call that runs each midnight, it schedules the next for the same time if it runs early.
+    fn close(&mut self, turn: &Turn<Self>, time: u64, number: u64) {
+        self.received.push(number);
+        self.close_at(turn, time, number + 1);
     }
 
     fn receive(&mut self, mode: &Arc<Mutex<Mode>>, number: u64) -> Result<(), CallError<Closed>> {
