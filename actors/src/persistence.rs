@@ -1,6 +1,7 @@
 //! Layer 6: performs the effects of the state machines in [`gristmill_core::transaction`], and queries stored data.
 
 mod calls;
+mod change;
 mod delete;
 mod driver;
 pub(crate) mod effects;

@@ -41,6 +41,18 @@ pub(crate) fn is_object(bytes: &[u8]) -> bool {
     bytes.first() == Some(&b'{')
 }
 
+/// The text of a decoding error, without the value that serde quotes in it. Users who may not see data see errors.
+pub(crate) fn describe(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    let quotes_value = text.starts_with("invalid type: ") || text.starts_with("invalid value: ");
+    match text.rsplit_once(", expected ").filter(|_| quotes_value) {
+        Some((found, expected)) => {
+            format!("{}, expected {expected}", found.split(['"', '`']).next().unwrap_or_default().trim_end())
+        }
+        None => text,
+    }
+}
+
 /// Appends the JSON of a value, unless that would lose a part of it.
 pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String> {
     let start = to.len();
@@ -139,6 +151,19 @@ pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decoding_errors_have_no_values() {
+        for (json, expected) in [
+            (r#"{"row": "a, expected \"b"}"#, "invalid type: string, expected u8 at"),
+            (r#"{"row": 4111}"#, "invalid value: integer, expected u8 at"),
+            (r#"{"hall": null}"#, "invalid type: null, expected a string at"),
+            (r#"{"row": 1}"#, "missing field `hall` at"),
+        ] {
+            let text = describe(&serde_json::from_str::<Seat>(json).unwrap_err());
+            assert!(text.starts_with(expected), "{text}");
+        }
+    }
 
     #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     struct Seat {

@@ -30,6 +30,8 @@ pub(crate) const WAKE: &str = "+wake";
 pub(crate) const TICKET: &str = "+next";
 /// Deletes the grain.
 pub(crate) const DELETE: &str = "+delete";
+/// Retries or discards calls that the grain has scheduled, for an operator.
+pub(crate) const CHANGE: &str = "+change";
 /// Waits for earlier one-way messages to be forwarded. Also names the marker of a flush in a backlog.
 pub(crate) const FLUSH: &str = "+flush";
 

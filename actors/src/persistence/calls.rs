@@ -5,15 +5,16 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use gristmill_core::transaction::inspection::{Command, Listed};
 use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{Due, DurableCallStatus, Entry};
 use gristmill_messages::ClusterIdentity;
+use gristmill_storage::StorageError;
 use gristmill_storage::internal::{from_hex, hex};
-use gristmill_storage::{Commit, RowChange, StorageError};
 
+use super::change::change;
 use super::effects::wake;
 use crate::node::context::ClusterContext;
-use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
 
 /// The number of rows that are read at a time, and the maximum number of calls that `refused_calls` returns.
@@ -206,7 +207,7 @@ impl DurableCall {
     /// Otherwise see [`StorageError`].
     #[doc(alias = "retry")]
     pub async fn run_now(&self) -> Result<(), StorageError> {
-        self.change(|entry| entry.retry(wall_clock())).await?;
+        self.change(false).await?;
         wake(self.cluster.clone(), self.target(), &Due::default()).await;
         Ok(())
     }
@@ -221,25 +222,14 @@ impl DurableCall {
         if self.entry.is_wake_up() {
             return Err(StorageError::Invalid("this call resumes jobs: cancel them, or delete their grain".into()));
         }
-        self.change(Entry::discard).await
+        self.change(true).await
     }
 
-    async fn change(&self, rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>) -> Result<(), StorageError> {
-        change(&self.cluster.storage().ok_or(StorageError::NoStorage)?, &self.entry, rows).await
+    async fn change(&self, discards: bool) -> Result<(), StorageError> {
+        let mut count = 0;
+        change(&self.cluster, &Command { calls: vec![Listed::new(&self.entry)], discards }, &mut count).await?;
+        if count == 0 { Err(StorageError::StaleWriter) } else { Ok(()) }
     }
-}
-
-/// Changes a call that was listed earlier, unless it has changed since.
-pub(super) async fn change(
-    storage: &Store,
-    listed: &Entry,
-    rows: impl FnOnce(&Entry) -> Vec<(Bytes, RowChange)>,
-) -> Result<(), StorageError> {
-    // A commit checks only keys, and a call that was rejected or scheduled again may have the same key.
-    let stored = storage.first_rows(keys::with_marker(&listed.key), 2).await?;
-    let entry = Entry::all(stored).find(|entry| entry.call == listed.call).ok_or(StorageError::StaleWriter)?;
-    let rows = rows(&entry);
-    if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(None, rows)).await }
 }
 
 /// Omits the message, which may be confidential.

@@ -39,7 +39,7 @@ type Effect = transaction::Effect<CommitWaiter, Sql, StorageError>;
 
 /// Connects the machine of an activation to the storage backend.
 pub(crate) struct Driver {
-    storage: Store,
+    pub(super) storage: Store,
     cluster: ClusterContext,
     grain: Arc<ClusterIdentity>,
     activation: ActivationId,

@@ -63,7 +63,7 @@ pub(crate) struct Filter {
     /// Only the call or job with this id; naming its grain avoids a search
     #[arg(long, allow_hyphen_values = true, value_parser = NonEmpty::new())]
     id: Option<String>,
-    /// Only those sent or rejected by this time, such as 2026-01-31T12:00:00Z
+    /// Only those that were sent and had their status by this time, such as 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     until: Option<Timestamp>,
 }
@@ -100,7 +100,7 @@ impl Kind {
 }
 
 impl Filter {
-    /// Leaves out what was sent or rejected after this time.
+    /// Leaves out what was sent, or got its status, after this time.
     pub(crate) fn limit_to(&mut self, until: Option<Timestamp>) {
         self.until = self.until.into_iter().chain(until).min();
     }

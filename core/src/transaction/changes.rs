@@ -115,6 +115,12 @@ impl Entry {
         }
     }
 
+    /// The grain that stores the call: its target, or its sender while it is scheduled.
+    #[must_use]
+    pub fn holder(&self) -> Option<ClusterIdentity> {
+        Some(keys::parse(&self.key)?.0)
+    }
+
     /// The time for which the call is scheduled, or the time of its next retry.
     #[must_use]
     pub fn next_attempt(&self) -> Option<u64> {
@@ -223,7 +229,7 @@ impl Changes {
         self.change_schedule(key, ScheduleChange { stored: Stored::Unknown, new: None, cancels: what });
     }
 
-    /// Removes a call. The commit fails if the call has changed since it was read.
+    /// Removes a call. The commit fails if its key is gone.
     pub(super) fn remove(&mut self, entry: &Entry) {
         if entry.has_marker {
             self.put(keys::marker(&entry.key), RowChange::Clear);

@@ -2,12 +2,14 @@
 //!
 //! Jobs are found through the wake-up in their grain's schedule, so that neither has to read past recorded steps.
 
+mod command;
 mod filter;
 mod item;
 mod summary;
 #[cfg(test)]
 mod tests;
 
+pub use self::command::{Command, Listed};
 pub use self::filter::Filter;
 pub use self::item::{Excerpt, Item, Status};
 pub use self::summary::{Backlog, Group, LARGE_BACKLOG, LONG_WAIT, Summary};

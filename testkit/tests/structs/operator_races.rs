@@ -1,6 +1,7 @@
 //! An operator's commands, while the calls that they select change.
 
-mod open;
+mod errors;
+mod scheduled;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use gristmill::report::Wanted;
 use gristmill::report::internal::{CallCommand, CallQuery, Diagnostics, Filter, Inspector, Item, Status};
+use gristmill::storage::StorageError;
 use gristmill::{CallError, Kind, Turn};
 use gristmill_core::transaction::keys::Table;
 use gristmill_testkit::TestCluster;
@@ -268,4 +270,22 @@ async fn dead_letter_that_is_retried_during_an_erasure_goes() {
     erased.unwrap();
     sleep(10 * SECOND).await;
     assert_eq!(stored(&cluster, "desk", "a").await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slot_that_is_never_counted_makes_the_count_old() {
+    let (mut cluster, _) = start(1, Mode::Accept).await;
+    let dead_letters = Table::DeadLetters.of_slot(3);
+    cluster.storage().before(move |operation| {
+        let fails = matches!(operation, StorageOperation::Scan { keys, .. } if keys == dead_letters);
+        std::future::ready(if fails { Err(StorageError::Failed("statement timeout".into())) } else { Ok(()) })
+    });
+    cluster.shutdown(0).await.unwrap();
+    cluster.restart(0).await;
+    sleep(400 * SECOND).await;
+    // This is the value of `gristmill_durable_calls_count_age_seconds`.
+    let counted = diagnostics(&cluster, 0).await.durable_calls;
+    let now = now(&cluster).await;
+    let age = counted.at.map_or(0, |at| now - at);
+    assert!(age > 300_000, "the age is {age} ms, and the counted slots are {:016b}", counted.slots);
 }

@@ -95,8 +95,8 @@ pub(crate) fn decode<A: Arguments>(names: Names, json: &[u8]) -> Result<A, Strin
     let slots = deserializer.deserialize_map(Object::<A> { names, current: &mut current, arguments: PhantomData });
     match (slots.and_then(|slots| deserializer.end().map(|()| slots)), current) {
         (Ok(slots), _) => A::finish(slots, names),
-        (Err(error), Some(name)) => Err(format!("`{name}`: {error}")),
-        (Err(error), None) => Err(error.to_string()),
+        (Err(error), Some(name)) => Err(format!("`{name}`: {}", super::describe(&error))),
+        (Err(error), None) => Err(super::describe(&error)),
     }
 }
 

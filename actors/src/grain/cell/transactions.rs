@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use tokio::time::{Instant, timeout_at};
 
 use super::Cell;
-use crate::call::reserved::{JOB, PUBLISHED};
+use crate::call::reserved::{CHANGE, JOB, PUBLISHED};
 use crate::call::storage_error::read_error;
 use crate::call::{DELETE, Envelope, ErrorCode, GrainError, KEYED, KeyedCall, Reply, ReplyTo, TICKET, WAKE};
 use crate::grain::Grain;
@@ -53,6 +53,7 @@ impl<G: Grain> Cell<G> {
                 Box::pin(self.end_exclusive_turn(driver, Reply::empty())).await;
                 InternalStep::Done
             }
+            CHANGE if message.origin.metadata.is_own() => Box::pin(self.handle_change(driver, message)).await,
             other => {
                 let problem = format!("this member does not know the call `{other}`: it may be an older version");
                 self.refuse(GrainError::new(ErrorCode::Unimplemented, problem))
@@ -102,6 +103,13 @@ impl<G: Grain> Cell<G> {
             return Break(DeactivationReason::Stopped);
         }
         Continue(())
+    }
+
+    async fn handle_change(&self, driver: &Driver, message: &Envelope) -> InternalStep {
+        let change = || async { driver.change(&message.data.decode().map_err(GrainError::internal)?).await };
+        let changed = self.run(None, &mut self.running(false), change).await;
+        self.take_caller().0.answer(changed.map_err(GrainError::internal).flatten());
+        InternalStep::Done
     }
 
     async fn handle_ticket(&self, driver: &Arc<Driver>) -> InternalStep {

@@ -89,7 +89,7 @@ impl<T> Codec<T> {
             Some(from_prost) => from_prost(stored).map_err(|error| error.to_string()),
             None => (self.from_json)(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
                 let hint = if error.is_data() { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
-                format!("{error}{hint}")
+                json::describe(&error) + hint
             }),
         };
         decoded.map_err(|error| format!("cannot decode `{}`: {error}", type_name::<T>()))

@@ -220,7 +220,7 @@ impl<G: GrainState> Job<G> {
     async fn decode<T: Value>(&self, name: &str, json: &[u8]) -> T {
         let error = match serde_json::from_slice(json) {
             Ok(value) => return value,
-            Err(error) => error,
+            Err(error) => json::describe(&error),
         };
         let problem = format!("the recorded result is not a `{}`: {error}", type_name::<T>());
         self.fail(None, name, GrainError::internal(problem)).await
@@ -334,6 +334,6 @@ fn encode<T: Value>(value: &T) -> Result<(Bytes, T), GrainError> {
     let unrecordable =
         |error: &dyn Display| invalid(format_args!("cannot record this `{}`: {error}", type_name::<T>()));
     let json = json::encode(value).map_err(|error| unrecordable(&error))?;
-    let decoded = serde_json::from_slice(&json).map_err(|error| unrecordable(&error))?;
+    let decoded = serde_json::from_slice(&json).map_err(|error| unrecordable(&json::describe(&error)))?;
     Ok((json.into(), decoded))
 }

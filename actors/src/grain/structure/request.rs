@@ -174,7 +174,7 @@ impl<T: Value, E: Refusal> Future for Request<T, E> {
         let Self { message, grain, progress, .. } = self.get_mut();
         let reply = ready!(progress.poll(grain, message, context)).map_err(CallError::from_wire)?;
         Poll::Ready(serde_json::from_slice(&reply.data).map_err(|error| {
-            let (expected, problem) = (format!("the result of {}", message.method), error.to_string());
+            let (expected, problem) = (format!("the result of {}", message.method), json::describe(&error));
             CallError::Failed(RequestError::UnexpectedReply { expected, problem })
         }))
     }

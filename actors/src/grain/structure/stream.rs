@@ -89,7 +89,7 @@ impl<T: Value, E: Refusal> Stream for ReplyStream<T, E> {
             serde_json::from_slice(items.get(..length).unwrap_or_default()).map_err(|error| {
                 RequestError::UnexpectedReply {
                     expected: format!("an item of type `{}`", type_name::<T>()),
-                    problem: error.to_string(),
+                    problem: crate::call::json::describe(&error),
                 }
             })
         });

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use gristmill_core::transaction::inspection::Filter;
+use gristmill_core::transaction::Due;
+use gristmill_core::transaction::inspection::{Command, Filter, Listed};
 use gristmill_core::transaction::job::{self, JOB};
-use gristmill_core::transaction::{Due, Entry, MAX_ROWS};
-use gristmill_storage::{Commit, RowChange, StorageError};
+use gristmill_storage::Commit;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
 
@@ -15,7 +15,7 @@ use super::error::InspectError;
 use super::list::{Match, search};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
-use crate::persistence::calls::change;
+use crate::persistence::change::change;
 use crate::persistence::effects::wake;
 use crate::runtime::clock::wall_clock;
 
@@ -63,10 +63,9 @@ impl CallCommand {
     pub(super) async fn execute(self, cluster: &ClusterContext, storage: &Store) -> Result<Changed, InspectError> {
         let deadline = Instant::now() + BATCH_TIMEOUT;
         let (mut matches, next) = search(storage, &self.filter, self.after.clone(), BATCH).await?;
-        // Dead letters are stored by id, but should be sent again in their original order.
-        matches
-            .sort_by_cached_key(|Match { item, .. }| (item.grain.kind.clone(), item.grain.identity.clone(), item.sent));
-        let grains = matches.chunk_by(|one, other| one.item.grain == other.item.grain);
+        // Dead letters are stored by id. Sorting restores their order as far as their times tell it.
+        matches.sort_by_cached_key(|it| (it.entry.holder().map(|grain| (grain.kind, grain.identity)), it.item.sent));
+        let grains = matches.chunk_by(|one, other| one.entry.holder() == other.entry.holder());
         let grains: Vec<_> = grains.map(|matches| self.change_grain(cluster, storage, matches, deadline)).collect();
         let mut all = Changed { next, ..Changed::default() };
         for changed in stream::iter(grains).buffer_unordered(CONCURRENT_GRAINS).collect::<Vec<_>>().await {
@@ -76,6 +75,7 @@ impl CallCommand {
         Ok(all)
     }
 
+    /// The matches are stored by one grain.
     async fn change_grain(
         &self,
         cluster: &ClusterContext,
@@ -86,35 +86,23 @@ impl CallCommand {
         let mut changed = Changed::default();
         let (jobs, calls): (Vec<_>, Vec<_>) = matches.iter().partition(|it| it.entry.is_wake_up());
         let late = || InspectError::Failed("the storage backend or a grain is too slow: repeat the command".into());
-        let change = async {
+        let change_all = async {
             if Instant::now() >= deadline {
                 return Err(late());
             }
-            self.change_calls(storage, &calls, &mut changed).await?;
+            let command =
+                Command { calls: calls.iter().map(|it| Listed::new(&it.entry)).collect(), discards: self.discards };
+            if !calls.is_empty() {
+                change(cluster, &command, &mut changed.count).await?;
+                changed.skipped = (calls.len() as u64).saturating_sub(changed.count);
+            }
             self.change_jobs(cluster, storage, &jobs, &mut changed).await
         };
-        changed.error = timeout_at(deadline, change).await.unwrap_or_else(|_| Err(late())).err();
-        if let Some(Match { item, .. }) = matches.first().filter(|_| !self.discards) {
-            _ = timeout_at(deadline, wake(cluster.clone(), item.grain.clone(), &Due::default())).await;
+        changed.error = timeout_at(deadline, change_all).await.unwrap_or_else(|_| Err(late())).err();
+        if let Some(holder) = matches.first().and_then(|it| it.entry.holder()).filter(|_| !self.discards) {
+            _ = timeout_at(deadline, wake(cluster.clone(), holder, &Due::default())).await;
         }
         changed
-    }
-
-    /// Changes all calls in one commit or, if one of them has changed since the search, one by one.
-    async fn change_calls(&self, storage: &Store, calls: &[&Match], changed: &mut Changed) -> Result<(), StorageError> {
-        let rows: Vec<_> = calls.iter().flat_map(|call| self.rows(&call.entry)).collect();
-        let together = match rows.len() {
-            0 => Ok(()),
-            1..=MAX_ROWS => storage.commit(&Commit::new(None, rows)).await,
-            _ => Err(StorageError::StaleWriter),
-        };
-        if together != Err(StorageError::StaleWriter) {
-            return together.map(|()| changed.count += calls.len() as u64);
-        }
-        for call in calls {
-            changed.add(change(storage, &call.entry, |entry| self.rows(entry)).await, 1)?;
-        }
-        Ok(())
     }
 
     /// The matches are jobs of one grain, or its wake-up.
@@ -127,8 +115,9 @@ impl CallCommand {
     ) -> Result<(), InspectError> {
         let Some(Match { entry: wake_up, item }) = jobs.first() else { return Ok(()) };
         if !self.discards {
-            let commit = Commit::new(None, wake_up.end_backoffs(wall_clock()));
-            return Ok(changed.add(storage.commit(&commit).await, jobs.len())?);
+            storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
+            changed.count += jobs.len() as u64;
+            return Ok(());
         }
         let grain = cluster.grain(item.grain.clone()).idempotent();
         for job in jobs {
@@ -144,26 +133,11 @@ impl CallCommand {
             let message = job::Message { job: job.item.id.clone(), position, request, ..job::Message::default() };
             let reply = grain.request_encoded(JOB, message.encode_to_vec().into()).await?;
             let is_discarded = reply.data.decode().ok().and_then(|reply: job::Reply| reply.is_discarded);
-            *if is_discarded.ok_or_else(InspectError::older_version)? {
-                &mut changed.count
+            if is_discarded.ok_or_else(InspectError::older_version)? {
+                changed.count += 1;
             } else {
-                &mut changed.skipped
-            } += 1;
-        }
-        Ok(())
-    }
-
-    fn rows(&self, entry: &Entry) -> Vec<(Bytes, RowChange)> {
-        if self.discards { entry.discard() } else { entry.retry(wall_clock()) }
-    }
-}
-
-impl Changed {
-    fn add(&mut self, result: Result<(), StorageError>, calls: usize) -> Result<(), StorageError> {
-        match result {
-            Ok(()) => self.count += calls as u64,
-            Err(StorageError::StaleWriter) => self.skipped += calls as u64,
-            Err(error) => return Err(error),
+                changed.skipped += 1;
+            }
         }
         Ok(())
     }

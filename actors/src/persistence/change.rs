@@ -1,0 +1,79 @@
+//! Carries out an operator's [`Command`].
+
+use gristmill_core::transaction::inspection::Command;
+use gristmill_core::transaction::{MAX_ROWS, Write};
+use gristmill_storage::{Commit, StorageError};
+use prost::Message as _;
+
+use super::Driver;
+use crate::call::reserved::CHANGE;
+use crate::call::{GrainError, Reply};
+use crate::node::context::ClusterContext;
+use crate::node::store::Store;
+use crate::runtime::clock::wall_clock;
+
+/// The number of conflicts after which a grain counts as too busy to be changed from outside.
+const ATTEMPTS: usize = 3;
+
+/// Adds the calls that it changes to `count`. The others have changed since they were listed.
+pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &mut u64) -> Result<(), StorageError> {
+    let storage = cluster.storage().ok_or(StorageError::NoStorage)?;
+    let Some(grain) = command.guarded() else { return commit(&storage, command, count).await };
+    let attempts = if storage.load(&grain).await?.is_some() { ATTEMPTS } else { 0 };
+    for _ in 0..attempts {
+        match commit(&storage, command, count).await {
+            Err(StorageError::StaleWriter) => {}
+            result => return result,
+        }
+    }
+    // A busy grain changes its version too often, and one without a record has none. Its turns have to wait instead.
+    match cluster.grain(grain).own().request_encoded(CHANGE, command.encode_to_vec().into()).await {
+        Ok(reply) => *count += reply.data.decode::<u64>().unwrap_or_default(),
+        // It is stuck, cannot activate, or is on an older member.
+        Err(_) => match commit(&storage, command, count).await {
+            Ok(()) | Err(StorageError::StaleWriter) => {}
+            Err(error) => return Err(error),
+        },
+    }
+    Ok(())
+}
+
+/// Changes all calls in one commit or, if one has just changed or they are too many, each half. Fails with `StaleWriter`
+/// only if the command has a guarded grain.
+async fn commit(storage: &Store, command: &Command, count: &mut u64) -> Result<(), StorageError> {
+    let mut parts = vec![command.clone()];
+    while let Some(mut part) = parts.pop() {
+        let guarded = part.guarded();
+        let record = if let Some(grain) = &guarded { storage.load(grain).await? } else { None };
+        let rows = storage.first_rows_of_each(part.ranges(), 2).await?;
+        let (Write::<()> { state, rows, .. }, calls) = part.write(record.map(|it| it.version), rows, wall_clock());
+        let is_too_large = rows.len() > MAX_ROWS && part.calls.len() > 1;
+        if !is_too_large {
+            match if rows.is_empty() { Ok(()) } else { storage.commit(&Commit::new(state, rows)).await } {
+                Ok(()) => {
+                    *count += calls;
+                    continue;
+                }
+                Err(StorageError::StaleWriter) if guarded.is_none() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if part.calls.len() > 1 {
+            let second = Command { calls: part.calls.split_off(part.calls.len() / 2), ..part };
+            parts.extend([second, part]);
+        }
+    }
+    Ok(())
+}
+
+impl Driver {
+    /// Carries out a command in place of a turn. Replies with the number of changed calls.
+    pub(crate) async fn change(&self, command: &Command) -> Result<Reply, GrainError> {
+        self.settled().await;
+        let mut count = 0;
+        match commit(&self.storage, command, &mut count).await {
+            Ok(()) | Err(StorageError::StaleWriter) => Ok(Reply::encoded("", count.encode_to_vec().into())),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
