@@ -36,7 +36,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The number of grains that a request tries, because during a rolling upgrade some are on members that lack the
 /// method.
-const ATTEMPTS: usize = 8;
+const ATTEMPTS: usize = 32;
 
 /// The kind of the library's own records.
 const LIBRARY_KIND: &str = "gristmill";
