@@ -1,5 +1,5 @@
-//! The HTTP server of [`Admin::serve`](crate::Admin::serve), with its limits on connections. Like `axum::serve`, it also
-//! speaks HTTP/2 in a program that enables that.
+//! The HTTP server of [`Admin::serve`](crate::Admin::serve), with its limits on connections. Like `axum::serve`, it
+//! also speaks HTTP/2 in a program that enables that.
 //!
 //! The process shares its file descriptors with the cluster's connections, so this port may take only a few. A full
 //! server that stopped accepting would fail its health checks. It evicts a waiting connection instead, preferably one

@@ -91,6 +91,13 @@ async fn admin() {
     let config = kinds.fold(config, |config, kind| config.kind(kind)).build().unwrap();
     let address = Admin::new(&config).data_access("localhost").serve("127.0.0.1:0").await.unwrap().address();
     let (started, (_cluster, context)) = (Instant::now(), ClusterActor::start_member(config).await.unwrap());
+    let name = move || {
+        while !get(address, "/api/cluster").0.contains("payment has 140 dead letters") {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        report("/api/cluster", "until it names the dead letters", "s", vec![started.elapsed().as_secs_f64()]);
+    };
+    tokio::task::spawn_blocking(name).await.unwrap();
     let call = async |number: u64| {
         let grain = context.grain((format!("kind{}", number % KINDS), number.to_string()));
         grain.request_encoded(format!("method{}", number / KINDS % 10), Default::default()).await.unwrap()
@@ -113,10 +120,6 @@ async fn admin() {
             };
             report(path, format_args!("{grains} grains and waiting calls"), "ms", (0..100).map(request).collect());
         }
-        while !get(address, "/api/cluster").0.contains("payment has 140 dead letters") {
-            std::thread::sleep(Duration::from_secs(1));
-        }
-        report("/api/cluster", "until it names the dead letters", "s", vec![started.elapsed().as_secs_f64()]);
     };
     tokio::task::spawn_blocking(measure).await.unwrap();
 }

@@ -12,7 +12,8 @@ use crate::format::{segment, timestamp};
 use crate::output::{Output, render_stderr};
 use crate::render;
 
-/// Added to the grace period, or to the plan's estimate. With default timing the server times out first and reports the reason.
+/// Added to the grace period, or to the plan's estimate. With default timing the server times out first and reports the
+/// reason.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) enum Operation {

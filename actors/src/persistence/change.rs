@@ -38,8 +38,8 @@ pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &
     Ok(())
 }
 
-/// Changes all calls in one commit or, if one has just changed or they are too many, each half. Fails with `StaleWriter`
-/// only if the command has a guarded grain.
+/// Changes all calls in one commit or, if one has just changed or they are too many, each half. Fails with
+/// `StaleWriter` only if the command has a guarded grain.
 async fn commit(storage: &Store, command: &Command, count: &mut u64) -> Result<(), StorageError> {
     let mut parts = vec![command.clone()];
     while let Some(mut part) = parts.pop() {

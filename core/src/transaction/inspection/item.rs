@@ -181,8 +181,8 @@ impl Entry {
         self.call.method == JOB && self.is_scheduled()
     }
 
-    /// The changes that end the backoffs of this wake-up's jobs: a copy of it in the inbox, which runs before it is due.
-    /// Moving the wake-up itself is not enough, because it may be due already, and any turn may replace it.
+    /// The changes that end the backoffs of this wake-up's jobs: a copy of it in the inbox, which runs before it is
+    /// due. Moving the wake-up itself is not enough, because it may be due already, and any turn may replace it.
     #[must_use]
     pub fn end_backoffs(&self, now: u64) -> Vec<(Bytes, RowChange)> {
         let (StoredCall { kind, name, method, id, sender, .. }, mut changes) = (self.call.clone(), Changes::default());
