@@ -47,7 +47,7 @@ impl From<RequestError> for InspectError {
             RequestError::DeadlineExceeded { .. } => {
                 Self::Failed("the grain did not respond, but may still do it. If it is stuck, deactivate it".into())
             }
-            RequestError::Overloaded { .. } => {
+            RequestError::Overloaded => {
                 Self::Failed("the grain is busy with other calls. If it is stuck, deactivate it first".into())
             }
             error => Self::Failed(error.to_string()),
