@@ -4,6 +4,8 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | [`citus`] | keeps states and rows in distributed tables instead |
+//! | [`engine`] | recognises servers that are not PostgreSQL |
 //! | [`batch`] | combines concurrent commits, loads or scans into one transaction |
 //! | [`schema`] | creates the tables, and checks privileges and server settings |
 //! | [`index`] | defines and reads the secondary indexes |
@@ -16,8 +18,10 @@
 //! | [`failure`] | classifies errors |
 
 mod batch;
+mod citus;
 mod connect;
 mod database;
+mod engine;
 mod failure;
 mod index;
 mod pool;
@@ -32,6 +36,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use deadpool_postgres::Pool;
+use futures_util::TryFutureExt as _;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use tokio::time::timeout_at;
@@ -43,15 +48,17 @@ use self::batch::commit::Commits;
 use self::batch::load::{Loads, record};
 use self::batch::scan::Scans;
 use self::batch::sql_commit::SqlCommits;
+use self::citus::{CITUS, Citus};
 use self::connect::Connector;
 use self::database::Database;
+use self::engine::Engine;
 use self::pool::ConnectionPool;
 use self::schema::durability;
 use self::schema::optional::OptionalObjects;
 use self::snapshots::SnapshotMonitor;
 use self::statement::{Access, Statement, Values};
-use self::user_sql::Select;
 use self::user_sql::session::Script;
+use self::user_sql::{POSTGRES, Select};
 use crate::backend::listing;
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -64,22 +71,26 @@ use crate::sql::{Sql, SqlRow};
 /// A storage backend that keeps all data in a PostgreSQL database, which every member must be able to reach.
 ///
 /// It uses the tables `gristmill_state`, `gristmill_reminders` and `gristmill_rows` in the current schema, and creates
-/// them if they are missing.
+/// them if they are missing. The database may also be a [Citus](PostgresBuilder::citus) cluster.
 #[derive(Clone)]
 pub struct PostgresStorage {
     database: Arc<Database>,
     commits: Arc<Batcher<Commits>>,
     /// Separate from `commits`, so that the application's statements delay no commit without any.
-    sql_commits: Arc<Batcher<SqlCommits>>,
+    sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
     loads: Arc<Batcher<Loads>>,
     scans: Arc<Batcher<Scans>>,
     objects: Arc<OptionalObjects>,
     snapshots: Arc<SnapshotMonitor>,
+    /// Takes the place of the batchers, the objects and the monitor above if the tables are distributed.
+    citus: Option<Arc<Citus>>,
+    engine: Engine,
     /// False if the database predates `gristmill_rows` and this role may not create the table.
     has_rows: bool,
     /// The schema that contained the tables when the backend connected.
     schema: Arc<str>,
     warns_of_durability: bool,
+    warns_of_engine: bool,
     shares_transactions: bool,
 }
 
@@ -88,6 +99,7 @@ pub struct PostgresStorage {
 pub struct PostgresBuilder {
     address: String,
     connections: Option<usize>,
+    distributes: bool,
 }
 
 impl PostgresStorage {
@@ -110,7 +122,7 @@ impl PostgresStorage {
     /// Returns a builder for connecting with custom settings.
     #[must_use]
     pub fn builder(url: &str) -> PostgresBuilder {
-        PostgresBuilder { address: url.into(), connections: None }
+        PostgresBuilder { address: url.into(), connections: None, distributes: false }
     }
 
     /// Creates a backend on an existing connection pool, whose limits and TLS settings apply.
@@ -118,7 +130,7 @@ impl PostgresStorage {
     /// # Errors
     /// Fails if the database is unreachable or the tables cannot be created.
     pub async fn with_pool(pool: Pool) -> Result<Self, StorageError> {
-        Self::with(ConnectionPool::external(pool)).await
+        Self::with(ConnectionPool::external(pool), false).await
     }
 
     /// Runs a script of statements without parameters in one transaction. Use it for migrations such as `CREATE TABLE
@@ -141,6 +153,14 @@ impl PostgresStorage {
         self
     }
 
+    /// Turns off the warning that the database is an engine other than PostgreSQL or Citus. Use it once that engine has
+    /// passed Gristmill's tests, as described in `docs/operations/scaling.md`.
+    #[must_use]
+    pub const fn without_engine_warning(mut self) -> Self {
+        self.warns_of_engine = false;
+        self
+    }
+
     /// Gives each turn with SQL statements a transaction of its own, which costs the database several times as much.
     ///
     /// By default, concurrent turns of different grains may share a transaction. Use this if a trigger or function
@@ -152,13 +172,19 @@ impl PostgresStorage {
         self
     }
 
-    async fn with(connections: ConnectionPool) -> Result<Self, StorageError> {
+    async fn with(connections: ConnectionPool, distributes: bool) -> Result<Self, StorageError> {
         let database = Arc::new(Database { connections });
-        let has_rows = schema::prepare(&database).await.map_err(as_failed)?;
-        let schema = schema::in_use(&database).await.map_err(as_failed)?.unwrap_or_default().into();
+        let engine = Engine::of(&database).await.map_err(as_failed)?;
+        Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
+    }
+
+    async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {
+        let is_distributed = citus::setup::prepare(&database, distributes).await?;
+        let has_rows = is_distributed || schema::prepare_rows(&database).await?;
+        let schema = schema::in_use(&database).await?.unwrap_or_default().into();
         let objects = Arc::<OptionalObjects>::default();
-        if has_rows {
-            objects.create(&database).await.map_err(as_failed)?;
+        if has_rows && !is_distributed {
+            objects.create(&database).await?;
         }
         let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(&database)));
         let commits = Commits { objects: Arc::clone(&objects), snapshots: Arc::clone(&snapshots) };
@@ -167,18 +193,58 @@ impl PostgresStorage {
             commits: Batcher::new(commits, &database),
             loads: Batcher::new(Loads, &database),
             scans: Batcher::new(Scans(Arc::clone(&objects)), &database),
+            citus: is_distributed.then(|| Arc::new(Citus::new(&database))),
+            engine,
             database,
             objects,
             snapshots,
             has_rows,
             schema,
             warns_of_durability: true,
+            warns_of_engine: true,
             shares_transactions: true,
         })
     }
 
     async fn read(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
         Ok(self.database.run(Statement::read(text, values)).await?.0)
+    }
+
+    /// Precedes a read that may involve several workers.
+    async fn await_visibility(&self) -> Result<(), StorageError> {
+        if let Some(citus) = &self.citus { citus.await_visibility().await } else { Ok(()) }
+    }
+
+    /// Runs a scan as one statement, which Citus sends to all shards.
+    async fn scan_alone(&self, keys: Range<&[u8]>, order: Order, limit: usize) -> Result<Rows, StorageError> {
+        let text = match order {
+            Order::Ascending => {
+                "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3"
+            }
+            Order::Descending => {
+                "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3"
+            }
+        };
+        self.await_visibility().await?;
+        let rows = self.read(text, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
+        Ok(rows.iter().map(key_and_value).collect())
+    }
+
+    /// Returns the warnings about the tables and the server's settings.
+    async fn warnings(&self) -> Result<Vec<String>, StorageError> {
+        self.engine.check_sequence(&self.database).await?;
+        schema::check_unchanged(&self.database, &self.schema).await?;
+        let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
+        if self.citus.is_some() {
+            warnings.extend(citus::setup::check_distributed(&self.database, self.warns_of_durability).await?);
+        } else if self.has_rows {
+            warnings.extend(self.objects.check(&self.database).await?);
+            warnings.extend(citus::setup::check_ordinary(&self.database).await?);
+        }
+        if self.warns_of_durability {
+            warnings.extend(durability::warnings(&self.database).await?);
+        }
+        Ok(warnings)
     }
 
     /// Runs an idempotent statement that locks rows or sets a sequence.
@@ -213,13 +279,27 @@ impl PostgresBuilder {
         self
     }
 
+    /// Creates the tables as distributed tables of [Citus](https://github.com/citusdata/citus), which spread over up to
+    /// 16 workers. The address must be that of the coordinator. Once the tables exist, every backend recognises them,
+    /// also without this option.
+    ///
+    /// Citus adds capacity for data, but costs throughput: read `docs/operations/scaling.md` first. Existing tables are
+    /// not converted. Connect to a new schema or database, and move the data with [`copy_storage`](crate::copy_storage).
+    #[must_use]
+    #[doc(alias("distributed", "sharding"))]
+    pub const fn citus(mut self) -> Self {
+        self.distributes = true;
+        self
+    }
+
     /// Connects to the database.
     ///
     /// # Errors
-    /// Fails if the address is invalid or the database is unreachable.
+    /// Fails if the address is invalid or the database is unreachable. With [`citus`](Self::citus), also if the
+    /// database lacks that extension, or has tables of Gristmill that are not distributed.
     pub async fn connect(self) -> Result<PostgresStorage, StorageError> {
         let connector = Connector::new(&self.address).map_err(StorageError::Failed)?;
-        PostgresStorage::with(ConnectionPool::new(connector, self.connections)).await
+        PostgresStorage::with(ConnectionPool::new(connector, self.connections), self.distributes).await
     }
 }
 
@@ -256,7 +336,10 @@ fn reminder(row: &Row) -> Reminder {
 
 impl GrainStorage for PostgresStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        Box::pin(self.loads.run(grain.clone()))
+        match &self.citus {
+            Some(citus) => Box::pin(citus.load(grain)),
+            None => Box::pin(self.loads.run(grain.clone())),
+        }
     }
 
     // A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
@@ -279,6 +362,9 @@ impl GrainStorage for PostgresStorage {
             )
             DELETE FROM gristmill_state
             WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
+        if let Some(citus) = &self.citus {
+            return Box::pin(citus.commit(Commit::replace(grain, old, new), self.shares_transactions));
+        }
         if self.has_rows {
             return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
         }
@@ -374,6 +460,9 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
+        if let Some(citus) = &self.citus {
+            return Box::pin(citus.commit(commit.clone(), self.shares_transactions).map_ok(|()| Vec::new()));
+        }
         match commit.sql.is_empty() {
             _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
             true => Box::pin(self.commits.run(commit.clone())),
@@ -383,30 +472,34 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
-        const LAST: &str =
-            "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
+        if let Some(citus) = &self.citus {
+            return Box::pin(async move {
+                match citus.scan(&keys, order, limit).await? {
+                    Some(rows) => Ok(rows),
+                    None => self.scan_alone(keys, order, limit).await,
+                }
+            });
+        }
         match order {
             _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
             Order::Ascending => Box::pin(self.scans.run((keys.start.into()..keys.end.into(), limit))),
-            Order::Descending => Box::pin(async move {
-                let rows =
-                    self.read(LAST, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
-                Ok(rows.iter().map(key_and_value).collect())
-            }),
+            Order::Descending => Box::pin(self.scan_alone(keys, order, limit)),
         }
     }
 
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
         Box::pin(async move {
-            if !self.objects.has_indexes() || !self.objects.has_functions() {
-                return Ok(None);
-            }
-            Ok(Some(self.database.run(index::scan(scan)).await?.0.iter().map(key_and_value).collect()))
+            let statement = match self.citus {
+                Some(_) => citus::scan_index(scan),
+                None => (self.objects.has_indexes() && self.objects.has_functions()).then(|| index::scan(scan)),
+            };
+            let Some(statement) = statement else { return Ok(None) };
+            Ok(Some(self.database.run(statement).await?.0.iter().map(key_and_value).collect()))
         })
     }
 
     fn append_horizon(&self) -> Option<u64> {
-        self.has_rows.then(|| self.snapshots.horizon())?
+        (self.has_rows && self.citus.is_none()).then(|| self.snapshots.horizon())?
     }
 
     fn set_cluster_size(&self, members: usize) {
@@ -425,6 +518,7 @@ impl GrainStorage for PostgresStorage {
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async move {
+            self.await_visibility().await?;
             let values = vec![text(kind), text(after.unwrap_or_default()), number(clamp_limit(limit))];
             Ok(self.read(listing::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
         })
@@ -434,6 +528,9 @@ impl GrainStorage for PostgresStorage {
         const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
             LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
             ON TRUE ORDER BY number";
+        if let Some(citus) = &self.citus {
+            return Box::pin(citus.load_many(kind, names));
+        }
         Box::pin(async move {
             let rows = self.read_and_lock(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
             Ok(rows.iter().map(record).collect())
@@ -458,6 +555,7 @@ impl GrainStorage for PostgresStorage {
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
         Box::pin(async move {
             sql.check()?;
+            self.await_visibility().await?;
             let (deadline, background) = (Budget::current().deadline, Caller::current().background);
             // Admit background work first, so that callers do not queue behind a backlog for a query permit.
             let _permit =
@@ -465,20 +563,19 @@ impl GrainStorage for PostgresStorage {
             let permit = timeout_at(deadline, self.database.connections.queries.acquire()).await.ok().flatten();
             let _query_permit =
                 permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
-            self.database.run(Select { sql: sql.clone(), deadline, _query_permit }).await
+            let dialect = if self.citus.is_some() { &CITUS } else { &POSTGRES };
+            self.database.run(Select { dialect, sql: sql.clone(), deadline, _query_permit }).await
         })
     }
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
         Box::pin(async move {
-            schema::check_unchanged(&self.database, &self.schema).await?;
-            let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
-            if self.has_rows {
-                warnings.extend(self.objects.check(&self.database).await?);
-            }
-            if self.warns_of_durability {
-                warnings.extend(durability::warnings(&self.database).await?);
-            }
+            let mut warnings = match self.warnings().await {
+                // Another engine may lack the catalogs that the checks read.
+                Err(StorageError::Unavailable(_)) if !self.engine.is_postgres() => Vec::new(),
+                checked => checked?,
+            };
+            warnings.extend(self.engine.warning().filter(|_| self.warns_of_engine));
             Ok(warnings)
         })
     }
@@ -509,6 +606,7 @@ impl GrainStorage for PostgresStorage {
                 )
             ) AS grains ORDER BY 1, 2 LIMIT $3";
         Box::pin(async move {
+            self.await_visibility().await?;
             let (kind, name) = after.map(|grain| (&*grain.kind, &*grain.identity)).unwrap_or_default();
             let rows = self.read(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
             Ok(rows.iter().map(|row| ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1))).collect())

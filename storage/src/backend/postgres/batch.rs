@@ -249,6 +249,6 @@ fn fail<B: Batching>(requests: Vec<Queued<Waiting<B>>>, reason: &str) {
 }
 
 /// Returns the weight of a request that has `amount` of something, of which a batch holds `capacity`.
-const fn share(amount: usize, capacity: usize) -> usize {
+pub(super) const fn share(amount: usize, capacity: usize) -> usize {
     amount.saturating_mul(BATCH_WEIGHT).div_ceil(capacity)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_postgres::Error;
-use tokio_postgres::error::{Severity, SqlState};
+use tokio_postgres::error::{DbError, Severity, SqlState};
 
 use crate::error::StorageError;
 
@@ -45,7 +45,23 @@ pub(super) async fn with_timeout<T>(limit: Duration, response: impl Future<Outpu
     })
 }
 
+/// Returns whether the server has lost its connection to another, such as a worker. For its own connection it would
+/// report `FATAL`, and a pooler would name no routine.
+pub(super) fn is_remote(error: &DbError) -> bool {
+    let is_lost = *error.code() == SqlState::CONNECTION_FAILURE || error.code().code().starts_with("57P");
+    is_lost && error.parsed_severity() == Some(Severity::Error) && error.routine().is_some()
+}
+
 impl Failure {
+    /// Classifies the error of a statement that is known to have changed nothing.
+    pub(super) fn without_changes(error: Error) -> Self {
+        if error.as_db_error().is_some_and(is_remote) {
+            Self { fault: Fault::Retryable(error_chain(&error)), closes_connection: false }
+        } else {
+            error.into()
+        }
+    }
+
     /// Reclassifies a failure that occurred before any change was sent, so its outcome is known.
     pub(super) fn before_changes(self) -> Self {
         let fault = if let Fault::UnknownOutcome(text) = self.fault { Fault::Retryable(text) } else { self.fault };

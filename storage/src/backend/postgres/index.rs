@@ -2,6 +2,8 @@
 //!
 //! Their predicates use `substr`, so that the planner cannot use the primary key instead.
 
+use std::ops::Range;
+
 use gristmill_core::transaction::IndexScan;
 use tokio_postgres::types::Type;
 
@@ -55,6 +57,12 @@ pub(super) const FUNCTION: &str = concat!(
     " END IF; END $$"
 );
 
+/// Reads [`ANSWERED`] without the function, in one part of a distributed table.
+const ANSWERS_OF_PART: &str = concat!(
+    "SELECT key, substr(value, 1, 7) FROM gristmill_rows WHERE part = $4 AND substr(key, 1, 1) = 'A' AND ",
+    concat!(answered!(), " >= $1 AND ", answered!(), " < $2 ORDER BY ", answered!(), " LIMIT $3"),
+);
+
 /// Stored replies by time.
 pub(super) const ANSWERED: Index =
     Index { name: "gristmill_answered", columns: concat!("((", answered!(), ")) WHERE substr(key, 1, 1) = 'A'") };
@@ -65,18 +73,15 @@ pub(super) const QUEUED: Index =
 
 impl Index {
     /// The text after `CREATE INDEX`.
-    pub(super) fn definition(&self, schema: &str) -> String {
-        format!("{} ON {schema}.gristmill_rows {}", self.name, self.columns)
+    pub(super) fn definition(&self, table: &str) -> String {
+        format!("{} ON {table} {}", self.name, self.columns)
     }
 }
 
 /// Returns the statement for a scan. Its rows have a key and a value.
 pub(super) fn scan(scan: &IndexScan) -> Statement {
     let (of_answers, [start, end], limit) = match scan {
-        IndexScan::Answers { slot, times, limit } => {
-            let range = [times.start, times.end].map(|time| [&[*slot][..], &time_bytes(time)].concat());
-            (true, range, limit)
-        }
+        IndexScan::Answers { slot, times, limit } => (true, answered_in(*slot, times), limit),
         IndexScan::Inbox { slot, after, limit } => {
             let start = [&[*slot][..], &after.saturating_add(1).to_be_bytes()].concat();
             (false, [start, vec![slot.saturating_add(1)]], limit)
@@ -92,6 +97,24 @@ pub(super) fn scan(scan: &IndexScan) -> Statement {
             (Box::new(limit), Type::INT8),
         ],
     )
+}
+
+/// Returns the statement for a scan of the answers in a distributed table.
+pub(super) fn answers_of_part(part: i32, slot: u8, times: &Range<u64>, limit: usize) -> Statement {
+    let ([start, end], limit) = (answered_in(slot, times), i64::try_from(limit).unwrap_or(i64::MAX));
+    Statement::read(
+        ANSWERS_OF_PART,
+        vec![
+            (Box::new(start), Type::BYTEA),
+            (Box::new(end), Type::BYTEA),
+            (Box::new(limit), Type::INT8),
+            (Box::new(part), Type::INT4),
+        ],
+    )
+}
+
+fn answered_in(slot: u8, times: &Range<u64>) -> [Vec<u8>; 2] {
+    [times.start, times.end].map(|time| [&[slot][..], &time_bytes(time)].concat())
 }
 
 /// A time as [`ANSWERED`] has it. All bytes of a varint but the highest have their top bit set.

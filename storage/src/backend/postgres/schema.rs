@@ -90,23 +90,30 @@ const MISSING_PRIVILEGES: &str = "WITH objects AS (
     SELECT format('ALTER TABLE %s.%s DISABLE ROW LEVEL SECURITY', schema, name), name = 'gristmill_state' FROM objects
     WHERE kind = 'TABLE' AND row_security_active(object) AND object NOT IN (SELECT polrelid FROM pg_policy)";
 
-/// Creates missing objects, and returns whether those for transactions exist. A database created by 0.1.0 lacks them,
-/// and its user may not be allowed to create them.
+/// Creates the tables of states and reminders if they are missing. `state` is the script for the former, unless it is
+/// the ordinary one.
 ///
 /// # Errors
-/// Fails if the state tables are missing and cannot be created.
-pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageError> {
+/// Fails if they cannot be created.
+pub(super) async fn prepare(database: &Arc<Database>, state: Option<&str>) -> Result<(), StorageError> {
     if let Some(grant) = read_one(database, SKIPPED).await?.get::<_, Option<&str>>(0) {
         let problem = "the database user may not use the first schema in its search_path";
         return Err(StorageError::Failed(format!("{problem}. As the owner, run: {grant}")));
     }
     let found = read_one(database, FIND).await?;
-    let [may_create, has_state, has_rows]: [bool; 3] =
-        ["may_create", "has_state", "has_rows"].map(|name| found.get(name));
-    if !has_state {
+    if !found.get::<_, bool>("has_state") {
         check_creation(&found).map_err(StorageError::Failed)?;
-        database.run(Script::new(&format!("{}; {RECORD_PATH}", tables::STATE))).await?;
+        let script = [state.unwrap_or(tables::STATE), tables::REMINDERS, RECORD_PATH].join("; ");
+        database.run(Script::new(&script)).await?;
     }
+    Ok(())
+}
+
+/// Creates the objects for transactions on a single server, and returns whether they exist. A database created by 0.1.0
+/// lacks them, and its user may not be allowed to create them.
+pub(super) async fn prepare_rows(database: &Arc<Database>) -> Result<bool, StorageError> {
+    let found = read_one(database, FIND).await?;
+    let [may_create, has_rows]: [bool; 2] = ["may_create", "has_rows"].map(|name| found.get(name));
     if !has_rows && may_create {
         database.run(Script::new(tables::ROWS)).await?;
     }
@@ -182,7 +189,7 @@ pub(super) async fn check_privileges(database: &Arc<Database>, has_rows: bool) -
     if rows.iter().any(|row| row.get(1)) { Err(StorageError::Invalid(problem)) } else { Ok(Some(problem)) }
 }
 
-async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
+pub(super) async fn read_one(database: &Arc<Database>, text: &'static str) -> Result<Row, StorageError> {
     let (mut rows, _) = database.run(Statement::read(text, Vec::new())).await?;
     rows.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
 }

@@ -3,6 +3,7 @@
 //! Statements carry the types of their values and rely on no session settings. They are prepared only on a direct
 //! connection, and are otherwise unnamed. They therefore work on any server connection that a pooler chooses.
 
+use std::borrow::Cow;
 use std::pin::pin;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(super) type Values = Vec<(Box<dyn ToSql + Sync + Send>, Type)>;
 
 /// A statement with its values.
 pub(super) struct Statement {
-    pub(super) text: &'static str,
+    pub(super) text: Cow<'static, str>,
     pub(super) values: Values,
     pub(super) access: Access,
     /// The approximate size of the values in bytes.
@@ -48,7 +49,7 @@ pub(super) struct Session<'a> {
 #[derive(Default)]
 pub(super) struct StatementCache {
     is_direct: OnceLock<bool>,
-    statements: Mutex<Vec<(&'static str, Prepared)>>,
+    statements: Mutex<Vec<(Cow<'static, str>, Prepared)>>,
 }
 
 /// The kind of access that a transaction needs.
@@ -84,11 +85,11 @@ pub(super) trait Job: Send + Sync + 'static {
 
 impl Statement {
     pub(super) const fn read(text: &'static str, values: Values) -> Self {
-        Self { text, values, access: Access::Read, size: 0, is_prepared: false }
+        Self { text: Cow::Borrowed(text), values, access: Access::Read, size: 0, is_prepared: false }
     }
 
-    pub(super) const fn write(text: &'static str, values: Values, size: usize) -> Self {
-        Self { text, values, access: Access::Write, size, is_prepared: false }
+    pub(super) fn write(text: impl Into<Cow<'static, str>>, values: Values, size: usize) -> Self {
+        Self { text: text.into(), values, access: Access::Write, size, is_prepared: false }
     }
 
     /// Prepares the statement where the connection allows it. Its plan must not depend on the size of a table.
@@ -118,7 +119,7 @@ impl Statement {
         let text = format!("{}{}", session.comment, self.text);
         let types: Vec<_> = self.values.iter().map(|(_, kind)| kind.clone()).collect();
         let prepared = before_changes(Box::pin(session.client.prepare_typed(&text, &types))).await?;
-        lock(&cache.statements).push((self.text, prepared.clone()));
+        lock(&cache.statements).push((self.text.clone(), prepared.clone()));
         Ok(Some(prepared))
     }
 
@@ -151,9 +152,10 @@ impl Job for Statement {
 
     async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {
         let (prepared, limit) = (self.prepare(session).await?, Self::timeout(self.size));
-        let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await??);
+        let failure = if self.access == Access::Write { Failure::from } else { Failure::without_changes };
+        let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await?.map_err(failure)?);
         let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };
-        let all = with_timeout(limit, rows.as_mut().try_collect()).await??;
+        let all = with_timeout(limit, rows.as_mut().try_collect()).await?.map_err(failure)?;
         Ok((all, rows.rows_affected().unwrap_or_default()))
     }
 }

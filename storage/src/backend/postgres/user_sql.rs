@@ -40,10 +40,25 @@ const BEGIN_READ: &str = "BEGIN READ ONLY; SET LOCAL lock_timeout = '100ms'; SET
 /// The number of executions in one transaction from which a statement is prepared.
 const MIN_PREPARED: usize = 3;
 
+/// How a kind of server begins a transaction, and what its errors mean.
+pub(super) struct Dialect {
+    pub(super) begin_write: &'static str,
+    /// Classifies the error of one of the library's statements, after which the transaction was rolled back.
+    pub(super) own_failure: fn(Error) -> Failure,
+    /// The same for an application statement.
+    pub(super) user_failure: fn(Error) -> Failure,
+    pub(super) commit_failure: fn(Error) -> Failure,
+}
+
+/// A single PostgreSQL server.
+pub(super) const POSTGRES: Dialect =
+    Dialect { begin_write: BEGIN_WRITE, own_failure: Failure::from, user_failure, commit_failure };
+
 /// A transaction that commits changes of the library together with application statements.
 pub(super) struct Transaction<'a> {
-    /// The statement that checks the preconditions and applies the state and row changes.
-    pub(super) first: Statement,
+    pub(super) dialect: &'static Dialect,
+    /// The statements that check the preconditions and apply the state and row changes.
+    pub(super) own: Vec<Statement>,
     pub(super) statements: &'a [&'a Sql],
     /// The statements belong to several commits.
     pub(super) is_shared: bool,
@@ -52,6 +67,7 @@ pub(super) struct Transaction<'a> {
 
 /// An application query.
 pub(super) struct Select {
+    pub(super) dialect: &'static Dialect,
     pub(super) sql: Sql,
     /// The caller's deadline.
     pub(super) deadline: Instant,
@@ -59,17 +75,18 @@ pub(super) struct Select {
 }
 
 impl Transaction<'_> {
-    /// Returns the rows of the first statement. Adds the time of each application statement to `times`, up to and
+    /// Returns the rows of the first of its own statements. Adds the time of each application statement to `times`, up to and
     /// including one that fails.
     pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
         let (Session { client, comment, .. }, mut rows) = (session, Vec::new());
-        let limit = Statement::timeout(self.first.size + self.statements.iter().map(|sql| sql.size()).sum::<usize>());
-        let first = self.first.prepare(session).await?;
+        let Some((first, rest)) = self.own.split_first() else { return Ok(rows) };
+        let sizes = self.own.iter().map(|own| own.size).chain(self.statements.iter().map(|sql| sql.size()));
+        let (limit, prepared_first) = (Statement::timeout(sizes.sum()), first.prepare(session).await?);
         let (reset, prepared) =
-            tokio::join!(biased; begin(self.changes_session, session, BEGIN_WRITE), self.prepare(session));
+            tokio::join!(biased; begin(self.changes_session, session, self.dialect.begin_write), self.prepare(session));
         let (reset, prepared) = (reset?, prepared?);
         let first = async {
-            rows = self.first.send(session, first).await?.try_collect().await?;
+            rows = first.send(session, prepared_first).await?.try_collect().await?;
             Ok(())
         };
         // The statements of several commits have to share the time that one may take.
@@ -77,6 +94,10 @@ impl Transaction<'_> {
         let check_deferred = format!("{comment}SET CONSTRAINTS ALL IMMEDIATE");
         let (set_timeout, mut steps) =
             (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
+        steps
+            .extend(rest.iter().map(|own| {
+                async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await }.boxed()
+            }));
         if self.is_shared {
             steps.push(client.batch_execute(&set_timeout).boxed());
         }
@@ -94,10 +115,10 @@ impl Transaction<'_> {
         let count = self.statements.len();
         let deferred = step_times.get(own_steps + count).map_or(Duration::ZERO, |time| time.div_f64(count as f64));
         times.extend(step_times.into_iter().skip(own_steps).take(count).map(|time| time + deferred));
-        match failed?? {
+        match failed?.map_err(self.dialect.commit_failure)? {
             None => Ok(rows),
-            Some((step, error)) if step < own_steps => Err(error.into()),
-            Some((_, error)) => Err(user_failure(error)),
+            Some((step, error)) if step < own_steps => Err((self.dialect.own_failure)(error)),
+            Some((_, error)) => Err((self.dialect.user_failure)(error)),
         }
     }
 
@@ -147,10 +168,9 @@ impl Job for Select {
         let fetch = format!("{comment}FETCH ALL FROM gristmill");
         let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
         let steps = vec![execute(client, &declare, &self.sql, None).boxed(), fetch.boxed()];
-        if let Some((_, error)) =
-            with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset, &mut Vec::new())).await??
-        {
-            return Err(user_failure(error));
+        let ended = with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset, &mut Vec::new())).await?;
+        if let Some((_, error)) = ended.map_err(self.dialect.commit_failure)? {
+            return Err((self.dialect.user_failure)(error));
         }
         let mut columns: Option<Arc<[String]>> = None;
         let rows = found.iter().filter_map(|message| {
@@ -177,14 +197,14 @@ async fn begin(
 
 /// Pipelines the steps and the `COMMIT`, so that no lock is held across a round trip or while this process stalls.
 /// Returns the index and error of the first failed step, in which case the server has rolled back all steps. `times`
-/// receives the time between the response to each step and that to the one before.
+/// receives the time between the response to each step and that to the one before. The error is that of the `COMMIT`.
 async fn commit_all(
     client: &Client,
     comment: &str,
     steps: Vec<BoxFuture<'_, Result<(), Error>>>,
     reset: &str,
     times: &mut Vec<Duration>,
-) -> Result<Option<(usize, Error)>, Failure> {
+) -> Result<Option<(usize, Error)>, Error> {
     let (mut sent, mut end) = (Vec::new(), "COMMIT");
     for mut step in steps {
         // The first poll sends the step. If it fails before that, the server does not know and must be told to roll
@@ -214,13 +234,15 @@ async fn commit_all(
         while let Ok(Some(_)) = responses.try_next().await {}
         Ok::<_, Error>(())
     };
-    match tokio::join!(ended, first_failure) {
-        (Ok(()), failed) => Ok(failed),
-        (Err(error), _) => Err(match Failure::from(&error).fault {
-            // A deferred constraint failed.
-            Fault::Rejected(_) => user_failure(error),
-            _ => error.into(),
-        }),
+    let (ended, failed) = tokio::join!(ended, first_failure);
+    ended.map(|()| failed)
+}
+
+fn commit_failure(error: Error) -> Failure {
+    match Failure::from(&error).fault {
+        // A deferred constraint failed.
+        Fault::Rejected(_) => user_failure(error),
+        _ => error.into(),
     }
 }
 
@@ -240,7 +262,7 @@ async fn execute(client: &Client, before: &str, sql: &Sql, prepared: Option<&Pre
 }
 
 /// Classifies the error of an application statement whose transaction was rolled back.
-fn user_failure(error: Error) -> Failure {
+pub(super) fn user_failure(error: Error) -> Failure {
     let failure = Failure::from(&error);
     let Some(db_error) = error.as_db_error() else { return StorageError::Statement(error_chain(&error)).into() };
     let (class, problem) = (db_error.code().code().get(..2).unwrap_or_default(), db_error.message().to_owned());

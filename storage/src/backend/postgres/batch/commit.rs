@@ -9,11 +9,13 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
+use super::sql_commit::CommitStatements;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::snapshots::SnapshotMonitor;
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::user_sql::{Dialect, POSTGRES};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
 /// Larger batches would save little, and leave this process idle while the database works on them.
@@ -54,7 +56,7 @@ impl Batching for Commits {
     const ACCESS: Access = Access::Write;
 
     fn weight(&self, commit: &Commit) -> usize {
-        share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
+        weight(commit)
     }
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
@@ -63,21 +65,28 @@ impl Batching for Commits {
     }
 }
 
+impl CommitStatements for Commits {
+    const DIALECT: &'static Dialect = &POSTGRES;
+
+    async fn statements(&self, commits: &[Commit], _: Session<'_>) -> Result<Vec<Statement>, Failure> {
+        Ok(vec![self.statement(commits)?])
+    }
+
+    fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+        positions(commits, rows)
+    }
+}
+
 impl Commits {
-    /// # Errors
-    /// Fails if two commits change the same record or row, so that they have to be sent separately.
-    pub(super) fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
+    fn statement(&self, commits: &[Commit]) -> Result<Statement, Failure> {
         let size = commits.iter().map(size).sum();
         if let ([commit], true) = (commits, self.objects.has_functions())
             && let Some(values) = self.small(commit)
         {
             return Ok(Statement::write(COMMIT_SMALL, values, size).prepared());
         }
-        if overlap(commits) {
-            let fault = Fault::Retryable("two commits of a batch change the same row".into());
-            return Err(Failure { fault, closes_connection: false });
-        }
-        let mut values = states(commits);
+        check_overlap(commits)?;
+        let mut values = states(commits.iter().filter_map(|commit| commit.state.as_ref()));
         let mut columns: [Vec<Bytea>; 8] = Default::default();
         for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
             let [removed, cleared, set, set_values, added, added_values, prefixes, appended_values] = &mut columns;
@@ -142,7 +151,7 @@ impl Commits {
 }
 
 /// Distributes the result of the function among the commits.
-pub(super) fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
     let numbers: Option<Vec<i64>> = rows.first().and_then(|row| row.get(0));
     let position = |number: i64| Appended { number: number.unsigned_abs(), is_first: number > 0 };
     let mut positions = numbers.into_iter().flatten().map(position);
@@ -150,7 +159,11 @@ pub(super) fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> 
     commits.iter().map(|commit| positions.by_ref().take(appends(commit)).collect()).collect()
 }
 
-fn size(commit: &Commit) -> usize {
+pub(in crate::backend::postgres) fn weight(commit: &Commit) -> usize {
+    share(size(commit), MAX_BYTES).max(share(1, MAX_COMMITS))
+}
+
+pub(in crate::backend::postgres) fn size(commit: &Commit) -> usize {
     let rows = commit.rows.iter().map(|(key, change)| ROW_BYTES + key.len() + change.value_len());
     let record = match commit.state.as_ref().map(|state| &state.new) {
         Some(NewState::Record(record)) => record.data.len(),
@@ -166,14 +179,20 @@ fn occur_once(prefixes: &[Bytea]) -> Vec<bool> {
     prefixes.iter().map(|prefix| is_once.get(&prefix.0) == Some(&true)).collect()
 }
 
-fn overlap(commits: &[Commit]) -> bool {
+/// Fails if two commits change the same record or row, so that they have to be sent separately.
+pub(in crate::backend::postgres) fn check_overlap(commits: &[Commit]) -> Result<(), Failure> {
     if commits.len() < 2 {
-        return false;
+        return Ok(());
     }
     let (mut grains, mut keys) = (HashSet::with_capacity(commits.len()), HashSet::with_capacity(2 * commits.len()));
     let mut rows = commits.iter().flat_map(|commit| &commit.rows);
-    commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain))
+    if commits.iter().filter_map(|commit| commit.state.as_ref()).any(|state| !grains.insert(&state.grain))
         || rows.any(|(key, change)| !matches!(change, RowChange::Append(_)) && !keys.insert(key))
+    {
+        let fault = Fault::Retryable("two commits of a batch change the same row".into());
+        return Err(Failure { fault, closes_connection: false });
+    }
+    Ok(())
 }
 
 /// Returns the new version and the new record, each if there is one.
@@ -185,10 +204,11 @@ const fn parts(new: &NewState) -> (Option<i64>, Option<&Record>) {
     }
 }
 
-fn states(commits: &[Commit]) -> Values {
+/// Returns arrays of the kinds, names, old and new versions, schemas and data.
+pub(in crate::backend::postgres) fn states<'a>(changes: impl Iterator<Item = &'a StateChange>) -> Values {
     let (mut kinds, mut identities, mut old, mut new) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let (mut schemas, mut data) = (Vec::new(), Vec::new());
-    for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
+    for state in changes {
         let (version, record) = parts(&state.new);
         kinds.push(state.grain.kind.clone());
         identities.push(state.grain.identity.clone());
@@ -209,7 +229,7 @@ fn states(commits: &[Commit]) -> Values {
 
 /// Sends [`Bytes`] without copying them first.
 #[derive(Debug)]
-struct Bytea(Bytes);
+pub(in crate::backend::postgres) struct Bytea(pub(in crate::backend::postgres) Bytes);
 
 impl ToSql for Bytea {
     fn to_sql(&self, sent_as: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {

@@ -6,11 +6,11 @@ use tokio_postgres::types::Type;
 
 use super::{Batching, share};
 use crate::backend::postgres::failure::Failure;
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::commit::Record;
 
 /// Fewer than for other requests, because a response may be large.
-const MAX_LOADS: usize = 64;
+pub(in crate::backend::postgres) const MAX_LOADS: usize = 64;
 
 const ONE: &str =
     "SELECT version, schema, data, 1::bigint FROM gristmill_state WHERE kind = $1[1] AND identity = $2[1]";
@@ -32,17 +32,26 @@ impl Batching for Loads {
     }
 
     async fn run(&self, grains: &[ClusterIdentity], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
-        let (kinds, names): (Vec<_>, Vec<_>) = grains.iter().map(|it| (it.kind.clone(), it.identity.clone())).unzip();
-        let values = vec![(Box::new(kinds) as _, Type::TEXT_ARRAY), (Box::new(names) as _, Type::TEXT_ARRAY)];
-        let mut records = vec![None; grains.len()];
-        for row in Statement::read(if grains.len() == 1 { ONE } else { MANY }, values).run(session).await?.0 {
-            if let Some(place) = usize::try_from(row.get::<_, i64>(3) - 1).ok().and_then(|index| records.get_mut(index))
-            {
-                *place = record(&row);
-            }
-        }
-        Ok(records)
+        let statement = Statement::read(if grains.len() == 1 { ONE } else { MANY }, values(grains));
+        Ok(records(grains.len(), &statement.run(session).await?.0))
     }
+}
+
+/// Returns arrays of the kinds and of the names.
+pub(in crate::backend::postgres) fn values(grains: &[ClusterIdentity]) -> Values {
+    let (kinds, names): (Vec<_>, Vec<_>) = grains.iter().map(|it| (it.kind.clone(), it.identity.clone())).unzip();
+    vec![(Box::new(kinds), Type::TEXT_ARRAY), (Box::new(names), Type::TEXT_ARRAY)]
+}
+
+/// Distributes rows that end with the number of their load.
+pub(in crate::backend::postgres) fn records(loads: usize, rows: &[Row]) -> Vec<Option<Record>> {
+    let mut records = vec![None; loads];
+    for row in rows {
+        if let Some(place) = usize::try_from(row.get::<_, i64>(3) - 1).ok().and_then(|index| records.get_mut(index)) {
+            *place = record(row);
+        }
+    }
+    records
 }
 
 /// Reads a row that begins with the version, the schema and the data, which are null if there is no record.

@@ -4,14 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use gristmill_core::transaction::Rows;
+use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::{Batching, share};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
-use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 
-const MAX_SCANS: usize = 256;
+pub(in crate::backend::postgres) const MAX_SCANS: usize = 256;
 
 const SCAN: &str = "SELECT * FROM gristmill_scan_1($1, $2, $3)";
 
@@ -20,11 +21,13 @@ const WITHOUT_FUNCTION: &str = "SELECT number, key, value
         SELECT key, value FROM gristmill_rows WHERE key >= first AND key < behind ORDER BY key LIMIT most
     ) AS page";
 
-/// Batches requests for the first rows of a half-open key range.
+/// A request for the first rows of a half-open key range.
+pub(in crate::backend::postgres) type Scan = (Range<Vec<u8>>, usize);
+
 pub(in crate::backend::postgres) struct Scans(pub(in crate::backend::postgres) Arc<OptionalObjects>);
 
 impl Batching for Scans {
-    type Request = (Range<Vec<u8>>, usize);
+    type Request = Scan;
     type Response = Rows;
 
     const ACCESS: Access = Access::Read;
@@ -34,26 +37,34 @@ impl Batching for Scans {
     }
 
     async fn run(&self, scans: &[Self::Request], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
-        let (starts, ends): (Vec<_>, Vec<_>) =
-            scans.iter().map(|(keys, _)| (keys.start.clone(), keys.end.clone())).unzip();
-        let limits: Vec<_> = scans.iter().map(|(_, limit)| i64::try_from(*limit).unwrap_or(i64::MAX)).collect();
-        let values = vec![
-            (Box::new(starts) as _, Type::BYTEA_ARRAY),
-            (Box::new(ends) as _, Type::BYTEA_ARRAY),
-            (Box::new(limits) as _, Type::INT8_ARRAY),
-        ];
         let statement = match self.0.has_functions() {
-            true => Statement::read(SCAN, values).prepared(),
-            false => Statement::read(WITHOUT_FUNCTION, values),
+            true => Statement::read(SCAN, values(scans)).prepared(),
+            false => Statement::read(WITHOUT_FUNCTION, values(scans)),
         };
-        let mut pages = vec![Rows::new(); scans.len()];
-        for row in statement.run(session).await?.0 {
-            if let Some(page) = usize::try_from(row.get::<_, i64>(0) - 1).ok().and_then(|index| pages.get_mut(index)) {
-                page.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
-            }
-        }
-        // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
-        pages.iter_mut().for_each(|page| page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other)));
-        Ok(pages)
+        Ok(pages(scans.len(), &statement.run(session).await?.0))
     }
+}
+
+/// Returns arrays of the starts, the ends and the limits.
+pub(in crate::backend::postgres) fn values(scans: &[Scan]) -> Values {
+    let (starts, ends): (Vec<_>, Vec<_>) = scans.iter().map(|(keys, _)| (keys.start.clone(), keys.end.clone())).unzip();
+    let limits: Vec<_> = scans.iter().map(|(_, limit)| i64::try_from(*limit).unwrap_or(i64::MAX)).collect();
+    vec![
+        (Box::new(starts), Type::BYTEA_ARRAY),
+        (Box::new(ends), Type::BYTEA_ARRAY),
+        (Box::new(limits), Type::INT8_ARRAY),
+    ]
+}
+
+/// Distributes rows that begin with the number of their scan, in ascending order.
+pub(in crate::backend::postgres) fn pages(scans: usize, rows: &[Row]) -> Vec<Rows> {
+    let mut pages = vec![Rows::new(); scans];
+    for row in rows {
+        if let Some(page) = usize::try_from(row.get::<_, i64>(0) - 1).ok().and_then(|index| pages.get_mut(index)) {
+            page.push((row.get::<_, Vec<u8>>(1).into(), row.get::<_, Vec<u8>>(2).into()));
+        }
+    }
+    // SQL does not promise that a join keeps the order. Sorting here is cheaper than on the server.
+    pages.iter_mut().for_each(|page| page.sort_unstable_by(|(one, _), (other, _)| one.cmp(other)));
+    pages
 }

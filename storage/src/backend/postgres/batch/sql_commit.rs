@@ -9,13 +9,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use gristmill_core::transaction::Appended;
+use tokio_postgres::Row;
 
-use super::commit::{Commits, positions};
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
-use crate::backend::postgres::statement::{Access, Session};
-use crate::backend::postgres::user_sql::{self, session};
+use crate::backend::postgres::statement::{Access, Session, Statement};
+use crate::backend::postgres::user_sql::{self, Dialect, session};
 use crate::commit::Commit;
 use crate::error::StorageError;
 use crate::sql::Sql;
@@ -38,14 +38,31 @@ const FAILURE_COST: Duration = Duration::from_millis(500);
 /// The number of statements whose costs are remembered.
 const MAX_STATEMENTS: usize = 4_096;
 
-pub(in crate::backend::postgres) struct SqlCommits {
-    commits: Commits,
+/// Batches commits, and can leave its statements to a transaction that has others too.
+pub(in crate::backend::postgres) trait CommitStatements:
+    Batching<Request = Commit>
+{
+    const DIALECT: &'static Dialect;
+
+    /// Returns the statements for everything but the application's SQL. There is at least one.
+    fn statements(
+        &self,
+        commits: &[Commit],
+        session: Session<'_>,
+    ) -> impl Future<Output = Result<Vec<Statement>, Failure>> + Send;
+
+    /// Returns the result of each commit, given the rows of the first statement.
+    fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>>;
+}
+
+pub(in crate::backend::postgres) struct SqlCommits<C> {
+    commits: C,
     /// A moving average for each statement in microseconds, by the hash of its text.
     costs: Mutex<HashMap<u64, usize>>,
 }
 
-impl SqlCommits {
-    pub(in crate::backend::postgres) fn new(commits: Commits) -> Self {
+impl<C> SqlCommits<C> {
+    pub(in crate::backend::postgres) fn new(commits: C) -> Self {
         Self { commits, costs: Mutex::default() }
     }
 
@@ -62,7 +79,7 @@ impl SqlCommits {
     }
 }
 
-impl Batching for SqlCommits {
+impl<C: CommitStatements> Batching for SqlCommits<C> {
     type Request = Commit;
     type Response = Vec<Appended>;
 
@@ -86,7 +103,8 @@ impl Batching for SqlCommits {
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let statements: Vec<_> = commits.iter().flat_map(|commit| &commit.sql).collect();
         let transaction = user_sql::Transaction {
-            first: self.commits.statement(commits)?,
+            dialect: C::DIALECT,
+            own: self.commits.statements(commits, session).await?,
             statements: &statements,
             is_shared: commits.len() > 1,
             changes_session: Self::changes_session(commits),
@@ -100,6 +118,6 @@ impl Batching for SqlCommits {
             *last = if is_violation { VIOLATION_COST } else { FAILURE_COST };
         }
         self.record(statements.iter().copied().zip(times));
-        Ok(positions(commits, &result?))
+        Ok(C::positions(commits, &result?))
     }
 }

@@ -64,7 +64,9 @@ impl OptionalObjects {
             );
         }
         if may_create && found.get("is_owner") && missing(&found).next().is_some() && is_small(database).await? {
-            let create = |index: &Index| format!("CREATE INDEX IF NOT EXISTS {};", index.definition(schema));
+            let create = |index: &Index| {
+                format!("CREATE INDEX IF NOT EXISTS {};", index.definition(&format!("{schema}.gristmill_rows")))
+            };
             let settings = if found.get("has_defaults") { AUTOVACUUM } else { "" };
             scripts.push(format!(
                 "SET LOCAL lock_timeout = '1s'; {}{settings}",
@@ -104,7 +106,7 @@ impl OptionalObjects {
         }
         // An interrupted build leaves an invalid index.
         let rebuild = |index: &Index| {
-            let (name, definition) = (index.name, index.definition(schema));
+            let (name, definition) = (index.name, index.definition(&format!("{schema}.gristmill_rows")));
             format!("DROP INDEX CONCURRENTLY IF EXISTS {schema}.{name}; CREATE INDEX CONCURRENTLY {definition}")
         };
         if let Some(statements) = missing(&found).map(rebuild).reduce(|all, next| all + "; " + &next) {

@@ -8,7 +8,9 @@ pub(super) const STATE: &str = "
         schema INT NOT NULL,
         data BYTEA NOT NULL,
         PRIMARY KEY (kind, identity)
-    );
+    )";
+
+pub(super) const REMINDERS: &str = "
     CREATE TABLE IF NOT EXISTS gristmill_reminders (
         kind TEXT NOT NULL,
         identity TEXT NOT NULL,

@@ -1,0 +1,114 @@
+//! States and rows in distributed tables of Citus. Reminders and the sequence stay on the coordinator.
+//!
+//! Each statement names one [part](layout), so that Citus routes it to one worker without splitting it.
+//!
+//! # Visibility
+//!
+//! A commit on several workers has two phases, and becomes visible on each one separately. If a worker fails between
+//! the phases, the commit is acknowledged but stays hidden there until Citus recovers it. Meanwhile a load would return
+//! the old state, and a later durable call would overtake a hidden one. A prepared transaction keeps its locks, even
+//! across a crash, so:
+//!
+//! - A commit that may have two phases first takes a *shared* advisory lock for each grain and index that it changes,
+//!   on the worker that stores it.
+//! - A read of one grain or index holds that lock *exclusively*, and so waits for all such commits.
+//! - Any other read that has to be current passes a [barrier] first. Polls do not: the next one finds what they miss.
+//!
+//! All locks are taken in one order, before any row is changed, so they cannot deadlock.
+
+mod barrier;
+mod commit;
+mod errors;
+mod layout;
+mod read;
+pub(super) mod setup;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use gristmill_core::transaction::{IndexScan, Rows};
+use gristmill_messages::ClusterIdentity;
+
+use self::barrier::Barrier;
+use self::commit::Commits;
+pub(super) use self::errors::CITUS;
+use self::layout::{Part, PerPart, Place};
+use self::read::{Loads, Scans};
+use super::batch::Batcher;
+use super::batch::sql_commit::SqlCommits;
+use super::database::Database;
+use super::index;
+use super::statement::Statement;
+use crate::commit::{Commit, Order, Record};
+use crate::error::StorageError;
+
+pub(super) struct Citus {
+    /// The commits that change one part, and so have one phase.
+    local_commits: PerPart<Arc<Batcher<Commits>>>,
+    commits: Arc<Batcher<Commits>>,
+    sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
+    loads: PerPart<Arc<Batcher<Loads<false>>>>,
+    locking_loads: PerPart<Arc<Batcher<Loads<true>>>>,
+    ascending: PerPart<Arc<Batcher<Scans>>>,
+    descending: PerPart<Arc<Batcher<Scans>>>,
+    barrier: Arc<Batcher<Barrier>>,
+}
+
+impl Citus {
+    pub(super) fn new(database: &Arc<Database>) -> Self {
+        Self {
+            local_commits: PerPart::new(|_| Batcher::new(Commits, database)),
+            commits: Batcher::new(Commits, database),
+            sql_commits: Batcher::new(SqlCommits::new(Commits), database),
+            loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
+            locking_loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
+            ascending: PerPart::new(|part| Batcher::new(Scans(part, Order::Ascending), database)),
+            descending: PerPart::new(|part| Batcher::new(Scans(part, Order::Descending), database)),
+            barrier: Batcher::new(Barrier, database),
+        }
+    }
+
+    pub(super) async fn load(&self, grain: &ClusterIdentity) -> Result<Option<Record>, StorageError> {
+        self.loads.get(Place::of_grain(grain).part).run(grain.clone()).await
+    }
+
+    /// See [`GrainStorage::load_many`](crate::GrainStorage::load_many).
+    pub(super) async fn load_many(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Record>>, StorageError> {
+        let grains = names.iter().map(|name| ClusterIdentity::new(kind, name));
+        try_join_all(grains.map(|grain| self.locking_loads.get(Place::of_grain(&grain).part).run(grain))).await
+    }
+
+    pub(super) async fn commit(&self, commit: Commit, shares_transactions: bool) -> Result<(), StorageError> {
+        let committed = match commit::only_part(&commit) {
+            Some(part) => self.local_commits.get(part).run(commit).await,
+            None if commit.sql.is_empty() => self.commits.run(commit).await,
+            None if shares_transactions => self.sql_commits.run(commit).await,
+            None => self.sql_commits.run_alone(commit).await,
+        };
+        committed.map(drop)
+    }
+
+    /// Returns `None` if the range has keys of several parts.
+    pub(super) async fn scan(
+        &self,
+        keys: &Range<&[u8]>,
+        order: Order,
+        limit: usize,
+    ) -> Result<Option<Rows>, StorageError> {
+        let Some(Place { part, .. }) = Place::of_range(keys.start..keys.end) else { return Ok(None) };
+        let scans = if order == Order::Ascending { &self.ascending } else { &self.descending };
+        scans.get(part).run((keys.start.into()..keys.end.into(), limit)).await.map(Some)
+    }
+
+    /// Returns once every commit that is visible on any worker, or acknowledged, is visible on all of them.
+    pub(super) async fn await_visibility(&self) -> Result<(), StorageError> {
+        self.barrier.run(()).await
+    }
+}
+
+/// Returns the statement for a scan of an index. The index of the inboxes is not needed without a horizon.
+pub(super) fn scan_index(scan: &IndexScan) -> Option<Statement> {
+    let IndexScan::Answers { slot, times, limit } = scan else { return None };
+    Some(index::answers_of_part(Part::of_slot(*slot).value(), *slot, times, *limit))
+}

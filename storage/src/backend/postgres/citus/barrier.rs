@@ -1,0 +1,75 @@
+//! Waits until the transactions that are prepared on any worker have ended.
+//!
+//! A commit is prepared on all its workers before it is visible on any. So a read that begins after the barrier sees
+//! all of each commit that anyone has seen before it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_postgres::types::Type;
+
+use super::layout::VALUES;
+use crate::backend::postgres::batch::Batching;
+use crate::backend::postgres::database::Database;
+use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
+use crate::error::StorageError;
+
+/// After this time the connection is released, and the barrier begins again.
+const TIMEOUT: Duration = Duration::from_millis(200);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Returns one part for each worker, with the worker's address. Shards may move, so this is not cached.
+const WORKERS: &str = "SELECT min(part), nodename || ':' || nodeport FROM unnest($1) AS part
+    JOIN pg_dist_placement ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part)
+    JOIN pg_dist_node USING (groupid) WHERE noderole = 'primary' GROUP BY 2";
+
+/// The condition routes the statement to the worker of the part.
+const PREPARED: &str = "SELECT ARRAY(SELECT gid FROM pg_prepared_xact() WHERE starts_with(gid, 'citus_'))
+    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $1 LIMIT 0)";
+
+/// Concurrent requests share one barrier, which begins after all of them.
+pub(super) struct Barrier;
+
+impl Batching for Barrier {
+    type Request = ();
+    type Response = ();
+
+    const ACCESS: Access = Access::Read;
+
+    fn weight(&self, (): &()) -> usize {
+        1
+    }
+
+    async fn run(&self, requests: &[()], session: Session<'_>) -> Result<Vec<()>, Failure> {
+        for row in list_workers().run(session).await?.0 {
+            let (part, worker): (i32, &str) = (row.get(0), row.get(1));
+            let statement = Statement::read(PREPARED, vec![(Box::new(part), Type::INT4)]);
+            let prepared = async || -> Result<Vec<String>, Failure> {
+                Ok(statement.run(session).await?.0.first().map(|row| row.get(0)).unwrap_or_default())
+            };
+            let (mut awaited, deadline) = (prepared().await?, Instant::now() + TIMEOUT);
+            while !awaited.is_empty() {
+                if Instant::now() > deadline {
+                    let text = format!("the worker {worker} has a prepared transaction that Citus has not recovered");
+                    return Err(Failure { fault: Fault::Retryable(text), closes_connection: false });
+                }
+                sleep(POLL_INTERVAL).await;
+                let remaining = prepared().await?;
+                awaited.retain(|id| remaining.contains(id));
+            }
+        }
+        Ok(requests.to_vec())
+    }
+}
+
+/// Returns the value of a part on each worker that has any, with the worker's address.
+pub(super) async fn workers(database: &Arc<Database>) -> Result<Vec<(i32, String)>, StorageError> {
+    Ok(database.run(list_workers()).await?.0.iter().map(|row| (row.get(0), row.get(1))).collect())
+}
+
+fn list_workers() -> Statement {
+    Statement::read(WORKERS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)])
+}

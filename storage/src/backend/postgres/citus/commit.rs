@@ -1,0 +1,221 @@
+//! Encodes a batch of commits as statements for one part each.
+//!
+//! The commit functions of a single server cannot be used: Citus would send their statements to all shards. The
+//! `COMMIT` is pipelined, so each statement has to fail by itself if a precondition does not hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use gristmill_core::transaction::Appended;
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+use super::errors::CITUS;
+use super::layout::{Part, Place};
+use crate::backend::postgres::batch::Batching;
+use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
+use crate::backend::postgres::batch::sql_commit::CommitStatements;
+use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::user_sql::{Dialect, Transaction};
+use crate::commit::{Commit, NewState, RowChange, StateChange};
+
+/// The number of rows in one `INSERT`, whose number of values is limited.
+const ROWS_PER_INSERT: usize = 1_000;
+
+const NUMBERS: &str = "SELECT nextval('gristmill_appended') FROM generate_series(1, $1) ORDER BY 1";
+
+/// See the lock of a [read](super::read).
+const LOCK: &str = "SELECT pg_advisory_xact_lock_shared(1735551347, id) FROM unnest($1) AS id
+    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $2 LIMIT 0)";
+
+/// Citus would commit the changes of one worker, and those of an ordinary table on the coordinator, one after the
+/// other. An insert that it cannot route, even of no rows, makes it use two phases.
+const USE_TWO_PHASES: &str = "INSERT INTO gristmill_rows SELECT '', '', part FROM unnest('{}'::int[]) AS part";
+
+const UPDATE_STATES: &str = "WITH done AS (
+        UPDATE gristmill_state SET version = new, schema_version = COALESCE(s, schema_version), data = COALESCE(d, data)
+        FROM unnest($1, $2, $3, $4, $5, $6) AS given (k, i, old, new, s, d)
+        WHERE part = $7 AND kind = k AND identity = i AND version = old RETURNING 1
+    ) SELECT (CASE WHEN count(*) = cardinality($1) THEN '0' ELSE 'stale writer' END)::int FROM done";
+
+const DELETE_STATES: &str = "WITH done AS (
+        DELETE FROM gristmill_state USING unnest($1, $2, $3, $4, $5, $6) AS given (k, i, old)
+        WHERE part = $7 AND kind = k AND identity = i AND version = old RETURNING 1
+    ) SELECT (CASE WHEN count(*) = cardinality($1) THEN '0' ELSE 'stale writer' END)::int FROM done";
+
+const EXPECT_NO_STATES: &str = "SELECT (CASE WHEN count(*) = 0 THEN '0' ELSE 'stale writer' END)::int
+    FROM gristmill_state, unnest($1, $2, $3, $4, $5, $6) AS given (k, i) WHERE part = $7 AND kind = k AND identity = i";
+
+const REMOVE_ROWS: &str = "WITH done AS (DELETE FROM gristmill_rows WHERE key = ANY ($1) AND part = $2 RETURNING 1)
+    SELECT (CASE WHEN count(*) = cardinality($1) THEN '0' ELSE 'stale writer' END)::int FROM done";
+
+const CLEAR_ROWS: &str = "DELETE FROM gristmill_rows WHERE key = ANY ($1) AND part = $2";
+
+const OVERWRITE: &str = " ON CONFLICT (key, part) DO UPDATE SET value = excluded.value";
+
+/// Batches commits. It ignores their SQL statements.
+pub(super) struct Commits;
+
+/// What a batch changes in one part.
+#[derive(Default)]
+struct Changes<'a> {
+    locks: BTreeSet<i32>,
+    updated: Vec<&'a StateChange>,
+    deleted: Vec<&'a StateChange>,
+    absent: Vec<&'a StateChange>,
+    inserted: Vec<Values>,
+    removed: Vec<Bytea>,
+    cleared: Vec<Bytea>,
+    added: Vec<Values>,
+    set: Vec<Values>,
+}
+
+impl Batching for Commits {
+    type Request = Commit;
+    type Response = Vec<Appended>;
+
+    const ACCESS: Access = Access::Write;
+
+    fn weight(&self, commit: &Commit) -> usize {
+        weight(commit)
+    }
+
+    async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
+        let own = self.statements(commits, session).await?;
+        let transaction =
+            Transaction { dialect: &CITUS, own, statements: &[], is_shared: false, changes_session: false };
+        Ok(Self::positions(commits, &transaction.run(session, &mut Vec::new()).await?))
+    }
+}
+
+impl CommitStatements for Commits {
+    const DIALECT: &'static Dialect = &CITUS;
+
+    async fn statements(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Statement>, Failure> {
+        check_overlap(commits)?;
+        let rows = commits.iter().flat_map(|commit| &commit.rows);
+        let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
+            0 => Vec::new(),
+            count => numbers(count, session).await?,
+        };
+        Ok(encode(commits, numbers))
+    }
+
+    /// A call that travels with its wake would not wait for an earlier one that is hidden.
+    fn positions(commits: &[Commit], _: &[Row]) -> Vec<Vec<Appended>> {
+        vec![Vec::new(); commits.len()]
+    }
+}
+
+/// Returns the part of a commit that changes nothing else.
+pub(super) fn only_part(Commit { state, rows, sql }: &Commit) -> Option<Part> {
+    let states = state.iter().map(|state| Place::of_grain(&state.grain).part);
+    let mut parts = states.chain(rows.iter().map(|(key, _)| Place::of_key(key).part));
+    let first = parts.next().unwrap_or_default();
+    (sql.is_empty() && parts.all(|part| part == first)).then_some(first)
+}
+
+async fn numbers(count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
+    let drawn = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8)]).run(session).await;
+    let (rows, _) = drawn.map_err(|failure| match failure.fault {
+        Fault::UnknownOutcome(_) => failure.before_changes(),
+        _ => failure,
+    })?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+/// `numbers` are those of the appended rows.
+fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
+    let (mut parts, mut numbers) = (BTreeMap::<Part, Changes<'_>>::new(), numbers.into_iter());
+    for state in commits.iter().filter_map(|commit| commit.state.as_ref()) {
+        let Place { part, lock } = Place::of_grain(&state.grain);
+        parts.entry(part).or_default().add_state(state, lock);
+    }
+    for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
+        let key = match change {
+            RowChange::Append(_) => [key, &numbers.next().unwrap_or_default().to_be_bytes()[..]].concat().into(),
+            _ => key.clone(),
+        };
+        let Place { part, lock } = Place::of_key(&key);
+        parts.entry(part).or_default().add_row(key, change, lock);
+    }
+    let has_sql = commits.iter().any(|commit| !commit.sql.is_empty());
+    let may_have_two_phases = has_sql || parts.len() > 1;
+    let mut stages: [Vec<Statement>; 3] = Default::default();
+    for (part, changes) in parts {
+        changes.encode(part, &mut stages);
+    }
+    // All states precede all rows, so that a commit that has waited for an index build sees the entries of that build.
+    let [locks, states, rows] = stages;
+    let locks = locks.into_iter().filter(|_| may_have_two_phases);
+    let two_phases = has_sql.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
+    let mut all = Vec::from_iter(locks.chain(states).chain(rows).chain(two_phases));
+    all.iter_mut().take(1).for_each(|first| first.size = commits.iter().map(size).sum());
+    all
+}
+
+impl<'a> Changes<'a> {
+    fn add_state(&mut self, state @ StateChange { grain, old, new }: &'a StateChange, lock: Option<i32>) {
+        self.locks.extend(lock);
+        match (old, new) {
+            (None, NewState::Record(record)) => self.inserted.push(vec![
+                (Box::new(grain.kind.clone()), Type::TEXT),
+                (Box::new(grain.identity.clone()), Type::TEXT),
+                (Box::new(record.version.cast_signed()), Type::INT8),
+                (Box::new(record.schema.cast_signed()), Type::INT4),
+                (Box::new(Bytea(record.data.clone())), Type::BYTEA),
+            ]),
+            (None, NewState::Nothing) => self.absent.push(state),
+            (Some(_), NewState::Nothing) => self.deleted.push(state),
+            (_, NewState::Record(_) | NewState::Version(_)) => self.updated.push(state),
+        }
+    }
+
+    fn add_row(&mut self, key: Bytes, change: &RowChange, lock: Option<i32>) {
+        self.locks.extend(lock);
+        let row = |key, value: &Bytes| -> Values {
+            vec![(Box::new(Bytea(key)), Type::BYTEA), (Box::new(Bytea(value.clone())), Type::BYTEA)]
+        };
+        match change {
+            RowChange::Remove => self.removed.push(Bytea(key)),
+            RowChange::Clear => self.cleared.push(Bytea(key)),
+            RowChange::Add(value) | RowChange::Append(value) => self.added.push(row(key, value)),
+            RowChange::Set(value) => self.set.push(row(key, value)),
+        }
+    }
+
+    fn encode(self, part: Part, [locks, records, rows]: &mut [Vec<Statement>; 3]) {
+        let statement = |text, mut values: Values| {
+            values.push(part.parameter());
+            Statement::write(text, values, 0)
+        };
+        if !self.locks.is_empty() {
+            locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
+        }
+        let changes = [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted), (EXPECT_NO_STATES, self.absent)];
+        for (text, changes) in changes.into_iter().filter(|(_, changes)| !changes.is_empty()) {
+            records.push(statement(text, states(changes.into_iter())));
+        }
+        records.extend(inserts("gristmill_state", self.inserted, part, ""));
+        for (text, keys) in [(REMOVE_ROWS, self.removed), (CLEAR_ROWS, self.cleared)] {
+            rows.extend((!keys.is_empty()).then(|| statement(text, vec![(Box::new(keys), Type::BYTEA_ARRAY)])));
+        }
+        rows.extend(inserts("gristmill_rows", self.added, part, ""));
+        rows.extend(inserts("gristmill_rows", self.set, part, OVERWRITE));
+    }
+}
+
+/// Citus routes an insert only if it has a list of values. The part is the last column.
+fn inserts(table: &str, mut rows: Vec<Values>, part: Part, ending: &str) -> Vec<Statement> {
+    let insert = |rows: &mut [Values]| {
+        let (mut tuples, mut values) = (Vec::new(), Values::new());
+        for row in rows {
+            let numbers = String::from_iter((1..=row.len()).map(|column| format!("${}, ", values.len() + column)));
+            tuples.push(format!("({numbers}{})", part.value()));
+            values.append(row);
+        }
+        Statement::write(format!("INSERT INTO {table} VALUES {}{ending}", tuples.join(", ")), values, 0)
+    };
+    rows.chunks_mut(ROWS_PER_INSERT).map(insert).collect()
+}

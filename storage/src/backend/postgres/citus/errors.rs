@@ -1,0 +1,80 @@
+//! How transactions begin on Citus, and what their errors mean.
+
+use tokio_postgres::Error;
+use tokio_postgres::error::{DbError, Severity, SqlState};
+
+use crate::backend::postgres::failure::{Failure, Fault, error_chain, is_remote};
+use crate::backend::postgres::user_sql::{self, Dialect};
+use crate::error::StorageError;
+
+/// The settings also reach the workers. In the sequential mode, a transaction has one connection to each worker, so
+/// that its locks and its changes there are prepared together.
+const BEGIN_WRITE: &str = "BEGIN; SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
+    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
+    SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
+
+pub(in crate::backend::postgres) const CITUS: Dialect =
+    Dialect { begin_write: BEGIN_WRITE, own_failure, user_failure, commit_failure };
+
+/// A statement reports a precondition that does not hold by an invalid cast, or by a duplicate key.
+fn own_failure(error: Error) -> Failure {
+    match error.code() {
+        Some(&SqlState::INVALID_TEXT_REPRESENTATION | &SqlState::UNIQUE_VIOLATION) => StorageError::StaleWriter.into(),
+        _ => Failure::without_changes(error),
+    }
+}
+
+fn user_failure(error: Error) -> Failure {
+    match error.as_db_error() {
+        Some(it) if is_remote(it) => Failure::without_changes(error),
+        // The coordinator relays only the code and the texts of a worker's error.
+        Some(it) if is_violation(it) && it.table().is_none() && it.constraint().is_none() => {
+            let problem = it.message().to_owned();
+            StorageError::Constraint { name: violated(&problem).unwrap_or_else(|| problem.clone()), problem }.into()
+        }
+        _ => user_sql::user_failure(error),
+    }
+}
+
+/// Citus returns the same internal error for a commit that was stored and for one that was lost.
+fn commit_failure(error: Error) -> Failure {
+    if error.as_db_error().is_some_and(is_violation) {
+        return user_failure(error);
+    }
+    Failure { fault: Fault::UnknownOutcome(error_chain(&error)), closes_connection: true }
+}
+
+fn is_violation(error: &DbError) -> bool {
+    error.parsed_severity() == Some(Severity::Error)
+        && (error.code().code().starts_with("23") || *error.code() == SqlState::RAISE_EXCEPTION)
+}
+
+/// Finds the constraint, or the table and column, in an English message about a shard.
+fn violated(message: &str) -> Option<String> {
+    let named = |noun: &str| {
+        let name = message.split_once(&format!("{noun} \""))?.1.split('"').next()?;
+        let is_shard = |(_, id): &(&str, &str)| id.len() >= 6 && id.bytes().all(|byte| byte.is_ascii_digit());
+        Some(name.rsplit_once('_').filter(is_shard).map_or(name, |(name, _)| name))
+    };
+    named("constraint").map(String::from).or_else(|| Some(format!("{}.{}", named("relation")?, named("column")?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_those_of_a_single_server() {
+        for (message, name) in [
+            (r#"duplicate key value violates unique constraint "users_pkey_102040""#, Some("users_pkey")),
+            (r#"new row for relation "users_102040" violates check constraint "over_18""#, Some("over_18")),
+            (
+                r#"null value in column "age" of relation "users_102040" violates not-null constraint"#,
+                Some("users.age"),
+            ),
+            ("the account is frozen", None),
+        ] {
+            assert_eq!(violated(message).as_deref(), name);
+        }
+    }
+}

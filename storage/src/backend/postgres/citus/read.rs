@@ -1,0 +1,108 @@
+//! Batched loads and scans of one part, under the locks of their grains.
+
+use std::collections::BTreeSet;
+
+use gristmill_core::transaction::Rows;
+use gristmill_messages::ClusterIdentity;
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+use super::layout::{Part, Place};
+use crate::backend::postgres::batch::load::{self, MAX_LOADS};
+use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
+use crate::backend::postgres::batch::{Batching, share};
+use crate::backend::postgres::failure::{Failure, with_timeout};
+use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, TRANSFER_TIMEOUT};
+use crate::commit::{Order, Record};
+
+/// The read needs a snapshot from after the lock, so it is a statement of its own, at this isolation level.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL citus.propagate_set_commands = 'local';
+    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
+
+/// The first key is "gris" in ASCII. The condition routes the statement to the worker of the part.
+const LOCK: &str = "SELECT pg_advisory_xact_lock(1735551347, id) FROM unnest($1) AS id
+    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $2 LIMIT 0)";
+
+const LOAD: &str = "SELECT version, schema_version, data, number
+    FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
+    LATERAL (SELECT * FROM gristmill_state WHERE part = $3 AND kind = k AND identity = i LIMIT 1) AS found";
+
+/// Also waits for commits of one phase, which take no advisory lock.
+const LOCKING_LOAD: &str = "SELECT version, schema_version, data, number
+    FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),
+    LATERAL (SELECT * FROM gristmill_state WHERE part = $3 AND kind = k AND identity = i FOR SHARE) AS found";
+
+const FIRST_ROWS: &str = "SELECT number, key, value
+    FROM unnest($1, $2, $3) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
+        SELECT key, value FROM gristmill_rows WHERE part = $4 AND key >= first AND key < behind ORDER BY key LIMIT most
+    ) AS page";
+
+const LAST_ROWS: &str = "SELECT number, key, value
+    FROM unnest($1, $2, $3) WITH ORDINALITY AS scans (first, behind, most, number), LATERAL (
+        SELECT key, value FROM gristmill_rows WHERE part = $4 AND key >= first AND key < behind
+        ORDER BY key DESC LIMIT most
+    ) AS page";
+
+pub(super) struct Loads<const LOCKS_ROWS: bool>(pub(super) Part);
+
+pub(super) struct Scans(pub(super) Part, pub(super) Order);
+
+impl<const LOCKS_ROWS: bool> Batching for Loads<LOCKS_ROWS> {
+    type Request = ClusterIdentity;
+    type Response = Option<Record>;
+
+    const ACCESS: Access = if LOCKS_ROWS { Access::IdempotentWrite } else { Access::Read };
+
+    fn weight(&self, _: &ClusterIdentity) -> usize {
+        share(1, MAX_LOADS)
+    }
+
+    async fn run(&self, grains: &[ClusterIdentity], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
+        let statement = Statement::read(if LOCKS_ROWS { LOCKING_LOAD } else { LOAD }, load::values(grains));
+        let locks = grains.iter().filter_map(|grain| Place::of_grain(grain).lock).collect();
+        Ok(load::records(grains.len(), &read(self.0, locks, statement, session).await?))
+    }
+}
+
+impl Batching for Scans {
+    type Request = Scan;
+    type Response = Rows;
+
+    const ACCESS: Access = Access::Read;
+
+    fn weight(&self, _: &Scan) -> usize {
+        share(1, MAX_SCANS)
+    }
+
+    async fn run(&self, scans: &[Scan], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
+        let Self(part, order) = *self;
+        let statement =
+            Statement::read(if order == Order::Ascending { FIRST_ROWS } else { LAST_ROWS }, scan::values(scans));
+        let locks = scans.iter().filter_map(|(keys, _)| Place::of_range(&keys.start..&keys.end)?.lock).collect();
+        let mut pages = scan::pages(scans.len(), &read(part, locks, statement, session).await?);
+        pages.iter_mut().filter(|_| order == Order::Descending).for_each(|page| page.reverse());
+        Ok(pages)
+    }
+}
+
+/// Runs a statement whose last value is the part. The whole transaction is pipelined, so that no lock is held while
+/// this process stalls.
+async fn read(
+    part: Part,
+    locks: BTreeSet<i32>,
+    mut read: Statement,
+    session: Session<'_>,
+) -> Result<Vec<Row>, Failure> {
+    read.values.push(part.parameter());
+    if locks.is_empty() {
+        return Ok(read.run(session).await?.0);
+    }
+    let lock = Statement::read(LOCK, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
+    let execute = async |text: &str| {
+        let done = session.client.batch_execute(&format!("{}{text}", session.comment)).await;
+        done.map_err(Failure::without_changes)
+    };
+    let end = async { with_timeout(TRANSFER_TIMEOUT, execute("COMMIT")).await? };
+    let ((), _, (rows, _), ()) = tokio::try_join!(biased; execute(BEGIN), lock.run(session), read.run(session), end)?;
+    Ok(rows)
+}
