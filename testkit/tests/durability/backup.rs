@@ -17,7 +17,7 @@ impl Backup {
     /// Begins after a third of the round. Ends after another third, or is returned if it is to outlast the load.
     pub(crate) async fn run(database: &Database, tally: &Tally, round: Duration, outlasts_load: bool) -> Option<Self> {
         sleep(round / 3).await;
-        let backup = Self { session: database.session().await, tally: tally.clone() };
+        let backup = Self { session: database.target.session().await, tally: tally.clone() };
         backup.session.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT").await.unwrap();
         tally.set_backup(true);
         if outlasts_load {

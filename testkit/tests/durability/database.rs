@@ -1,41 +1,41 @@
 //! The database under test. No other module knows where it runs.
 
-use deadpool_postgres::tokio_postgres::Client;
+use std::sync::Arc;
+
 use gristmill::PostgresStorage;
 
 use crate::grains::TABLES;
 use crate::postgres::Server;
+use crate::settings::Settings;
+use crate::target::Target;
 
 pub(crate) struct Database {
     /// A direct connection, which the proxy does not affect.
     pub(crate) storage: PostgresStorage,
-    url: String,
-    server: Server,
+    pub(crate) target: Target,
 }
 
 impl Database {
-    /// Returns an empty database with the workload's tables, or `None` if PostgreSQL is not installed.
-    pub(crate) async fn open() -> Option<Self> {
-        let server = Server::start("durability").await?;
-        let url = server.create("durability", "").await;
-        let storage = PostgresStorage::connect(&url).await.unwrap();
+    /// Returns an empty database with the workload's tables, or `None` if the user has named none and PostgreSQL is not
+    /// installed.
+    pub(crate) async fn open(settings: &Settings) -> Option<Self> {
+        let target = match Target::given().await {
+            Some(given) => given,
+            None => {
+                Target::own(Arc::new(Server::start("durability").await?), "durability", settings.is_distributed).await
+            }
+        };
+        let storage = target.connect().await;
         storage.execute_batch(TABLES).await.unwrap();
-        Some(Self { storage, url, server })
+        if target.is_distributed {
+            // The journal stays on the coordinator, so that commits have tables of both sorts.
+            storage.execute_batch("SELECT create_distributed_table('counters', 'name')").await.unwrap();
+        }
+        Some(Self { storage, target })
     }
 
-    /// A session of another program, which the proxy does not affect.
-    pub(crate) async fn session(&self) -> Client {
-        self.server.session("durability").await
-    }
-
-    /// The `host:port` part of the URL.
-    pub(crate) fn address(&self) -> &str {
-        let authority = self.url.split('/').nth(2).unwrap();
-        authority.rsplit('@').next().unwrap()
-    }
-
-    /// The URL with the address of a proxy. It disables TLS, because the proxy inspects the requests.
-    pub(crate) fn url_through(&self, proxy: &str) -> String {
-        self.url.replacen(self.address(), proxy, 1) + "?sslmode=disable"
+    /// Only a single PostgreSQL is known to report old snapshots.
+    pub(crate) const fn is_single_postgres(&self) -> bool {
+        !self.target.is_given() && !self.target.is_distributed
     }
 }

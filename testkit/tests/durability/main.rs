@@ -15,7 +15,7 @@
 //! $ GRISTMILL_DURABILITY_SECONDS=1800 cargo test --workspace --test durability -- --nocapture
 //! ```
 //!
-//! [`settings`] lists the environment variables.
+//! [`settings`] lists the environment variables, and [`target`] those that select another database.
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -37,6 +37,10 @@ mod report;
 mod settings;
 mod snapshot;
 mod tally;
+#[path = "../storage/target.rs"]
+#[allow(dead_code, reason = "the storage tests use more of it")]
+mod target;
+mod workers;
 mod workload;
 
 use std::time::Duration;
@@ -68,12 +72,12 @@ const MAX_EXTRA_ROUNDS: u32 = 3;
 async fn guarantees_hold_under_process_and_network_faults() {
     members::run_if_member().await;
     let settings = Settings::from_environment();
-    let Some(database) = Database::open().await else { return };
+    let Some(database) = Database::open(&settings).await else { return };
     println!("durability: {settings}");
 
-    let tally = Tally::default();
-    let proxy = Proxy::start(database.address(), tally.clone()).await;
-    let cluster = members::start(&database.url_through(proxy.address())).await;
+    let tally = Tally::for_database(&database);
+    let proxy = Proxy::start(database.target.address(), tally.clone()).await;
+    let cluster = members::start(&database.target.url_at(proxy.address())).await;
     let client = cluster.context().clone();
     let mut nemesis = Nemesis::new(cluster, tally.clone());
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
@@ -86,16 +90,19 @@ async fn guarantees_hold_under_process_and_network_faults() {
             let may_end = round < rounds || tally.missing_faults().is_empty();
             Instant::now() >= if may_end { end } else { end + MAX_EXTENSION }
         };
-        let [load, processes, network] = [(); 3].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
-        let (mut operations, (), (), backup) = tokio::join!(
+        let [load, processes, network, crashes] = [(); 4].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
+        let (mut operations, (), (), (), backup) = tokio::join!(
             workload::run(&client, &names, settings.rate, load, is_over),
             nemesis.run(processes, is_over),
             proxy.inject(network, is_over),
+            workers::crash(&database.target, &tally, crashes, is_over),
             Backup::run(&database, &tally, length, round % 2 == rounds % 2),
         );
         let snapshot = Snapshot::when_drained(&database, &client, &names, backup).await;
         operations.extend(workload::read_all(&client, &names).await);
-        tally.add("shared_transactions", snapshot::count_shared_transactions(&database, &names).await);
+        if tally.requires("shared_transactions") {
+            tally.add("shared_transactions", snapshot::count_shared_transactions(&database, &names).await);
+        }
         let history = History { operations, evictions: nemesis.take_evictions() };
 
         let verdict = oracle::check(&history, &snapshot);
@@ -117,4 +124,5 @@ async fn guarantees_hold_under_process_and_network_faults() {
     println!("durability: passed with {settings}: {tally}");
     drop(nemesis);
     members::remove_directory();
+    database.target.remove().await;
 }

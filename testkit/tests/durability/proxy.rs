@@ -28,6 +28,9 @@ const MAX_OVERTIME: Duration = Duration::from_millis(1_500);
 
 const COMMIT_FUNCTION: &[u8] = b"gristmill_commit";
 
+/// Part of the statement that changes a state in distributed tables.
+const DISTRIBUTED_COMMIT: &[u8] = b"UPDATE gristmill_state";
+
 /// Follows the commit function if the statements of several grains share its transaction.
 const SHARED_TIMEOUT: &[u8] = b"SET LOCAL statement_timeout";
 
@@ -156,7 +159,7 @@ impl Shared {
         database.set_nodelay(true)?;
         let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
         let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
-        let mut commits = vec![COMMIT_FUNCTION.to_vec()];
+        let mut commits = vec![COMMIT_FUNCTION.to_vec(), DISTRIBUTED_COMMIT.to_vec()];
         loop {
             let request = tokio::select! {
                 _ = cut.changed() => return Ok(()),

@@ -83,6 +83,8 @@ pub(crate) async fn count_shared_transactions(database: &Database, names: &Names
 
 async fn drain(database: &Database, query: &'static str) -> Vec<String> {
     let (began, mut changed, mut before) = (Instant::now(), Instant::now(), Vec::new());
+    // Shards are not read in one snapshot, so a single result may miss a call that moves between them.
+    let quiet_time = if database.target.is_distributed { 5 * POLL_INTERVAL } else { Duration::ZERO };
     loop {
         let rows = retry(async || database.storage.select(&Sql::new(query)).await).await;
         let keys = rows.iter().map(|row| row.get::<Vec<u8>>("key").unwrap().escape_ascii().to_string());
@@ -90,7 +92,10 @@ async fn drain(database: &Database, query: &'static str) -> Vec<String> {
         if pending != before {
             changed = Instant::now();
         }
-        if pending.is_empty() || changed.elapsed() > PROGRESS_TIMEOUT || began.elapsed() > DRAIN_TIMEOUT {
+        if pending.is_empty() && changed.elapsed() >= quiet_time
+            || changed.elapsed() > PROGRESS_TIMEOUT
+            || began.elapsed() > DRAIN_TIMEOUT
+        {
             return pending;
         }
         before = pending;

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+use crate::database::Database;
 use crate::history::{Action, History, Outcome, Time};
 use crate::messages::Effect;
 use crate::oracle::Verdict;
 use crate::snapshot::Snapshot;
 
 /// A run in which one of these counts is zero has not exercised all checks.
-const REQUIRED_WORK: [&str; 14] = [
+const REQUIRED_WORK: [&str; 13] = [
     "deposits",
     "transfers",
     "rejections",
     "constraint_violations",
-    "shared_transactions",
     "saves",
     "reads",
     "duplicates",
@@ -27,9 +27,8 @@ const REQUIRED_WORK: [&str; 14] = [
     "alarms_cancelled",
 ];
 
-const REQUIRED_FAULTS: [Fault; 10] = [
+const REQUIRED_FAULTS: [Fault; 9] = [
     Fault::Kill,
-    Fault::KillDuringBackup,
     Fault::ShortStall,
     Fault::Eviction,
     Fault::CutAll,
@@ -60,13 +59,19 @@ pub(crate) enum Fault {
     OrphanedCommit,
     /// Any fault in a commit that has the statements of several grains.
     SharedCommit,
+    /// A crash of a Citus worker.
+    WorkerCrash,
+    /// A commit that has taken place, but that such a worker has only prepared when it is back.
+    HiddenCommit,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Tally(Arc<Mutex<Counts>>);
 
 #[derive(Default)]
 struct Counts {
+    required_faults: Vec<Fault>,
+    required_work: Vec<&'static str>,
     faults: BTreeMap<Fault, usize>,
     work: BTreeMap<&'static str, usize>,
     timeline: Vec<String>,
@@ -75,6 +80,20 @@ struct Counts {
 }
 
 impl Tally {
+    pub(crate) fn for_database(database: &Database) -> Self {
+        let (mut required_faults, mut required_work) = (Vec::from(REQUIRED_FAULTS), Vec::from(REQUIRED_WORK));
+        required_faults.extend(database.is_single_postgres().then_some(Fault::KillDuringBackup));
+        required_faults.extend(database.target.may_crash_workers().then_some(Fault::HiddenCommit));
+        // Another engine may not have the column `xmin`, by which they are counted.
+        let has_xmin = database.is_single_postgres() || database.target.is_distributed;
+        required_work.extend(has_xmin.then_some("shared_transactions"));
+        Self(Arc::new(Mutex::new(Counts { required_faults, required_work, ..Counts::default() })))
+    }
+
+    pub(crate) fn requires(&self, work: &str) -> bool {
+        self.0.lock().unwrap().required_work.contains(&work)
+    }
+
     pub(crate) fn fault(&self, fault: Fault, detail: impl fmt::Display) {
         *self.0.lock().unwrap().faults.entry(fault).or_default() += 1;
         self.note(format!("{fault:?} {detail}"));
@@ -142,14 +161,14 @@ impl Tally {
     }
 
     pub(crate) fn missing_faults(&self) -> Vec<String> {
-        let faults = &self.0.lock().unwrap().faults;
-        REQUIRED_FAULTS.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
+        let Counts { faults, required_faults, .. } = &*self.0.lock().unwrap();
+        required_faults.iter().filter(|fault| !faults.contains_key(fault)).map(|fault| format!("{fault:?}")).collect()
     }
 
     pub(crate) fn missing_work(&self) -> Vec<String> {
-        let work = &self.0.lock().unwrap().work;
+        let Counts { work, required_work, .. } = &*self.0.lock().unwrap();
         let is_missing = |name: &&str| work.get(name).is_none_or(|count| *count == 0);
-        REQUIRED_WORK.into_iter().filter(is_missing).map(String::from).collect()
+        required_work.iter().copied().filter(is_missing).map(String::from).collect()
     }
 }
 

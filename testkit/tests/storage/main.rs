@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod batching;
+mod citus;
 mod contract;
 mod copy_target;
 mod databases;
+mod engines;
 mod files;
 mod folder;
 mod killed;
@@ -26,6 +28,7 @@ mod sqlite_wal;
 mod stale;
 mod standby;
 mod state;
+mod target;
 
 use std::process::Command;
 use std::sync::Arc;

@@ -1,0 +1,250 @@
+//! Distributed tables: on the user's Citus cluster if there is one, and otherwise on a stand-in.
+
+mod workers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use gristmill::storage::copy_storage;
+use gristmill::{
+    ClusterIdentity, Commit, GrainStorage, MemoryStorage, NewState, Order, PostgresStorage, RowChange, Sql,
+    StateChange, StorageError,
+};
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_core::transaction::{IndexScan, StoredAnswer};
+use gristmill_testkit::storage::check_commits;
+use prost::Message as _;
+use tokio::time::sleep;
+
+use crate::postgres::Server;
+use crate::target::Target;
+use crate::{record, reminder, suite};
+
+async fn target(name: &str) -> Option<Target> {
+    match Target::given_citus().await {
+        None => stand_in(name).await,
+        given => given,
+    }
+}
+
+async fn stand_in(name: &str) -> Option<Target> {
+    Some(Target::own(Server::shared().await?, name, true).await)
+}
+
+fn account(number: usize) -> ClusterIdentity {
+    ClusterIdentity::new("account", number.to_string())
+}
+
+fn create(grain: &ClusterIdentity) -> Option<StateChange> {
+    Some(StateChange { grain: grain.clone(), old: None, new: NewState::Record(record(1, b"new")) })
+}
+
+fn send(to: &ClusterIdentity, message: &'static str) -> (Bytes, RowChange) {
+    (Table::Inbox.key(to, &[]), RowChange::Append(message.into()))
+}
+
+fn with_sql(mut commit: Commit, statements: impl IntoIterator<Item = Sql>) -> Commit {
+    commit.sql.extend(statements);
+    commit
+}
+
+async fn values(storage: &dyn GrainStorage, keys: std::ops::Range<Bytes>) -> Result<Vec<Bytes>, StorageError> {
+    let rows = storage.scan(&keys.start..&keys.end, Order::Ascending, 10_000).await?;
+    Ok(rows.into_iter().map(|(_, value)| value).collect())
+}
+
+async fn count(storage: &PostgresStorage, table: &str) -> Result<u64, StorageError> {
+    storage.select(&Sql::new(format!("SELECT count(*) AS count FROM {table}"))).await?[0].get("count")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distributed_tables_pass_the_suite() {
+    let Some(target) = target("citus_suite").await else { return };
+    let [first, _] = try_join_all([(); 2].map(|()| PostgresStorage::builder(&target.url).citus().connect()))
+        .await
+        .unwrap()
+        .try_into()
+        .unwrap();
+    assert_eq!(first.clone().without_durability_warnings().check_configuration().await, Ok(vec![]));
+    suite(Arc::new(first)).await;
+    // The option is needed only to create the tables.
+    check_commits(Arc::new(PostgresStorage::connect(&target.url).await.unwrap())).await;
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commit_is_atomic_across_parts_and_tables() {
+    let Some(target) = target("citus_atomic").await else { return };
+    let storage = target.connect().await;
+    let tables = "CREATE TABLE near (id INT PRIMARY KEY); CREATE TABLE far (id INT PRIMARY KEY, size INT NOT NULL);
+        SELECT create_distributed_table('far', 'id')";
+    storage.execute_batch(tables).await.unwrap();
+    let commit = async |sender, last: &'static str, row: RowChange| {
+        let rows = (0..64).map(|to| send(&account(to), "call")).chain([("Iaccount\0size\0".into(), row)]);
+        let statements = [Sql::new("INSERT INTO near VALUES ($1)").bind(sender as u64), Sql::new(last)];
+        storage.commit(&with_sql(Commit::new(create(&account(sender)), rows.collect()), statements)).await
+    };
+    let (entry, insert) = (RowChange::Set("".into()), "INSERT INTO far VALUES (1, 1)");
+    assert_eq!(commit(0, insert, entry.clone()).await, Ok(()));
+
+    let other = "INSERT INTO far VALUES (2, 1)";
+    assert_eq!(commit(0, other, entry.clone()).await, Err(StorageError::StaleWriter));
+    assert_eq!(commit(1, other, RowChange::Add("".into())).await, Err(StorageError::StaleWriter));
+    for (statement, expected) in [(insert, "far_pkey"), ("INSERT INTO far VALUES (2, NULL)", "far.size")] {
+        let error = commit(1, statement, RowChange::Remove).await.unwrap_err();
+        assert!(matches!(&error, StorageError::Constraint { name, .. } if name == expected), "{error:?}");
+    }
+    assert_eq!(storage.load(&account(1)).await, Ok(None));
+    assert_eq!(values(&storage, Table::Inbox.all()).await.unwrap().len(), 64);
+    assert_eq!(values(&storage, keys::prefixed("Iaccount\0size\0".into())).await.unwrap().len(), 1);
+    assert_eq!([count(&storage, "near").await, count(&storage, "far").await], [Ok(1), Ok(1)]);
+    target.remove().await;
+}
+
+/// A commit that may have two phases could be acknowledged and hidden, which a reader cannot tell from this.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_wait_for_a_commit_that_changes_their_grain() {
+    let Some(target) = target("citus_waits").await else { return };
+    let (storage, other) = (target.connect().await, target.session().await);
+    other.batch_execute("CREATE TABLE gate (is_open BOOL); INSERT INTO gate VALUES (FALSE)").await.unwrap();
+    let wait = "CREATE FUNCTION pass() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+        PERFORM pg_advisory_xact_lock(44); WHILE NOT (SELECT is_open FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP;
+        RETURN 1; END $$";
+    other.batch_execute(wait).await.unwrap();
+    let (sender, receiver) = (account(0), account(1));
+    let commit = with_sql(Commit::new(create(&sender), vec![send(&receiver, "call")]), [Sql::new("SELECT pass()")]);
+    let reads = async {
+        let has_begun = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 44 AND classid = 0";
+        while other.query(has_begun, &[]).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(5)).await;
+        }
+        let open = async {
+            assert_eq!(storage.load(&account(2)).await, Ok(None));
+            sleep(Duration::from_millis(100)).await;
+            other.batch_execute("UPDATE gate SET is_open = TRUE").await.unwrap();
+        };
+        tokio::join!(storage.load(&sender), values(&storage, Table::Inbox.of_grain(&receiver)), open)
+    };
+    let (committed, (state, calls, ())) = tokio::join!(storage.commit(&commit), reads);
+    assert_eq!((committed, state, calls), (Ok(()), Ok(Some(record(1, b"new"))), Ok(vec!["call".into()])));
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_wait_for_prepared_transactions() {
+    let Some(server) = Server::start_with("citus-prepared", "max_prepared_transactions=1").await else { return };
+    let target = Target::own(Arc::new(server), "prepared", true).await;
+    let (storage, other) = (target.connect().await, target.session().await);
+    storage.execute_batch("CREATE TABLE orders (id INT)").await.unwrap();
+    other.batch_execute("BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'citus_0_1'").await.unwrap();
+    let (orders, names, all) = tokio::join!(
+        count(&storage, "orders"),
+        storage.names("account", None, Order::Ascending, 1),
+        values(&storage, Table::Inbox.all())
+    );
+    for error in [orders.unwrap_err(), names.unwrap_err(), all.unwrap_err()] {
+        assert!(matches!(&error, StorageError::Unavailable(why) if why.contains("not recovered")), "{error}");
+    }
+    assert_eq!(values(&storage, Table::Inbox.of_slot(0)).await, Ok(vec![]), "a poll does not wait");
+    other.batch_execute("COMMIT PREPARED 'citus_0_1'").await.unwrap();
+    assert_eq!(count(&storage, "orders").await, Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_answers_are_found_through_their_index() {
+    let Some(target) = target("citus_answers").await else { return };
+    let (storage, now) = (target.connect().await, 1 << 40);
+    let answer = |(name, answered)| {
+        let value = StoredAnswer { answered, ..StoredAnswer::default() }.encode_to_vec();
+        (Table::Answers.key(&account(0), &[name]), RowChange::Add(value.into()))
+    };
+    let rows = Vec::from([(&b"new"[..], now), (b"old", now - 1_000_000)].map(answer));
+    storage.commit(&Commit::new(None, rows.clone())).await.unwrap();
+    let scan = IndexScan::Answers { slot: keys::slot(&account(0)), times: 0..now - 500_000, limit: 9 };
+    let found = storage.scan_index(&scan).await.unwrap().unwrap();
+    assert_eq!(Vec::from_iter(found.iter().map(|(key, _)| key)), [&rows[1].0]);
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_moves_to_distributed_tables_and_back() {
+    let (Some(target), Some(server)) = (target("citus_copy").await, Server::shared().await) else { return };
+    let single = PostgresStorage::connect(&server.create("citus_source", "").await).await.unwrap();
+    for grain in (0..100).map(account) {
+        let rows = (0..30_u8)
+            .map(|row| ([&keys::collection(&grain, "rows")[..], &[row]].concat().into(), RowChange::Add("row".into())));
+        let entry = (format!("Iaccount\0name\0{}", grain.identity).into(), RowChange::Set("".into()));
+        let rows = rows.chain([entry, send(&account(0), "old")]).collect();
+        single.commit(&Commit::new(create(&grain), rows)).await.unwrap();
+    }
+    single.replace_reminder(&account(100), "ring", None, Some(reminder("ring", 5))).await.unwrap();
+
+    let (distributed, back) = (target.connect().await, MemoryStorage::new());
+    assert_eq!(copy_storage(&single, &distributed).await, Ok(101));
+    assert_eq!(copy_storage(&distributed, &back).await, Ok(101));
+    let all = async |storage: &dyn GrainStorage| storage.scan(b""..b"\xff", Order::Ascending, 10_000).await.unwrap();
+    assert_eq!((all(&back).await.len(), all(&back).await), (3_200, all(&single).await));
+    assert_eq!(back.reminders(&account(100)).await, Ok(vec![reminder("ring", 5)]));
+    for grain in (0..100).map(account) {
+        assert_eq!(distributed.load(&grain).await, Ok(Some(record(1, b"new"))));
+        assert_eq!(values(&distributed, keys::collections(&grain)).await.unwrap().len(), 30);
+    }
+    distributed.commit(&Commit::new(None, vec![send(&account(0), "new")])).await.unwrap();
+    let inbox = values(&distributed, Table::Inbox.of_grain(&account(0))).await.unwrap();
+    assert_eq!(inbox.iter().position(|call| call == "new"), Some(100));
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_setups_are_rejected_with_a_remedy() {
+    let (Some(target), Some(server)) = (stand_in("citus_wrong").await, Server::shared().await) else { return };
+    let distributed = async |url: &str| PostgresStorage::builder(url).citus().connect().await.unwrap_err().to_string();
+    assert!(distributed(&server.create("no_citus", "").await).await.contains("CREATE EXTENSION citus"));
+
+    let ordinary = PostgresStorage::connect(&target.url).await.unwrap().without_durability_warnings();
+    assert!(distributed(&target.url).await.contains("copy_storage"));
+    assert_eq!(ordinary.check_configuration().await, Ok(vec![]));
+    ordinary.execute_batch("CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')").await.unwrap();
+    assert!(ordinary.check_configuration().await.unwrap().concat().contains("not atomic"));
+
+    ordinary.execute_batch("SELECT create_distributed_table('gristmill_state', 'identity')").await.unwrap();
+    let connect = async || PostgresStorage::connect(&target.url).await.unwrap_err().to_string();
+    assert!(connect().await.contains("undistribute_table"));
+    ordinary.execute_batch("UPDATE pg_dist_local_group SET groupid = 1").await.unwrap();
+    assert!(connect().await.contains("connect to the coordinator"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn risky_settings_of_citus_are_reported() {
+    let Some(target) = stand_in("citus_settings").await else { return };
+    let (storage, admin) = (target.connect().await, target.session().await);
+    let after = async |script: &str| {
+        admin.batch_execute(script).await.unwrap();
+        storage.check_configuration().await.map(|warnings| warnings.concat())
+    };
+    assert!(after("").await.unwrap().contains("the worker worker:1 can lose confirmed commits"));
+    let other_worker = "INSERT INTO pg_dist_node VALUES (2, 'other', 1, 'primary'); CREATE TABLE far (id INT);
+        SELECT create_distributed_table('far', 'id');
+        UPDATE pg_dist_placement SET groupid = 2 WHERE shardid = 'far'::regclass::oid::bigint";
+    assert!(after(other_worker).await.unwrap().contains("stale rows after a failure of other:1"));
+    let replicated = after("INSERT INTO pg_dist_placement SELECT shardid, 2 FROM pg_dist_placement").await;
+    assert!(matches!(&replicated, Err(StorageError::Invalid(why)) if why.contains("placements")), "{replicated:?}");
+
+    // This view hides the server's own.
+    let Some(target) = stand_in("citus_recovery").await else { return };
+    let (admin, url) = (target.session().await, format!("{}&options=-csearch_path%3Dpublic,pg_catalog", target.url));
+    drop(target.connect().await);
+    let storage = PostgresStorage::connect(&url).await.unwrap().without_durability_warnings();
+    let mut checks = Vec::new();
+    for interval in [5_000, 60_000, -1] {
+        let view = "VIEW pg_settings AS SELECT 'citus.recover_2pc_interval' AS name";
+        admin.batch_execute(&format!("CREATE OR REPLACE {view}, {interval} AS setting")).await.unwrap();
+        checks.push(storage.check_configuration().await.map(|warnings| warnings.concat()));
+    }
+    assert!(
+        matches!(&*checks, [Ok(none), Ok(slow), Err(StorageError::Invalid(_))] if none.is_empty() && slow.contains("60 s")),
+        "{checks:?}"
+    );
+}

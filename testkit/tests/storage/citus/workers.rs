@@ -1,0 +1,153 @@
+//! What only a real Citus cluster can show.
+
+use std::collections::BTreeSet;
+
+use deadpool_postgres::tokio_postgres::Client;
+
+use super::*;
+use crate::target::Worker;
+
+async fn given() -> Option<Target> {
+    Target::given_citus().await.or_else(|| {
+        println!("skipped: GRISTMILL_TEST_DATABASE_URL does not name a Citus cluster");
+        None
+    })
+}
+
+/// The shard of `gristmill_state` that has the record of this grain, and the address of its worker.
+async fn shard_of(session: &Client, grain: &ClusterIdentity) -> (i64, String) {
+    let part = "SELECT part FROM gristmill_state WHERE kind = $1 AND identity = $2";
+    let part = session.query_one(part, &[&grain.kind, &grain.identity]).await.unwrap().get(0);
+    shard_with(session, "gristmill_state", part).await
+}
+
+async fn shard_with(session: &Client, table: &str, value: i32) -> (i64, String) {
+    let shard = format!(
+        "SELECT shardid, nodename || ':' || nodeport FROM pg_dist_shard_placement
+        WHERE shardid = get_shard_id_for_distribution_column('{table}', {value})"
+    );
+    let row = session.query_one(&shard, &[]).await.unwrap();
+    (row.get(0), row.get(1))
+}
+
+async fn create_accounts(storage: &PostgresStorage) {
+    let commits = Vec::from_iter((0..200).map(|number| Commit::new(create(&account(number)), Vec::new())));
+    try_join_all(commits.iter().map(|commit| storage.commit(commit))).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grain_needs_only_its_own_shard() {
+    let Some(target) = given().await else { return };
+    let (storage, admin) = (target.connect().await, target.session().await);
+    create_accounts(&storage).await;
+    let mut shards = Vec::new();
+    for number in 0..200 {
+        shards.push(shard_of(&admin, &account(number)).await.0);
+    }
+    assert_eq!(BTreeSet::from_iter(&shards).len(), 16);
+
+    let others = "SELECT string_agg(shard_name(logicalrelid, shardid), ', ')
+        FROM pg_dist_shard JOIN pg_dist_shard_placement USING (shardid)
+        WHERE logicalrelid IN ('gristmill_state'::regclass, 'gristmill_rows'::regclass)
+            AND nodename || ':' || nodeport = $1
+            AND shardminvalue <> (SELECT shardminvalue FROM pg_dist_shard WHERE shardid = $2)";
+    let mut blockers = Vec::new();
+    for worker in target.workers().await {
+        let tables: String = admin.query_one(others, &[&worker.address, &shards[0]]).await.unwrap().get(0);
+        blockers.push(worker.session().await);
+        let lock = format!("SET citus.enable_manual_changes_to_shards = on; BEGIN; LOCK {tables}");
+        blockers.last().unwrap().batch_execute(&lock).await.unwrap();
+    }
+    let (grain, elsewhere) = (account(0), account(shards.iter().position(|shard| *shard != shards[0]).unwrap()));
+    let own = [Table::Answers, Table::Schedule, Table::DeadLetters].map(|table| table.key(&grain, &[b"key"]));
+    let own = own.into_iter().chain([keys::collection(&grain, "rows"), keys::jobs(&grain, &[b"C"])]);
+    let rows = Vec::from_iter(own.map(|key| (key, RowChange::Set("own".into()))).chain([send(&grain, "own")]));
+    let change = |old| Some(StateChange { grain: grain.clone(), old: Some(old), new: NewState::Version(old + 1) });
+    assert_eq!(storage.commit(&Commit::new(change(1), rows)).await, Ok(()));
+    assert_eq!(storage.load(&grain).await, Ok(Some(record(2, b"new"))));
+    for keys in [keys::collections(&grain), Table::Inbox.of_grain(&grain), Table::Inbox.of_slot(keys::slot(&grain))] {
+        assert_eq!(values(&storage, keys).await, Ok(vec!["own".into()]));
+    }
+    let blocked = storage.commit(&Commit::new(change(2), vec![send(&elsewhere, "call")])).await;
+    assert!(matches!(blocked, Err(StorageError::Unavailable(_))), "{blocked:?}");
+    for blocker in blockers {
+        blocker.batch_execute("COMMIT").await.unwrap();
+    }
+    target.remove().await;
+}
+
+/// Acknowledges a commit that `victim` has only prepared: another worker's check of a deferred constraint delays the
+/// second phase until the victim has crashed.
+async fn commit_and_crash(target: &Target, storage: &PostgresStorage, mut commit: Commit, victim: &Worker) {
+    let gate = "CREATE TABLE gate (key INT, UNIQUE (key) DEFERRABLE INITIALLY DEFERRED);
+        SELECT create_distributed_table('gate', 'key')";
+    storage.execute_batch(gate).await.unwrap();
+    let (blocker, mut key) = (target.session().await, 0);
+    while shard_with(&blocker, "gate", key).await.1 == victim.address {
+        key += 1;
+    }
+    let insert = format!("INSERT INTO gate VALUES ({key})");
+    blocker.batch_execute(&format!("BEGIN; {insert}")).await.unwrap();
+    let wait = format!("SELECT set_config('lock_timeout', '0', true) FROM gate WHERE key = {key}");
+    commit.sql.extend([insert, wait].map(Sql::new));
+    let crash = async {
+        victim.crash().await;
+        blocker.batch_execute("ROLLBACK").await.unwrap();
+    };
+    assert_eq!(tokio::join!(storage.commit(&commit), crash).0, Ok(()));
+    assert_eq!(victim.prepared().await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commit_that_a_crash_hides_is_never_missed() {
+    let Some(target) = given().await else { return };
+    if !target.may_crash_workers() {
+        println!("skipped: GRISTMILL_TEST_CRASH_WORKERS is not set");
+        return target.remove().await;
+    }
+    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    create_accounts(&storage).await;
+    let tables = "CREATE TABLE near (id INT); CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')";
+    storage.execute_batch(tables).await.unwrap();
+    let (mut grains, mut id) = (Vec::new(), 0);
+    for grain in (0..20).map(account) {
+        grains.extend((shard_of(&admin, &grain).await.1 == victim.address).then_some(grain));
+    }
+    while shard_with(&admin, "far", id).await.1 != victim.address {
+        id += 1;
+    }
+    let [sender, receiver, bystander, ..] = &*grains else { panic!("the worker has too few shards") };
+    storage.replace(sender, Some(1), None).await.unwrap();
+    // No other session can recover until this transaction ends.
+    let admin = target.session().await;
+    admin
+        .batch_execute("SET citus.max_cached_conns_per_worker = 0; BEGIN; SELECT recover_prepared_transactions()")
+        .await
+        .unwrap();
+
+    // One worker and a table on the coordinator need two phases, too.
+    let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
+    let (before, near) = (decisions().await, Sql::new("INSERT INTO near VALUES (1)"));
+    storage.commit(&with_sql(Commit::new(None, vec![send(bystander, "call")]), [near])).await.unwrap();
+    assert_eq!(decisions().await, before + 1);
+
+    let far = Sql::new("INSERT INTO far VALUES ($1)").bind(id);
+    let commit = with_sql(Commit::new(create(sender), vec![send(receiver, "first")]), [far]);
+    commit_and_crash(&target, &storage, commit, &victim).await;
+    // The coordinator's connections to the worker have broken.
+    while storage.load(bystander).await.is_err() {}
+    let second = Commit::new(None, vec![send(receiver, "second")]);
+    while let Err(error) = storage.commit(&second).await {
+        assert!(matches!(error, StorageError::Unavailable(_)), "{error}");
+    }
+    let reads = async || {
+        tokio::join!(storage.load(sender), values(&storage, Table::Inbox.of_grain(receiver)), count(&storage, "far"))
+    };
+    let hidden = reads().await;
+    assert!(matches!(hidden, (Err(_), Err(_), Err(_))), "{hidden:?}");
+
+    admin.batch_execute("COMMIT").await.unwrap();
+    target.session().await.batch_execute("SELECT recover_prepared_transactions()").await.unwrap();
+    assert_eq!(reads().await, (Ok(Some(record(1, b"new"))), Ok(vec!["first".into(), "second".into()]), Ok(1)));
+    target.remove().await;
+}

@@ -1,0 +1,169 @@
+//! The database of a test: one that the user has named, or a stand-in for Citus.
+//!
+//! | variable | meaning |
+//! | --- | --- |
+//! | `GRISTMILL_TEST_DATABASE_URL` | `postgres://user@host:port/database`, without TLS. Each test creates a schema there, and drops it if it passes |
+//! | `GRISTMILL_TEST_CRASH_WORKERS` | `1` lets tests crash the workers of that Citus cluster. They need a superuser, and must reach the workers |
+
+use std::sync::Arc;
+
+use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
+use gristmill::PostgresStorage;
+
+use crate::postgres::Server;
+
+/// What the backend reads of Citus's catalog, for a cluster in which this server is the only worker. The tables stay
+/// ordinary ones, so this runs the distributed statements and locks, but no commit with two phases.
+const STAND_IN: &str = "
+    CREATE TABLE pg_dist_local_group AS SELECT 0 AS groupid;
+    CREATE TABLE pg_dist_node AS SELECT 1 AS groupid, 'worker' AS nodename, 1 AS nodeport, 'primary' AS noderole;
+    CREATE TABLE pg_dist_partition (logicalrelid REGCLASS, partmethod TEXT, repmodel TEXT, colocationid INT);
+    CREATE VIEW pg_dist_shard AS SELECT logicalrelid, logicalrelid::oid::bigint AS shardid FROM pg_dist_partition;
+    CREATE TABLE pg_dist_placement (shardid BIGINT, groupid INT);
+    CREATE FUNCTION get_shard_id_for_distribution_column(name REGCLASS, value INT) RETURNS BIGINT
+        RETURN name::oid::bigint;
+    CREATE FUNCTION create_distributed_table(name REGCLASS, key TEXT, colocate_with TEXT = '', shard_count INT = 0)
+    RETURNS VOID LANGUAGE SQL AS $$
+        INSERT INTO pg_dist_partition VALUES (name, 'h', 's', 1);
+        INSERT INTO pg_dist_placement VALUES (name::oid::bigint, 1)
+    $$";
+
+/// Ends the sessions of the coordinator once one has prepared a transaction, so that none can complete it.
+const INTERRUPT: &str = "DO $$ DECLARE deadline TIMESTAMPTZ := clock_timestamp() + '3 s'; BEGIN
+        WHILE clock_timestamp() < deadline AND NOT EXISTS (SELECT FROM pg_prepared_xact()) LOOP END LOOP;
+        PERFORM pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'citus_internal%';
+    END $$";
+
+/// When a server process is killed, PostgreSQL kills all others and recovers from its WAL.
+const KILL: &str = "DO $$ BEGIN
+        EXECUTE format('COPY (SELECT) TO PROGRAM %L', 'kill -9 ' || pg_backend_pid());
+    END $$";
+
+/// An empty schema or database.
+pub(crate) struct Target {
+    pub(crate) url: String,
+    pub(crate) is_distributed: bool,
+    /// `None` for a database that the user has named.
+    server: Option<Arc<Server>>,
+}
+
+/// A worker of a real Citus cluster.
+pub(crate) struct Worker {
+    pub(crate) address: String,
+    url: String,
+}
+
+pub(crate) async fn session(url: &str) -> Result<Client, deadpool_postgres::tokio_postgres::Error> {
+    let (client, connection) = connect(url, NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+impl Target {
+    /// A new schema in the database that the user has named, if any.
+    pub(crate) async fn given() -> Option<Self> {
+        let url = std::env::var("GRISTMILL_TEST_DATABASE_URL").ok()?;
+        let schema = format!("gristmill_test_{:08x}", rand::random::<u32>());
+        let separator = if url.contains('?') { '&' } else { '?' };
+        let url = format!("{url}{separator}sslmode=disable&options=-csearch_path%3D{schema}");
+        let admin = session(&url).await.expect("cannot connect to GRISTMILL_TEST_DATABASE_URL without TLS");
+        admin.batch_execute(&format!("CREATE SCHEMA {schema}")).await.unwrap();
+        let citus = admin.query("SELECT 1 FROM pg_extension WHERE extname = 'citus'", &[]).await;
+        Some(Self { url, is_distributed: citus.is_ok_and(|rows| !rows.is_empty()), server: None })
+    }
+
+    /// A new database on a server of the tests.
+    pub(crate) async fn own(server: Arc<Server>, name: &str, is_distributed: bool) -> Self {
+        let target =
+            Self { url: server.create(name, "").await + "?sslmode=disable", is_distributed, server: Some(server) };
+        if is_distributed {
+            target.session().await.batch_execute(STAND_IN).await.unwrap();
+        }
+        target
+    }
+
+    /// The user's database if it is Citus.
+    pub(crate) async fn given_citus() -> Option<Self> {
+        let target = Self::given().await?;
+        if target.is_distributed {
+            return Some(target);
+        }
+        target.remove().await;
+        None
+    }
+
+    pub(crate) const fn is_given(&self) -> bool {
+        self.server.is_none()
+    }
+
+    pub(crate) async fn connect(&self) -> PostgresStorage {
+        let builder = PostgresStorage::builder(&self.url);
+        if self.is_distributed { builder.citus() } else { builder }.connect().await.unwrap()
+    }
+
+    /// A session of another program.
+    pub(crate) async fn session(&self) -> Client {
+        session(&self.url).await.unwrap()
+    }
+
+    /// The `host:port` part of the URL.
+    pub(crate) fn address(&self) -> &str {
+        self.url.split('/').nth(2).unwrap().rsplit('@').next().unwrap()
+    }
+
+    pub(crate) fn url_at(&self, address: &str) -> String {
+        self.url.replacen(self.address(), address, 1)
+    }
+
+    pub(crate) async fn workers(&self) -> Vec<Worker> {
+        const LIST: &str = "SELECT nodename || ':' || nodeport FROM pg_dist_node WHERE groupid > 0 ORDER BY groupid";
+        let addresses = self.session().await.query(LIST, &[]).await.unwrap();
+        addresses.iter().map(|row| Worker { address: row.get(0), url: self.url_at(row.get(0)) }).collect()
+    }
+
+    pub(crate) fn may_crash_workers(&self) -> bool {
+        self.is_given()
+            && self.is_distributed
+            && std::env::var("GRISTMILL_TEST_CRASH_WORKERS").is_ok_and(|it| it == "1")
+    }
+
+    /// Drops the schema from the user's database.
+    pub(crate) async fn remove(self) {
+        if let Some((_, schema)) = self.url.rsplit_once("search_path%3D") {
+            self.session().await.batch_execute(&format!("DROP SCHEMA {schema} CASCADE")).await.unwrap();
+        }
+    }
+}
+
+impl Worker {
+    /// Waits until the worker accepts connections.
+    pub(crate) async fn session(&self) -> Client {
+        let connected = async {
+            loop {
+                match session(&self.url).await {
+                    Ok(session) if session.batch_execute("SELECT").await.is_ok() => return session,
+                    _ => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+                }
+            }
+        };
+        let limit = std::time::Duration::from_secs(120);
+        tokio::time::timeout(limit, connected).await.unwrap_or_else(|_| panic!("{} is down", self.address))
+    }
+
+    /// Kills the worker as soon as it has prepared a transaction, or after 3 s. It restarts by itself.
+    pub(crate) async fn crash(&self) {
+        let session = self.session().await;
+        session.batch_execute(INTERRUPT).await.unwrap();
+        session.batch_execute(KILL).await.expect_err("the worker has survived");
+    }
+
+    /// The ids of its prepared transactions.
+    pub(crate) async fn prepared(&self) -> Vec<String> {
+        loop {
+            // A session may still reach the server that is going down.
+            if let Ok(rows) = self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await {
+                return rows.iter().map(|row| row.get(0)).collect();
+            }
+        }
+    }
+}
