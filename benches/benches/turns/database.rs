@@ -1,24 +1,33 @@
-//! A new PostgreSQL server with one database, and a session that observes it.
+//! An empty database on a new PostgreSQL server or on a given one, and a session that observes it.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use deadpool_postgres::tokio_postgres::Client;
 
-use crate::postgres::Server;
+use crate::postgres::{Pooler, Server};
 use crate::process;
+use crate::target::Target;
 
 pub(crate) struct Database {
-    /// The session of a superuser.
-    pub(crate) session: Client,
-    /// For the services, whose role is not a superuser.
+    /// The server that the services connect to.
+    pub(crate) server: Observer,
+    /// For the services. On a new server, their role is not a superuser unless there is a pooler.
     pub(crate) url: String,
+    _pooler: Option<Pooler>,
+    /// `None` for a given server.
+    own: Option<(Server, Watchdog)>,
+}
+
+/// A superuser's session on a server of this machine.
+pub(crate) struct Observer {
+    pub(crate) session: Client,
     postmaster: u32,
     /// The server process of `session`.
-    observer: u32,
-    _server: Server,
-    _watchdog: Watchdog,
+    process: u32,
 }
+
+const ENTRIES: &str = "CREATE TABLE entries (id TEXT PRIMARY KEY, account BIGINT NOT NULL, cents BIGINT NOT NULL)";
 
 /// Stops the server and removes its folder if this process is killed, which runs no destructor.
 struct Watchdog(Child);
@@ -40,17 +49,27 @@ impl Database {
         assert!(Command::new("sync").arg("-f").arg(folder).status().unwrap().success());
 
         let session = server.session("bench").await;
-        let entries = "CREATE TABLE entries (id TEXT PRIMARY KEY, account BIGINT NOT NULL, cents BIGINT NOT NULL)";
-        session.batch_execute(&format!("SET ROLE service; {entries}; RESET ROLE")).await.unwrap();
-        let observer: i32 = session.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
-        Self {
-            session,
-            url: format!("postgres://service@127.0.0.1:{}/bench?sslmode=disable", server.port),
-            postmaster,
-            observer: observer.unsigned_abs(),
-            _server: server,
-            _watchdog: watchdog,
-        }
+        session.batch_execute(&format!("SET ROLE service; {ENTRIES}; RESET ROLE")).await.unwrap();
+        let url = format!("postgres://service@127.0.0.1:{}/bench?sslmode=disable", server.port);
+        Self { server: Observer::new(session).await, url, _pooler: None, own: Some((server, watchdog)) }
+    }
+
+    pub(crate) async fn given(target: &Target) -> Self {
+        target.connect().await.execute_batch(ENTRIES).await.unwrap();
+        Self { server: Observer::new(target.session().await).await, url: target.url.clone(), _pooler: None, own: None }
+    }
+
+    /// Puts pgbouncer in transaction mode in front of a new server.
+    pub(crate) async fn behind_pooler(self, connections: usize) -> Self {
+        let pooler = Pooler::start(&self.own.as_ref().unwrap().0, "bench", connections).await.unwrap();
+        Self { url: pooler.url("bench"), _pooler: Some(pooler), ..self }
+    }
+}
+
+impl Observer {
+    pub(crate) async fn new(session: Client) -> Self {
+        let process = session.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get::<_, i32>(0).unsigned_abs();
+        Self { session, postmaster: process::parent(process), process }
     }
 
     /// Runs a query that returns one number.
@@ -60,7 +79,7 @@ impl Database {
 
     /// Returns the CPU time of the server in microseconds, without that of the observing session.
     pub(crate) fn cpu(&self) -> f64 {
-        process::cpu_with_children(self.postmaster, self.observer)
+        process::cpu_with_children(self.postmaster, self.process)
     }
 
     pub(crate) async fn wal_bytes(&self) -> i64 {
@@ -72,9 +91,10 @@ impl Database {
         self.number("pg_snapshot_xmax(pg_current_snapshot())::TEXT").await
     }
 
-    /// Returns the number of connections that services have open.
+    /// Returns the number of connections that services, or their pooler, have open.
     pub(crate) async fn connections(&self) -> i64 {
-        self.number("SELECT count(*) FROM pg_stat_activity WHERE usename = 'service'").await
+        self.number("SELECT count(*) - 1 FROM pg_stat_activity WHERE datname = current_database() AND client_port > 0")
+            .await
     }
 }
 

@@ -7,7 +7,8 @@
 //! | `ONLY` | measurement | settings and their defaults |
 //! | --- | --- | --- |
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000) |
-//! | `members` | the database cost of 1 to 20 members | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
+//! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
+//! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
 //! | `soak` | a steady load on a large table | `SOAK_S` (1800), `RATE` (1000), `ROWS` (10000000), `RETENTION_S` (60) |
 //!
@@ -19,6 +20,9 @@ mod folder;
 #[path = "../../../testkit/tests/storage/postgres.rs"]
 #[allow(dead_code)] // the tests use more of it
 mod postgres;
+#[path = "../../../testkit/tests/storage/target.rs"]
+#[allow(dead_code)]
+mod target;
 
 mod backlog;
 mod comparison;
@@ -29,6 +33,7 @@ mod member;
 mod plain;
 mod process;
 mod scaling;
+mod servers;
 mod soak;
 mod system;
 
@@ -52,6 +57,7 @@ fn main() {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         match std::env::var("ONLY").as_deref() {
             Ok("members") => scaling::run().await,
+            Ok("servers") => servers::run().await,
             Ok("backlog") => backlog::run().await,
             Ok("soak") => soak::run().await,
             _ => comparison::run().await,

@@ -32,6 +32,10 @@ pub(crate) fn cpu_with_children(process: u32, except: u32) -> f64 {
     }
 }
 
+pub(crate) fn parent(process: u32) -> u32 {
+    stat(process).unwrap().parent
+}
+
 /// Returns the resident memory of a process in megabytes.
 pub(crate) fn resident(process: u32) -> f64 {
     let status = read_to_string(format!("/proc/{process}/status")).unwrap();

@@ -10,7 +10,8 @@ use crate::database::Database;
 use crate::load::{Pace, Workload, loop_time};
 use crate::system::{Measurement, Service, System, alternating, report_rounds};
 
-const MEMBERS: [usize; 4] = [1, 3, 10, 20];
+/// The number of members, and of the connections of their pooler if they have one.
+const CASES: [(usize, Option<usize>); 5] = [(1, None), (3, None), (10, None), (20, None), (20, Some(10))];
 
 #[derive(Default)]
 struct Rounds {
@@ -22,15 +23,17 @@ pub(crate) async fn run() {
     let rate = setting("RATE", 500).try_into().unwrap();
     let paces =
         [(format!("{rate} op/s"), Pace::Open(rate, loop_time())), ("closed loop".into(), Pace::Closed(loop_time()))];
-    let mut results: [[Rounds; MEMBERS.len()]; 2] = Default::default();
+    let mut results: [[Rounds; CASES.len()]; 2] = Default::default();
     for round in 0..repetitions() {
-        for index in alternating(round, MEMBERS.len()) {
-            let system = System::start(Database::start().await, Service::members(MEMBERS[index])).await;
+        for index in alternating(round, CASES.len()) {
+            let ((members, pooled), database) = (CASES[index], Database::start().await);
+            let database = if let Some(size) = pooled { database.behind_pooler(size).await } else { database };
+            let system = System::start(database, Service::members(members)).await;
             for ((name, pace), results) in paces.iter().zip(&mut results) {
                 let mut peak = 0;
                 let sample = async {
                     loop {
-                        peak = system.database.connections().await.max(peak);
+                        peak = system.database.server.connections().await.max(peak);
                         tokio::time::sleep(Duration::from_millis(100)).await;
                     }
                 };
@@ -57,5 +60,6 @@ pub(crate) async fn run() {
 }
 
 fn case(pace: &str, index: usize) -> String {
-    format!("{pace}: members x{}", MEMBERS[index])
+    let (members, pooled) = CASES[index];
+    format!("{pace}: members x{members}{}", if pooled.is_some() { " behind pgbouncer" } else { "" })
 }

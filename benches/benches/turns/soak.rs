@@ -59,7 +59,7 @@ pub(crate) async fn run() {
     system.check().await;
     let (loaded, collections) =
         (rows * *ACCOUNTS, "SELECT count(*) FROM gristmill_rows WHERE key >= 'C' AND key < 'D'");
-    assert_eq!(system.database.number(collections).await, loaded, "the number of collection rows");
+    assert_eq!(system.database.server.number(collections).await, loaded, "the number of collection rows");
     let kept = system.stored_replies().await - loaded;
     let answered = system.load.expected.borrow().replies;
     // Expiry may lag by a minute, and a short run also has the replies that created the accounts.
@@ -78,7 +78,7 @@ async fn preload(database: &Database, rows: i64) {
         let suffix = suffix.replace("NUMBER", &format!("generate_series(0::BIGINT, {rows} - 1)"));
         let insert =
             format!("INSERT INTO gristmill_rows SELECT prefix || {suffix}, $2 FROM unnest($1::BYTEA[]) prefix");
-        database.session.execute(&insert, &[&prefixes, &value]).await.unwrap();
+        database.server.session.execute(&insert, &[&prefixes, &value]).await.unwrap();
     };
     let balance = Balance { cents: 1 }.encode_to_vec();
 
@@ -99,7 +99,7 @@ async fn preload(database: &Database, rows: i64) {
     insert(prefixes, "int8send(NUMBER)", balance).await;
     // Otherwise the load would cause an autovacuum and a checkpoint during the measurement.
     for statement in ["SELECT pg_stat_force_next_flush()", "VACUUM ANALYZE gristmill_rows", "CHECKPOINT"] {
-        database.session.batch_execute(statement).await.unwrap();
+        database.server.session.batch_execute(statement).await.unwrap();
     }
 }
 
@@ -113,7 +113,7 @@ async fn observe(system: &System, time: Duration) -> Vec<Line> {
     for end in (1..=count).map(|number| time * number / count) {
         sleep_until(began + end).await;
         let period = system.lap(&mut usage).await;
-        let sums = system.database.session.query_one(tables, &[]).await.unwrap();
+        let sums = system.database.server.session.query_one(tables, &[]).await.unwrap();
         let line = [
             period.per_second,
             period.p50,

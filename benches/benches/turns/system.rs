@@ -69,7 +69,7 @@ impl System {
         let arguments = match service {
             Service::Plain { connections } => {
                 let schema = format!("SET ROLE service; {}; RESET ROLE", plain::schema());
-                database.session.batch_execute(&schema).await.unwrap();
+                database.server.session.batch_execute(&schema).await.unwrap();
                 vec![format!("plain {common} {connections}")]
             }
             Service::Gristmill { members, retention } => {
@@ -148,7 +148,7 @@ impl System {
             Service::Gristmill { .. } => format!("num_nonnulls({}, {})", first('Q', 'R'), first('S', 'T')),
         };
         let began = Instant::now();
-        while self.database.number(&pending).await > 0 {
+        while self.database.server.number(&pending).await > 0 {
             assert!(began.elapsed() < OPERATION_TIMEOUT, "durable calls are not handled");
             tokio::time::sleep(began.elapsed() / 50).await;
         }
@@ -157,7 +157,7 @@ impl System {
     /// Compares the stored balances and entries with the operations that were answered.
     pub(crate) async fn check(&self) {
         self.load.repeat_last().await;
-        let session = &self.database.session;
+        let session = &self.database.server.session;
         let stored: Vec<i64> = match self.service {
             Service::Plain { .. } => {
                 let rows = session.query("SELECT cents FROM accounts ORDER BY id", &[]).await.unwrap();
@@ -169,7 +169,7 @@ impl System {
                 rows.iter().map(|row| Balance::decode(row.get::<_, &[u8]>(0)).unwrap().cents).collect()
             }
         };
-        let entries = self.database.number("SELECT count(*) FROM entries").await;
+        let entries = self.database.server.number("SELECT count(*) FROM entries").await;
         let expected = self.load.expected.borrow();
         assert_eq!(stored.len(), expected.balances.len(), "the number of accounts");
         for (account, (stored, expected)) in stored.iter().zip(&expected.balances).enumerate() {
@@ -183,7 +183,7 @@ impl System {
             Service::Plain { .. } => "SELECT count(*) FROM replies",
             Service::Gristmill { .. } => "SELECT count(*) FROM gristmill_rows WHERE key >= 'A' AND key < 'B'",
         };
-        self.database.number(count).await
+        self.database.server.number(count).await
     }
 
     /// Returns the resident memory of the services in megabytes.
@@ -194,10 +194,10 @@ impl System {
     async fn usage(&self) -> Usage {
         Usage {
             time: Instant::now(),
-            database_cpu: self.database.cpu(),
+            database_cpu: self.database.server.cpu(),
             service_cpu: self.processes.iter().map(|service| process::cpu(service.id())).sum(),
-            wal_bytes: self.database.wal_bytes().await,
-            transactions: self.database.transactions().await,
+            wal_bytes: self.database.server.wal_bytes().await,
+            transactions: self.database.server.transactions().await,
         }
     }
 }

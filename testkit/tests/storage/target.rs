@@ -62,14 +62,18 @@ pub(crate) async fn session(url: &str) -> Result<Client, deadpool_postgres::toki
 impl Target {
     /// A new schema in the database that the user has named, if any.
     pub(crate) async fn given() -> Option<Self> {
-        let url = std::env::var("GRISTMILL_TEST_DATABASE_URL").ok()?;
+        Some(Self::at(&std::env::var("GRISTMILL_TEST_DATABASE_URL").ok()?).await)
+    }
+
+    /// A new schema in this database.
+    pub(crate) async fn at(url: &str) -> Self {
         let schema = format!("gristmill_test_{:08x}", rand::random::<u32>());
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}sslmode=disable&options=-csearch_path%3D{schema}");
-        let admin = session(&url).await.expect("cannot connect to GRISTMILL_TEST_DATABASE_URL without TLS");
+        let admin = session(&url).await.expect("cannot connect to the database without TLS");
         admin.batch_execute(&format!("CREATE SCHEMA {schema}")).await.unwrap();
         let citus = admin.query("SELECT 1 FROM pg_extension WHERE extname = 'citus'", &[]).await;
-        Some(Self { url, is_distributed: citus.is_ok_and(|rows| !rows.is_empty()), server: None })
+        Self { url, is_distributed: citus.is_ok_and(|rows| !rows.is_empty()), server: None }
     }
 
     /// A new database on a server of the tests.
@@ -128,7 +132,7 @@ impl Target {
     }
 
     /// Drops the schema from the user's database.
-    pub(crate) async fn remove(self) {
+    pub(crate) async fn remove(&self) {
         if let Some((_, schema)) = self.url.rsplit_once("search_path%3D") {
             self.session().await.batch_execute(&format!("DROP SCHEMA {schema} CASCADE")).await.unwrap();
         }
