@@ -54,6 +54,8 @@ mod guide {
     struct Sqlite;
     #[doc = include_str!("../docs/operations/postgres.md")]
     struct Postgres;
+    #[doc = include_str!("../docs/operations/citus.md")]
+    struct Citus;
     #[doc = include_str!("../docs/operations/postgres-connections.md")]
     struct PostgresConnections;
     #[doc = include_str!("../docs/operations/monitoring.md")]

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | unset, or parts of `workload: system` | the comparison with plain SQL | `REPS` (5), `LOOP_MS` (2000) |
 //! | `members` | the database cost of 1 to 20 members, and of a pooler | `REPS` (5), `LOOP_MS` (2000), `RATE` (500) |
-//! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `REPS` (5), `LOOP_MS` (2000) |
+//! | `servers` | the throughput of given databases, and the shares of the servers of a Citus cluster | `DATABASES`, `CALLERS` (100), `REPS` (5), `LOOP_MS` (2000) |
 //! | `backlog` | 100,000 durable calls to one grain | `REPS` (5) |
 //! | `soak` | a steady load on a large table | `SOAK_S` (1800), `RATE` (1000), `ROWS` (10000000), `RETENTION_S` (60) |
 //!

@@ -1,11 +1,11 @@
-//! One member and 100 callers on each of several databases, and how the work divides among the servers of Citus.
+//! One member on each of several databases, and how the work divides among the servers of Citus.
 //!
 //! `DATABASES` has entries of the form `NAME=URL`, separated by spaces. Each URL names a superuser, and a single
 //! PostgreSQL or a Citus coordinator on this machine. The benchmark works in a schema of its own.
 
 use std::collections::BTreeMap;
 
-use gristmill_benches::{repetitions, report};
+use gristmill_benches::{repetitions, report, setting};
 
 use crate::database::{Database, Observer};
 use crate::load::{Pace, Workload, loop_time};
@@ -58,7 +58,7 @@ async fn measure(name: &str, target: &Target, results: &mut Results) {
         results.entry((format!("{case}: {name}"), metric, unit)).or_default().push(value);
     };
     for (case, workload) in WORKLOADS {
-        let mut connections = system.load.connect(100).await;
+        let mut connections = system.load.connect(setting("CALLERS", 100).try_into().unwrap()).await;
         system.load.run(&mut connections, workload, Pace::Closed(loop_time() / 4)).await;
         system.drain().await;
         let (before, mut period) = (usage().await, system.begin().await);

@@ -284,7 +284,8 @@ impl PostgresBuilder {
     /// also without this option.
     ///
     /// Citus adds capacity for data, but costs throughput: read `docs/operations/scaling.md` first. Existing tables are
-    /// not converted. Connect to a new schema or database, and move the data with [`copy_storage`](crate::copy_storage).
+    /// not converted. Connect to a new schema or database, and move the data with
+    /// [`copy_storage`](crate::copy_storage).
     #[must_use]
     #[doc(alias("distributed", "sharding"))]
     pub const fn citus(mut self) -> Self {

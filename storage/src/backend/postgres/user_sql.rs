@@ -75,8 +75,8 @@ pub(super) struct Select {
 }
 
 impl Transaction<'_> {
-    /// Returns the rows of the first of its own statements. Adds the time of each application statement to `times`, up to and
-    /// including one that fails.
+    /// Returns the rows of the first of its own statements. Adds the time of each application statement to `times`, up
+    /// to and including one that fails.
     pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
         let (Session { client, comment, .. }, mut rows) = (session, Vec::new());
         let Some((first, rest)) = self.own.split_first() else { return Ok(rows) };
