@@ -202,6 +202,8 @@ impl DurableCall {
     /// Retries a failing call without waiting for its backoff, or resends a dead letter to the end of its grain's
     /// inbox. A scheduled call runs early, but [`Turn::due`](crate::Turn::due) still returns its original due time.
     ///
+    /// If the grain that has scheduled the call is busy or has no state, this waits for a turn of that grain.
+    ///
     /// # Errors
     /// [`StorageError::StaleWriter`] if the call has been handled or has changed since it was listed: list it again.
     /// Otherwise see [`StorageError`].

@@ -6,8 +6,9 @@ use gristmill_storage::{Commit, StorageError};
 use prost::Message as _;
 
 use super::Driver;
+use crate::call::request_error::RequestError;
 use crate::call::reserved::CHANGE;
-use crate::call::{GrainError, Reply};
+use crate::call::{ErrorCode, GrainError, Reply};
 use crate::node::context::ClusterContext;
 use crate::node::store::Store;
 use crate::runtime::clock::wall_clock;
@@ -27,15 +28,24 @@ pub(super) async fn change(cluster: &ClusterContext, command: &Command, count: &
         }
     }
     // A busy grain changes its version too often, and one without a record has none. Its turns have to wait instead.
-    match cluster.grain(grain).own().request_encoded(CHANGE, command.encode_to_vec().into()).await {
-        Ok(reply) => *count += reply.data.decode::<u64>().unwrap_or_default(),
-        // It is stuck, cannot activate, or is on an older member.
-        Err(_) => match commit(&storage, command, count).await {
-            Ok(()) | Err(StorageError::StaleWriter) => {}
-            Err(error) => return Err(error),
-        },
+    let error = match cluster.grain(&grain).own().request_encoded(CHANGE, command.encode_to_vec().into()).await {
+        Ok(reply) => {
+            let changed = reply.data.decode::<u64>().map_err(|error| StorageError::Failed(error.to_string()));
+            return changed.map(|changed| *count += changed);
+        }
+        Err(error) => error,
+    };
+    // It is stuck, cannot activate, or is on an older member. Only in the last case can it still schedule calls.
+    let is_unknown = matches!(&error, RequestError::Rejected(error) if error.code == ErrorCode::Unknown);
+    let is_late = matches!(error, RequestError::UnknownOutcome { .. } | RequestError::DeadlineExceeded { .. });
+    let (before, may_have_run) = (*count, is_unknown || is_late);
+    match commit(&storage, command, count).await {
+        Err(StorageError::StaleWriter) => Err(StorageError::Failed(format!("{grain} is too busy: {error}"))),
+        Ok(()) if may_have_run && *count == before => {
+            Err(StorageError::Failed(format!("{grain} may have carried out the command: {error}")))
+        }
+        result => result,
     }
-    Ok(())
 }
 
 /// Changes all calls in one commit or, if one has just changed or they are too many, each half. Fails with

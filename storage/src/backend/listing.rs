@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::commit::Order;
 use crate::error::StorageError;
 use crate::grain_storage::GrainStorage;
-use crate::sql::Sql;
+use crate::sql::{Sql, SqlRow};
 
 /// Returns the query for [`GrainStorage::names`]. It takes the kind, the previous name (or `""`) and the limit.
 pub(super) const fn names(after: Option<&str>, order: Order) -> &'static str {
@@ -22,9 +22,10 @@ pub(super) const fn names(after: Option<&str>, order: Order) -> &'static str {
     }
 }
 
+pub(super) const COUNT_ROWS: &str = "SELECT count(*) AS count FROM gristmill_rows WHERE key >= $1 AND key < $2";
+
 pub(super) async fn count_rows(storage: &dyn GrainStorage, keys: Range<&[u8]>) -> Result<u64, StorageError> {
-    let sql = Sql::new("SELECT count(*) AS count FROM gristmill_rows WHERE key >= $1 AND key < $2");
-    count(storage, sql.bind(keys.start).bind(keys.end)).await
+    count(storage, Sql::new(COUNT_ROWS).bind(keys.start).bind(keys.end)).await
 }
 
 pub(super) async fn count_names(storage: &dyn GrainStorage, kind: &str) -> Result<u64, StorageError> {
@@ -33,7 +34,11 @@ pub(super) async fn count_names(storage: &dyn GrainStorage, kind: &str) -> Resul
 
 /// Runs a count like an application query, because it can be just as slow.
 async fn count(storage: &dyn GrainStorage, sql: Sql) -> Result<u64, StorageError> {
-    match storage.select(&sql).await {
+    counted(storage.select(&sql).await)
+}
+
+pub(super) fn counted(rows: Result<Vec<SqlRow>, StorageError>) -> Result<u64, StorageError> {
+    match rows {
         Err(StorageError::Statement(too_slow)) => Err(StorageError::Unavailable(too_slow)),
         rows => rows?.first().map_or(Ok(0), |row| row.get("count")),
     }

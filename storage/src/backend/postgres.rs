@@ -4,7 +4,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
-//! | [`citus`] | keeps states and rows in distributed tables instead |
+//! | [`single`], [`citus`] | keep states and rows in ordinary or in distributed tables |
 //! | [`engine`] | recognises servers that are not PostgreSQL |
 //! | [`batch`] | combines concurrent commits, loads or scans into one transaction |
 //! | [`schema`] | creates the tables, and checks privileges and server settings |
@@ -26,6 +26,7 @@ mod failure;
 mod index;
 mod pool;
 mod schema;
+mod single;
 mod snapshots;
 mod statement;
 mod user_sql;
@@ -39,29 +40,20 @@ use deadpool_postgres::Pool;
 use futures_util::TryFutureExt as _;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
-use tokio::time::timeout_at;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
-use self::batch::Batcher;
-use self::batch::commit::Commits;
-use self::batch::load::{Loads, record};
-use self::batch::scan::Scans;
-use self::batch::sql_commit::SqlCommits;
-use self::citus::{CITUS, Citus};
+use self::citus::Citus;
 use self::connect::Connector;
 use self::database::Database;
 use self::engine::Engine;
 use self::pool::ConnectionPool;
 use self::schema::durability;
-use self::schema::optional::OptionalObjects;
-use self::snapshots::SnapshotMonitor;
-use self::statement::{Access, Statement, Values};
+use self::single::Single;
+use self::statement::{Statement, Values};
+use self::user_sql::POSTGRES;
 use self::user_sql::session::Script;
-use self::user_sql::{POSTGRES, Select};
 use crate::backend::listing;
-use crate::caller::Caller;
-use crate::caller::budget::Budget;
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
 use crate::grain_storage::{GrainStorage, StorageFuture};
@@ -75,23 +67,23 @@ use crate::sql::{Sql, SqlRow};
 #[derive(Clone)]
 pub struct PostgresStorage {
     database: Arc<Database>,
-    commits: Arc<Batcher<Commits>>,
-    /// Separate from `commits`, so that the application's statements delay no commit without any.
-    sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
-    loads: Arc<Batcher<Loads>>,
-    scans: Arc<Batcher<Scans>>,
-    objects: Arc<OptionalObjects>,
-    snapshots: Arc<SnapshotMonitor>,
-    /// Takes the place of the batchers, the objects and the monitor above if the tables are distributed.
-    citus: Option<Arc<Citus>>,
+    tables: Arc<Tables>,
     engine: Engine,
-    /// False if the database predates `gristmill_rows` and this role may not create the table.
-    has_rows: bool,
+    /// The database had the extension when the backend connected.
+    has_citus: bool,
     /// The schema that contained the tables when the backend connected.
     schema: Arc<str>,
     warns_of_durability: bool,
     warns_of_engine: bool,
     shares_transactions: bool,
+}
+
+/// Where the states and rows are. Each method that reads or changes them has to distinguish the two: on Citus, an
+/// ordinary statement would go to all shards, and could miss a commit.
+#[expect(clippy::large_enum_variant, reason = "a backend has one")]
+enum Tables {
+    Single(Single),
+    Citus(Citus),
 }
 
 /// A builder for a [`PostgresStorage`], returned by [`PostgresStorage::builder`].
@@ -114,7 +106,7 @@ impl PostgresStorage {
     /// backend uses the one that accepts writes, and follows a failover.
     ///
     /// # Errors
-    /// Fails if the address is invalid or the database is unreachable.
+    /// Fails if the address is invalid, the database is unreachable, or it has a setting that reorders durable calls.
     pub async fn connect(url: &str) -> Result<Self, StorageError> {
         Self::builder(url).connect().await
     }
@@ -153,8 +145,11 @@ impl PostgresStorage {
         self
     }
 
-    /// Turns off the warning that the database is an engine other than PostgreSQL or Citus. Use it once that engine has
-    /// passed Gristmill's tests, as described in `docs/operations/scaling.md`.
+    /// Turns off the warning that Gristmill has not been tested on this database engine, or this version of Citus. Use
+    /// it once you have qualified the engine, as `docs/operations/scaling.md` describes.
+    ///
+    /// It also turns off the warning about ordinary tables of Gristmill beside distributed ones, which does not apply
+    /// if no turn changes those.
     #[must_use]
     pub const fn without_engine_warning(mut self) -> Self {
         self.warns_of_engine = false;
@@ -179,26 +174,19 @@ impl PostgresStorage {
     }
 
     async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {
-        let is_distributed = citus::setup::prepare(&database, distributes).await?;
-        let has_rows = is_distributed || schema::prepare_rows(&database).await?;
+        let has_citus = citus::setup::is_installed(&database).await?;
+        let tables = match citus::setup::prepare(&database, has_citus, distributes).await? {
+            true => Tables::Citus(Citus::new(&database)),
+            false => Tables::Single(Single::open(&database).await?),
+        };
+        // A member that starts does not wait long for `check_configuration`.
+        engine.tolerate("a cached sequence", engine.check_sequence(&database).await)?;
         let schema = schema::in_use(&database).await?.unwrap_or_default().into();
-        let objects = Arc::<OptionalObjects>::default();
-        if has_rows && !is_distributed {
-            objects.create(&database).await?;
-        }
-        let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(&database)));
-        let commits = Commits { objects: Arc::clone(&objects), snapshots: Arc::clone(&snapshots) };
         Ok(Self {
-            sql_commits: Batcher::new(SqlCommits::new(commits.clone()), &database),
-            commits: Batcher::new(commits, &database),
-            loads: Batcher::new(Loads, &database),
-            scans: Batcher::new(Scans(Arc::clone(&objects)), &database),
-            citus: is_distributed.then(|| Arc::new(Citus::new(&database))),
-            engine,
             database,
-            objects,
-            snapshots,
-            has_rows,
+            tables: Arc::new(tables),
+            engine,
+            has_citus,
             schema,
             warns_of_durability: true,
             warns_of_engine: true,
@@ -206,60 +194,43 @@ impl PostgresStorage {
         })
     }
 
-    async fn read(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        Ok(self.database.run(Statement::read(text, values)).await?.0)
+    /// False if the database predates `gristmill_rows` and this role may not create the table.
+    fn has_rows(&self) -> bool {
+        !matches!(&*self.tables, Tables::Single(single) if !single.has_rows)
     }
 
-    /// Precedes a read that may involve several workers.
-    async fn await_visibility(&self) -> Result<(), StorageError> {
-        if let Some(citus) = &self.citus { citus.await_visibility().await } else { Ok(()) }
+    /// Reads the states of any number of grains, with a statement that suits both kinds of tables.
+    async fn read_states(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
+        if let Tables::Citus(citus) = &*self.tables {
+            citus.await_visibility().await?;
+        }
+        self.database.read(text, values).await
     }
 
-    /// Runs a scan as one statement, which Citus sends to all shards.
-    async fn scan_alone(&self, keys: Range<&[u8]>, order: Order, limit: usize) -> Result<Rows, StorageError> {
-        let text = match order {
-            Order::Ascending => {
-                "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3"
-            }
-            Order::Descending => {
-                "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3"
-            }
-        };
-        self.await_visibility().await?;
-        let rows = self.read(text, vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))]).await?;
-        Ok(rows.iter().map(key_and_value).collect())
-    }
-
-    /// Returns the warnings about the tables and the server's settings.
-    async fn warnings(&self) -> Result<Vec<String>, StorageError> {
-        self.engine.check_sequence(&self.database).await?;
+    async fn check_tables(&self) -> Result<Vec<String>, StorageError> {
         schema::check_unchanged(&self.database, &self.schema).await?;
-        let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows).await?);
-        if self.citus.is_some() {
-            warnings.extend(citus::setup::check_distributed(&self.database, self.warns_of_durability).await?);
-        } else if self.has_rows {
-            warnings.extend(self.objects.check(&self.database).await?);
-            warnings.extend(citus::setup::check_ordinary(&self.database).await?);
-        }
-        if self.warns_of_durability {
-            warnings.extend(durability::warnings(&self.database).await?);
-        }
+        let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows()).await?);
+        warnings.extend(match &*self.tables {
+            Tables::Single(single) => single.check().await?,
+            Tables::Citus(_) => citus::setup::check(&self.database).await?,
+        });
         Ok(warnings)
     }
 
-    /// Runs an idempotent statement that locks rows or sets a sequence.
-    async fn read_and_lock(&self, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
-        let mut statement = Statement::read(text, values);
-        statement.access = Access::IdempotentWrite;
-        Ok(self.database.run(statement).await?.0)
+    async fn check_engine(&self) -> Result<Vec<String>, StorageError> {
+        Ok(Vec::from_iter(match &*self.tables {
+            Tables::Citus(_) => citus::setup::check_version(&self.database).await?,
+            Tables::Single(_) if self.has_citus => citus::setup::check_ordinary(&self.database).await?,
+            Tables::Single(_) => self.engine.warning(),
+        }))
     }
 
-    /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
-    async fn change(&self, text: &'static str, size: usize, values: Values) -> Result<(), StorageError> {
-        match self.database.run(Statement::write(text, values, size)).await? {
-            (_, 0) => Err(StorageError::StaleWriter),
-            _ => Ok(()),
+    async fn check_durability(&self) -> Result<Vec<String>, StorageError> {
+        let mut warnings = durability::warnings(&self.database).await?;
+        if let Tables::Citus(_) = &*self.tables {
+            warnings.extend(citus::setup::check_workers(&self.database).await?);
         }
+        Ok(warnings)
     }
 }
 
@@ -337,66 +308,29 @@ fn reminder(row: &Row) -> Reminder {
 
 impl GrainStorage for PostgresStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        match &self.citus {
-            Some(citus) => Box::pin(citus.load(grain)),
-            None => Box::pin(self.loads.run(grain.clone())),
+        match &*self.tables {
+            Tables::Single(single) => single.load(grain),
+            Tables::Citus(citus) => Box::pin(citus.load(grain)),
         }
     }
 
-    // A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
-    // does not tie up a connection that other grains need.
     fn replace<'a>(
         &'a self,
         grain: &'a ClusterIdentity,
         old: Option<u64>,
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
-        const INSERT: &str = "INSERT INTO gristmill_state VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
-        const UPDATE: &str = "WITH own AS (
-                SELECT FROM gristmill_state WHERE kind = $1 AND identity = $2 AND version = $6
-                FOR NO KEY UPDATE NOWAIT
-            )
-            UPDATE gristmill_state SET version = $3, schema = $4, data = $5
-            WHERE kind = $1 AND identity = $2 AND version = $6 AND EXISTS (SELECT FROM own)";
-        const DELETE: &str = "WITH own AS (
-                SELECT FROM gristmill_state WHERE kind = $1 AND identity = $2 AND version = $3 FOR UPDATE NOWAIT
-            )
-            DELETE FROM gristmill_state
-            WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
-        if let Some(citus) = &self.citus {
-            return Box::pin(citus.commit(Commit::replace(grain, old, new), self.shares_transactions));
+        match &*self.tables {
+            Tables::Single(single) => single.replace(grain, old, new),
+            Tables::Citus(citus) => Box::pin(citus.commit(Commit::replace(grain, old, new), false).map_ok(drop)),
         }
-        if self.has_rows {
-            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
-        }
-        Box::pin(async move {
-            let mut values = vec![text(&grain.kind), text(&grain.identity)];
-            let Some(Record { version, schema, data }) = new else {
-                return match old {
-                    Some(old) => {
-                        values.push(number(old));
-                        self.change(DELETE, 0, values).await
-                    }
-                    None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
-                    None => Ok(()),
-                };
-            };
-            let size = data.len();
-            values.extend([
-                number(version),
-                (Box::new(schema.cast_signed()) as _, Type::INT4),
-                (Box::new(Vec::from(data)) as _, Type::BYTEA),
-            ]);
-            values.extend(old.map(number));
-            self.change(if old.is_none() { INSERT } else { UPDATE }, size, values).await
-        })
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
         const LIST: &str =
             "SELECT method, version, due, period FROM gristmill_reminders WHERE kind = $1 AND identity = $2";
         Box::pin(async move {
-            let rows = self.read(LIST, vec![text(&grain.kind), text(&grain.identity)]).await?;
+            let rows = self.database.read(LIST, vec![text(&grain.kind), text(&grain.identity)]).await?;
             Ok(rows.iter().map(reminder).collect())
         })
     }
@@ -430,9 +364,9 @@ impl GrainStorage for PostgresStorage {
                     true => Err(StorageError::StaleWriter),
                     false => Ok(()),
                 },
-                (None, Some(_)) => self.change(INSERT, 0, values).await,
-                (Some(_), None) => self.change(DELETE, 0, values).await,
-                (Some(_), Some(_)) => self.change(UPDATE, 0, values).await,
+                (None, Some(_)) => self.database.change(INSERT, 0, values).await,
+                (Some(_), None) => self.database.change(DELETE, 0, values).await,
+                (Some(_), Some(_)) => self.database.change(UPDATE, 0, values).await,
             }
         })
     }
@@ -461,46 +395,35 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn commit_and_locate<'a>(&'a self, commit: &'a Commit) -> StorageFuture<'a, Vec<Appended>> {
-        if let Some(citus) = &self.citus {
-            return Box::pin(citus.commit(commit.clone(), self.shares_transactions).map_ok(|()| Vec::new()));
-        }
-        match commit.sql.is_empty() {
-            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
-            true => Box::pin(self.commits.run(commit.clone())),
-            false if self.shares_transactions => Box::pin(self.sql_commits.run(commit.clone())),
-            false => Box::pin(self.sql_commits.run_alone(commit.clone())),
+        match &*self.tables {
+            Tables::Single(single) => single.commit(commit, self.shares_transactions),
+            Tables::Citus(citus) => Box::pin(citus.commit(commit.clone(), self.shares_transactions)),
         }
     }
 
     fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
-        if let Some(citus) = &self.citus {
-            return Box::pin(async move {
-                match citus.scan(&keys, order, limit).await? {
-                    Some(rows) => Ok(rows),
-                    None => self.scan_alone(keys, order, limit).await,
-                }
-            });
-        }
-        match order {
-            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
-            Order::Ascending => Box::pin(self.scans.run((keys.start.into()..keys.end.into(), limit))),
-            Order::Descending => Box::pin(self.scan_alone(keys, order, limit)),
+        match &*self.tables {
+            Tables::Single(single) => single.scan(keys, order, limit),
+            Tables::Citus(citus) => Box::pin(citus.scan(keys, order, limit)),
         }
     }
 
     fn scan_index<'a>(&'a self, scan: &'a IndexScan) -> StorageFuture<'a, Option<Rows>> {
+        let statement = match &*self.tables {
+            Tables::Single(single) => single.scan_index(scan),
+            Tables::Citus(_) => citus::scan_index(scan),
+        };
         Box::pin(async move {
-            let statement = match self.citus {
-                Some(_) => citus::scan_index(scan),
-                None => (self.objects.has_indexes() && self.objects.has_functions()).then(|| index::scan(scan)),
-            };
             let Some(statement) = statement else { return Ok(None) };
             Ok(Some(self.database.run(statement).await?.0.iter().map(key_and_value).collect()))
         })
     }
 
     fn append_horizon(&self) -> Option<u64> {
-        (self.has_rows && self.citus.is_none()).then(|| self.snapshots.horizon())?
+        match &*self.tables {
+            Tables::Single(single) => single.append_horizon(),
+            Tables::Citus(_) => None,
+        }
     }
 
     fn set_cluster_size(&self, members: usize) {
@@ -519,30 +442,24 @@ impl GrainStorage for PostgresStorage {
         limit: usize,
     ) -> StorageFuture<'a, Vec<String>> {
         Box::pin(async move {
-            self.await_visibility().await?;
             let values = vec![text(kind), text(after.unwrap_or_default()), number(clamp_limit(limit))];
-            Ok(self.read(listing::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
+            Ok(self.read_states(listing::names(after, order), values).await?.iter().map(|row| row.get(0)).collect())
         })
     }
 
     fn load_many<'a>(&'a self, kind: &'a str, names: &'a [String]) -> StorageFuture<'a, Vec<Option<Record>>> {
-        const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
-            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
-            ON TRUE ORDER BY number";
-        if let Some(citus) = &self.citus {
-            return Box::pin(citus.load_many(kind, names));
+        match &*self.tables {
+            Tables::Single(single) => Box::pin(single.load_many(kind, names)),
+            Tables::Citus(citus) => Box::pin(citus.load_many(kind, names)),
         }
-        Box::pin(async move {
-            let rows = self.read_and_lock(LOAD, vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)]).await?;
-            Ok(rows.iter().map(record).collect())
-        })
     }
 
     fn count_rows<'a>(&'a self, keys: Range<&'a [u8]>) -> StorageFuture<'a, u64> {
-        if !self.has_rows {
-            return Box::pin(ready(Err(StorageError::NoTurns)));
+        match &*self.tables {
+            Tables::Single(single) if !single.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
+            Tables::Single(_) => Box::pin(listing::count_rows(self, keys)),
+            Tables::Citus(citus) => Box::pin(citus.count_rows(keys)),
         }
-        Box::pin(listing::count_rows(self, keys))
     }
 
     fn count_names<'a>(&'a self, kind: &'a str) -> StorageFuture<'a, u64> {
@@ -554,29 +471,23 @@ impl GrainStorage for PostgresStorage {
     }
 
     fn select<'a>(&'a self, sql: &'a Sql) -> StorageFuture<'a, Vec<SqlRow>> {
-        Box::pin(async move {
-            sql.check()?;
-            self.await_visibility().await?;
-            let (deadline, background) = (Budget::current().deadline, Caller::current().background);
-            // Admit background work first, so that callers do not queue behind a backlog for a query permit.
-            let _permit =
-                self.database.admit(background.as_deref(), deadline).await.map_err(StorageError::Unavailable)?;
-            let permit = timeout_at(deadline, self.database.connections.queries.acquire()).await.ok().flatten();
-            let _query_permit =
-                permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
-            let dialect = if self.citus.is_some() { &CITUS } else { &POSTGRES };
-            self.database.run(Select { dialect, sql: sql.clone(), deadline, _query_permit }).await
-        })
+        match &*self.tables {
+            Tables::Single(_) => Box::pin(user_sql::select(&self.database, &POSTGRES, sql)),
+            Tables::Citus(citus) => Box::pin(citus.select(sql)),
+        }
     }
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
         Box::pin(async move {
-            let mut warnings = match self.warnings().await {
-                // Another engine may lack the catalogs that the checks read.
-                Err(StorageError::Unavailable(_)) if !self.engine.is_postgres() => Vec::new(),
-                checked => checked?,
-            };
-            warnings.extend(self.engine.warning().filter(|_| self.warns_of_engine));
+            let engine = &self.engine;
+            let mut warnings = engine.tolerate("a cached sequence", engine.check_sequence(&self.database).await)?;
+            warnings.extend(engine.tolerate("missing tables and privileges", self.check_tables().await)?);
+            if self.warns_of_engine {
+                warnings.extend(self.check_engine().await?);
+            }
+            if self.warns_of_durability {
+                warnings.extend(engine.tolerate("settings that lose commits", self.check_durability().await)?);
+            }
             Ok(warnings)
         })
     }
@@ -586,10 +497,10 @@ impl GrainStorage for PostgresStorage {
         const RAISE: &str = "SELECT CASE WHEN $1 > last THEN setval('gristmill_appended', $1) ELSE last END
             FROM (SELECT CASE WHEN is_called THEN last_value ELSE 0 END FROM gristmill_appended) AS counter (last)";
         Box::pin(async move {
-            if !self.has_rows {
+            if !self.has_rows() {
                 return Err(StorageError::NoTurns);
             }
-            let rows = self.read_and_lock(RAISE, vec![number(at_least)]).await?;
+            let rows = self.database.read_and_lock(RAISE, vec![number(at_least)]).await?;
             Ok(rows.first().map_or(0, |row| row.get::<_, i64>(0).cast_unsigned()))
         })
     }
@@ -607,9 +518,8 @@ impl GrainStorage for PostgresStorage {
                 )
             ) AS grains ORDER BY 1, 2 LIMIT $3";
         Box::pin(async move {
-            self.await_visibility().await?;
             let (kind, name) = after.map(|grain| (&*grain.kind, &*grain.identity)).unwrap_or_default();
-            let rows = self.read(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
+            let rows = self.read_states(LIST, vec![text(kind), text(name), number(clamp_limit(limit))]).await?;
             Ok(rows.iter().map(|row| ClusterIdentity::new(row.get::<_, String>(0), row.get::<_, String>(1))).collect())
         })
     }

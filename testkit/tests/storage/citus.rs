@@ -3,7 +3,6 @@
 mod workers;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -16,9 +15,8 @@ use gristmill_core::transaction::keys::{self, Table};
 use gristmill_core::transaction::{IndexScan, StoredAnswer};
 use gristmill_testkit::storage::check_commits;
 use prost::Message as _;
-use tokio::time::sleep;
 
-use crate::postgres::Server;
+use crate::postgres::{Pooler, Server};
 use crate::target::Target;
 use crate::{record, reminder, suite};
 
@@ -103,33 +101,45 @@ async fn commit_is_atomic_across_parts_and_tables() {
     target.remove().await;
 }
 
-/// A commit that may have two phases could be acknowledged and hidden, which a reader cannot tell from this.
+/// To a reader, a commit that a worker has only prepared looks like one that is still running: it holds its locks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_wait_for_a_commit_that_changes_their_grain() {
-    let Some(target) = target("citus_waits").await else { return };
+async fn reads_wait_for_the_locks_of_a_commit() {
+    let Some(target) = stand_in("citus_waits").await else { return };
     let (storage, other) = (target.connect().await, target.session().await);
-    other.batch_execute("CREATE TABLE gate (is_open BOOL); INSERT INTO gate VALUES (FALSE)").await.unwrap();
-    let wait = "CREATE FUNCTION pass() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
-        PERFORM pg_advisory_xact_lock(44); WHILE NOT (SELECT is_open FROM gate) LOOP PERFORM pg_sleep(0.01); END LOOP;
-        RETURN 1; END $$";
-    other.batch_execute(wait).await.unwrap();
-    let (sender, receiver) = (account(0), account(1));
-    let commit = with_sql(Commit::new(create(&sender), vec![send(&receiver, "call")]), [Sql::new("SELECT pass()")]);
-    let reads = async {
-        let has_begun = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 44 AND classid = 0";
-        while other.query(has_begun, &[]).await.unwrap().is_empty() {
-            sleep(Duration::from_millis(5)).await;
-        }
-        let open = async {
-            assert_eq!(storage.load(&account(2)).await, Ok(None));
-            sleep(Duration::from_millis(100)).await;
-            other.batch_execute("UPDATE gate SET is_open = TRUE").await.unwrap();
-        };
-        tokio::join!(storage.load(&sender), values(&storage, Table::Inbox.of_grain(&receiver)), open)
+    // Records the locks of its commit, so that another session can take them.
+    let remember = "INSERT INTO held SELECT classid::int8::int, objid::int8::int FROM pg_locks
+        WHERE locktype = 'advisory' AND pid = pg_backend_pid() AND mode = 'ShareLock'";
+    other.batch_execute("CREATE TABLE held (class INT, id INT)").await.unwrap();
+    let (sender, receiver, index) = (account(0), account(1), keys::prefixed("Iaccount\0size\0".into()));
+    let rows = vec![send(&receiver, "call"), (index.start.clone(), RowChange::Set("entry".into()))];
+    storage.commit(&with_sql(Commit::new(create(&sender), rows), [Sql::new(remember)])).await.unwrap();
+    assert_eq!(other.query("SELECT pg_advisory_lock_shared(class, id) FROM held", &[]).await.unwrap().len(), 3);
+
+    let names = [sender.identity.clone()];
+    let reads = async || {
+        let (state, states, calls, entries, count) = tokio::join!(
+            storage.load(&sender),
+            storage.load_many(&sender.kind, &names),
+            values(&storage, Table::Inbox.of_grain(&receiver)),
+            values(&storage, index.clone()),
+            storage.count_rows(&index.start..&index.end),
+        );
+        [state.err(), states.err(), calls.err(), entries.err(), count.err()]
     };
-    let (committed, (state, calls, ())) = tokio::join!(storage.commit(&commit), reads);
-    assert_eq!((committed, state, calls), (Ok(()), Ok(Some(record(1, b"new"))), Ok(vec!["call".into()])));
-    target.remove().await;
+    for error in reads().await {
+        assert!(matches!(&error, Some(StorageError::Unavailable(why)) if why.contains("lock timeout")), "{error:?}");
+    }
+    assert_eq!(storage.load(&account(2)).await, Ok(None));
+    other.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
+    assert_eq!(reads().await, [const { None }; 5]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn distributed_tables_work_behind_a_pooler() {
+    let (Some(target), Some(server)) = (stand_in("citus_pooled").await, Server::shared().await) else { return };
+    drop(target.connect().await);
+    let Some(pooler) = Pooler::start(&server, "citus_pooled", 2).await else { return };
+    check_commits(Arc::new(PostgresStorage::connect(&pooler.url("citus_pooled")).await.unwrap())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,12 +149,13 @@ async fn queries_wait_for_prepared_transactions() {
     let (storage, other) = (target.connect().await, target.session().await);
     storage.execute_batch("CREATE TABLE orders (id INT)").await.unwrap();
     other.batch_execute("BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'citus_0_1'").await.unwrap();
-    let (orders, names, all) = tokio::join!(
+    let (orders, names, all, kind) = tokio::join!(
         count(&storage, "orders"),
         storage.names("account", None, Order::Ascending, 1),
-        values(&storage, Table::Inbox.all())
+        values(&storage, Table::Inbox.all()),
+        values(&storage, Table::Inbox.of_kind(0, "account")),
     );
-    for error in [orders.unwrap_err(), names.unwrap_err(), all.unwrap_err()] {
+    for error in [orders.unwrap_err(), names.unwrap_err(), all.unwrap_err(), kind.unwrap_err()] {
         assert!(matches!(&error, StorageError::Unavailable(why) if why.contains("not recovered")), "{error}");
     }
     assert_eq!(values(&storage, Table::Inbox.of_slot(0)).await, Ok(vec![]), "a poll does not wait");
@@ -208,12 +219,20 @@ async fn wrong_setups_are_rejected_with_a_remedy() {
     assert_eq!(ordinary.check_configuration().await, Ok(vec![]));
     ordinary.execute_batch("CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')").await.unwrap();
     assert!(ordinary.check_configuration().await.unwrap().concat().contains("not atomic"));
+    assert_eq!(ordinary.clone().without_engine_warning().check_configuration().await, Ok(vec![]));
 
     ordinary.execute_batch("SELECT create_distributed_table('gristmill_state', 'identity')").await.unwrap();
     let connect = async || PostgresStorage::connect(&target.url).await.unwrap_err().to_string();
     assert!(connect().await.contains("undistribute_table"));
     ordinary.execute_batch("UPDATE pg_dist_local_group SET groupid = 1").await.unwrap();
     assert!(connect().await.contains("connect to the coordinator"));
+
+    // As after a restore of `pg_dump`.
+    let Some(target) = stand_in("citus_restored").await else { return };
+    target.connect().await.execute_batch("TRUNCATE pg_dist_partition, pg_dist_placement").await.unwrap();
+    let error = PostgresStorage::connect(&target.url).await.unwrap_err().to_string();
+    target.session().await.batch_execute(error.split_once("Run: ").unwrap().1).await.unwrap();
+    assert_eq!(count(&target.connect().await, "gristmill_rows").await, Ok(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -225,12 +244,15 @@ async fn risky_settings_of_citus_are_reported() {
         storage.check_configuration().await.map(|warnings| warnings.concat())
     };
     assert!(after("").await.unwrap().contains("the worker worker:1 can lose confirmed commits"));
+    let newer = "CREATE OR REPLACE FUNCTION citus_version() RETURNS TEXT RETURN 'Citus 14.0.0 on a stand-in'";
+    assert!(after(newer).await.unwrap().contains("not been tested on Citus 14.0.0:"));
     let other_worker = "INSERT INTO pg_dist_node VALUES (2, 'other', 1, 'primary'); CREATE TABLE far (id INT);
         SELECT create_distributed_table('far', 'id');
         UPDATE pg_dist_placement SET groupid = 2 WHERE shardid = 'far'::regclass::oid::bigint";
     assert!(after(other_worker).await.unwrap().contains("stale rows after a failure of other:1"));
     let replicated = after("INSERT INTO pg_dist_placement SELECT shardid, 2 FROM pg_dist_placement").await;
     assert!(matches!(&replicated, Err(StorageError::Invalid(why)) if why.contains("placements")), "{replicated:?}");
+    assert_eq!(PostgresStorage::connect(&target.url).await.err(), replicated.err());
 
     // This view hides the server's own.
     let Some(target) = stand_in("citus_recovery").await else { return };

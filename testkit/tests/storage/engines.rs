@@ -34,21 +34,23 @@ async fn disguised(server: &Server, name: &str, version: &str, script: &str) -> 
 }
 
 async fn start(url: &str) -> Result<(), String> {
-    let config = ClusterConfig::builder("shop").storage(PostgresStorage::connect(url).await.unwrap());
+    let storage = PostgresStorage::connect(url).await.map_err(|error| error.to_string())?;
+    let config = ClusterConfig::builder("shop").storage(storage);
     ClusterActor::start_member(config.build().unwrap()).await.map(drop).map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn untested_engine_is_a_warning() {
     let Some(server) = Server::shared().await else { return };
-    // The second lacks a catalog that the checks read.
-    for (name, script) in [("untested", ""), ("no_catalog", "CREATE TABLE pg_sequence (other INT)")] {
-        let storage = PostgresStorage::connect(&disguised(&server, name, YUGABYTE, script).await).await.unwrap();
-        let storage = storage.without_durability_warnings();
-        let warnings = storage.check_configuration().await.unwrap();
-        assert!(matches!(&*warnings, [only] if only.contains("-YB-") && only.contains("qualify")), "{warnings:?}");
-        assert_eq!(storage.without_engine_warning().check_configuration().await, Ok(vec![]));
-    }
+    let warnings = async |storage: PostgresStorage| storage.without_durability_warnings().check_configuration().await;
+    let storage = PostgresStorage::connect(&disguised(&server, "untested", YUGABYTE, "").await).await.unwrap();
+    let found = warnings(storage.clone()).await.unwrap();
+    assert!(matches!(&*found, [only] if only.contains("-YB-") && only.contains("qualify")), "{found:?}");
+    assert_eq!(warnings(storage.without_engine_warning()).await, Ok(vec![]));
+
+    let url = disguised(&server, "no_catalog", YUGABYTE, "CREATE TABLE pg_sequence (other INT)").await;
+    let found = warnings(PostgresStorage::connect(&url).await.unwrap()).await.unwrap();
+    assert!(matches!(&*found, [first, _] if first.contains("could not be checked for a cached sequence")), "{found:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

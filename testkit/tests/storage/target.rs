@@ -5,10 +5,13 @@
 //! | `GRISTMILL_TEST_DATABASE_URL` | `postgres://user@host:port/database`, without TLS. Each test creates a schema there, and drops it if it passes |
 //! | `GRISTMILL_TEST_CRASH_WORKERS` | `1` lets tests crash the workers of that Citus cluster. They need a superuser, and must reach the workers |
 
+use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use deadpool_postgres::tokio_postgres::{Client, NoTls, connect};
 use gristmill::PostgresStorage;
+use tokio::time::sleep;
 
 use crate::postgres::Server;
 
@@ -20,6 +23,7 @@ const STAND_IN: &str = "
     CREATE TABLE pg_dist_partition (logicalrelid REGCLASS, partmethod TEXT, repmodel TEXT, colocationid INT);
     CREATE VIEW pg_dist_shard AS SELECT logicalrelid, logicalrelid::oid::bigint AS shardid FROM pg_dist_partition;
     CREATE TABLE pg_dist_placement (shardid BIGINT, groupid INT);
+    CREATE FUNCTION citus_version() RETURNS TEXT RETURN 'Citus 13.0.0 on a stand-in';
     CREATE FUNCTION get_shard_id_for_distribution_column(name REGCLASS, value INT) RETURNS BIGINT
         RETURN name::oid::bigint;
     CREATE FUNCTION create_distributed_table(name REGCLASS, key TEXT, colocate_with TEXT = '', shard_count INT = 0)
@@ -57,6 +61,18 @@ pub(crate) async fn session(url: &str) -> Result<Client, deadpool_postgres::toki
     let (client, connection) = connect(url, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
+}
+
+/// Repeats an attempt until it succeeds.
+pub(crate) async fn eventually<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(error) => assert!(Instant::now() < deadline, "{error:?}"),
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
 }
 
 impl Target {
@@ -126,9 +142,9 @@ impl Target {
     }
 
     pub(crate) fn may_crash_workers(&self) -> bool {
-        self.is_given()
-            && self.is_distributed
-            && std::env::var("GRISTMILL_TEST_CRASH_WORKERS").is_ok_and(|it| it == "1")
+        let may_crash = self.is_given() && std::env::var("GRISTMILL_TEST_CRASH_WORKERS").is_ok_and(|it| it == "1");
+        assert!(self.is_distributed || !may_crash, "only the workers of a Citus cluster can be crashed");
+        may_crash
     }
 
     /// Drops the schema from the user's database.
@@ -142,16 +158,11 @@ impl Target {
 impl Worker {
     /// Waits until the worker accepts connections.
     pub(crate) async fn session(&self) -> Client {
-        let connected = async {
-            loop {
-                match session(&self.url).await {
-                    Ok(session) if session.batch_execute("SELECT").await.is_ok() => return session,
-                    _ => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
-                }
-            }
+        let connect = async || {
+            let session = session(&self.url).await?;
+            session.batch_execute("SELECT").await.map(|()| session)
         };
-        let limit = std::time::Duration::from_secs(120);
-        tokio::time::timeout(limit, connected).await.unwrap_or_else(|_| panic!("{} is down", self.address))
+        eventually(connect).await
     }
 
     /// Kills the worker as soon as it has prepared a transaction, or after 3 s. It restarts by itself.
@@ -163,11 +174,9 @@ impl Worker {
 
     /// The ids of its prepared transactions.
     pub(crate) async fn prepared(&self) -> Vec<String> {
-        loop {
-            // A session may still reach the server that is going down.
-            if let Ok(rows) = self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await {
-                return rows.iter().map(|row| row.get(0)).collect();
-            }
-        }
+        // A session may still reach the server that is going down.
+        let rows =
+            eventually(async || self.session().await.query("SELECT gid FROM pg_prepared_xacts", &[]).await).await;
+        rows.iter().map(|row| row.get(0)).collect()
     }
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use gristmill_core::transaction::Due;
 use gristmill_core::transaction::inspection::{Command, Filter, Listed};
 use gristmill_core::transaction::job::{self, JOB};
+use gristmill_core::transaction::{Due, keys};
 use gristmill_storage::Commit;
 use prost::Message;
 use tokio::time::{Instant, timeout_at};
@@ -115,8 +115,13 @@ impl CallCommand {
     ) -> Result<(), InspectError> {
         let Some(Match { entry: wake_up, item }) = jobs.first() else { return Ok(()) };
         if !self.discards {
-            storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
-            changed.count += jobs.len() as u64;
+            // Any turn may rewrite the wake-up, but it exists for as long as the grain has jobs.
+            if storage.first_rows(keys::only(wake_up.key.clone()), 1).await?.is_empty() {
+                changed.skipped += jobs.len() as u64;
+            } else {
+                storage.commit(&Commit::new(None, wake_up.end_backoffs(wall_clock()))).await?;
+                changed.count += jobs.len() as u64;
+            }
             return Ok(());
         }
         let grain = cluster.grain(item.grain.clone()).idempotent();

@@ -19,6 +19,9 @@
 //!
 //! A grain is encoded as its kind and its name. Each name ends with a zero byte, which no name contains. Numbers and
 //! times have 8 bytes, big-endian; ids have 16.
+//!
+//! On Citus, a key also determines the shard of its row. Add a new first letter to `citus/layout.rs` in the storage
+//! crate before it is released, or all its rows will be in one shard for good.
 
 use alloc::vec;
 use alloc::vec::Vec;

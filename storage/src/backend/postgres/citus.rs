@@ -12,13 +12,13 @@
 //! - A commit that may have two phases first takes a *shared* advisory lock for each grain and index that it changes,
 //!   on the worker that stores it.
 //! - A read of one grain or index holds that lock *exclusively*, and so waits for all such commits.
-//! - Any other read that has to be current passes a [barrier] first. Polls do not: the next one finds what they miss.
+//! - Any other read passes a [barrier] first, unless it is a poll of a slot: the next one finds what it misses.
 //!
 //! All locks are taken in one order, before any row is changed, so they cannot deadlock.
 
 mod barrier;
 mod commit;
-mod errors;
+mod dialect;
 mod layout;
 mod read;
 pub(super) mod setup;
@@ -27,23 +27,27 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use gristmill_core::transaction::{IndexScan, Rows};
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 
 use self::barrier::Barrier;
 use self::commit::Commits;
-pub(super) use self::errors::CITUS;
+use self::dialect::CITUS;
 use self::layout::{Part, PerPart, Place};
 use self::read::{Loads, Scans};
 use super::batch::Batcher;
+use super::batch::scan;
 use super::batch::sql_commit::SqlCommits;
 use super::database::Database;
-use super::index;
 use super::statement::Statement;
+use super::{index, user_sql};
+use crate::backend::listing::{COUNT_ROWS, counted};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
+use crate::sql::{Sql, SqlRow};
 
 pub(super) struct Citus {
+    database: Arc<Database>,
     /// The commits that change one part, and so have one phase.
     local_commits: PerPart<Arc<Batcher<Commits>>>,
     commits: Arc<Batcher<Commits>>,
@@ -58,6 +62,7 @@ pub(super) struct Citus {
 impl Citus {
     pub(super) fn new(database: &Arc<Database>) -> Self {
         Self {
+            database: Arc::clone(database),
             local_commits: PerPart::new(|_| Batcher::new(Commits, database)),
             commits: Batcher::new(Commits, database),
             sql_commits: Batcher::new(SqlCommits::new(Commits), database),
@@ -79,26 +84,43 @@ impl Citus {
         try_join_all(grains.map(|grain| self.locking_loads.get(Place::of_grain(&grain).part).run(grain))).await
     }
 
-    pub(super) async fn commit(&self, commit: Commit, shares_transactions: bool) -> Result<(), StorageError> {
-        let committed = match commit::only_part(&commit) {
+    pub(super) async fn commit(
+        &self,
+        commit: Commit,
+        shares_transactions: bool,
+    ) -> Result<Vec<Appended>, StorageError> {
+        match commit::only_part(&commit) {
             Some(part) => self.local_commits.get(part).run(commit).await,
             None if commit.sql.is_empty() => self.commits.run(commit).await,
             None if shares_transactions => self.sql_commits.run(commit).await,
             None => self.sql_commits.run_alone(commit).await,
-        };
-        committed.map(drop)
+        }
     }
 
-    /// Returns `None` if the range has keys of several parts.
-    pub(super) async fn scan(
-        &self,
-        keys: &Range<&[u8]>,
-        order: Order,
-        limit: usize,
-    ) -> Result<Option<Rows>, StorageError> {
-        let Some(Place { part, .. }) = Place::of_range(keys.start..keys.end) else { return Ok(None) };
+    pub(super) async fn scan(&self, keys: Range<&[u8]>, order: Order, limit: usize) -> Result<Rows, StorageError> {
+        let place = Place::of_range(keys.clone());
+        if place.is_none_or(|place| place.lock.is_none() && !layout::is_poll(keys.clone())) {
+            self.await_visibility().await?;
+        }
+        let Some(Place { part, .. }) = place else { return scan::alone(&self.database, keys, order, limit).await };
         let scans = if order == Order::Ascending { &self.ascending } else { &self.descending };
-        scans.get(part).run((keys.start.into()..keys.end.into(), limit)).await.map(Some)
+        scans.get(part).run((keys.start.into()..keys.end.into(), limit)).await
+    }
+
+    pub(super) async fn count_rows(&self, keys: Range<&[u8]>) -> Result<u64, StorageError> {
+        let bind = |sql: Sql| sql.bind(keys.start).bind(keys.end);
+        let Some(Place { part, lock: Some(_) }) = Place::of_range(keys.clone()) else {
+            return counted(self.select(&bind(Sql::new(COUNT_ROWS))).await);
+        };
+        // A count may take long, so it waits for the lock but does not keep it.
+        self.scan(keys.clone(), Order::Ascending, 0).await?;
+        let sql = bind(Sql::new(format!("{COUNT_ROWS} AND part = {}", part.value())));
+        counted(user_sql::select(&self.database, &CITUS, &sql).await)
+    }
+
+    pub(super) async fn select(&self, sql: &Sql) -> Result<Vec<SqlRow>, StorageError> {
+        self.await_visibility().await?;
+        user_sql::select(&self.database, &CITUS, sql).await
     }
 
     /// Returns once every commit that is visible on any worker, or acknowledged, is visible on all of them.

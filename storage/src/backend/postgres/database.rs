@@ -6,11 +6,12 @@ use std::time::Duration;
 use gristmill_messages::logging;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_postgres::Row;
 
 use super::failure::{Failure, Fault};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::{ConnectionPool, Lease};
-use super::statement::{Access, Job};
+use super::statement::{Access, Job, Statement, Values};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::caller::priority::Priority;
@@ -71,6 +72,34 @@ impl Database {
             }
             sleep(backoff).await;
             backoff = (backoff * 2).min(Duration::from_millis(250));
+        }
+    }
+
+    pub(super) async fn read(self: &Arc<Self>, text: &'static str, values: Values) -> Result<Vec<Row>, StorageError> {
+        Ok(self.run(Statement::read(text, values)).await?.0)
+    }
+
+    /// Runs an idempotent statement that locks rows or sets a sequence.
+    pub(super) async fn read_and_lock(
+        self: &Arc<Self>,
+        text: &'static str,
+        values: Values,
+    ) -> Result<Vec<Row>, StorageError> {
+        let mut statement = Statement::read(text, values);
+        statement.access = Access::IdempotentWrite;
+        Ok(self.run(statement).await?.0)
+    }
+
+    /// Runs a conditional write. Fails with [`StorageError::StaleWriter`] if it changes no row.
+    pub(super) async fn change(
+        self: &Arc<Self>,
+        text: &'static str,
+        size: usize,
+        values: Values,
+    ) -> Result<(), StorageError> {
+        match self.run(Statement::write(text, values, size)).await? {
+            (_, 0) => Err(StorageError::StaleWriter),
+            _ => Ok(()),
         }
     }
 

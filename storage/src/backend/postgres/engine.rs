@@ -30,13 +30,23 @@ impl Engine {
         Self((!is_postgres).then(|| version.split([',', '\n']).next().unwrap_or_default().into()))
     }
 
-    pub(super) const fn is_postgres(&self) -> bool {
-        self.0.is_none()
+    /// Another engine may lack a catalog that a check reads. That is a warning, which must not hide the other checks.
+    pub(super) fn tolerate(
+        &self,
+        subject: &str,
+        warnings: Result<Vec<String>, StorageError>,
+    ) -> Result<Vec<String>, StorageError> {
+        match warnings {
+            Err(StorageError::Unavailable(why)) if self.0.is_some() => {
+                Ok(vec![format!("the database engine could not be checked for {subject}: {why}")])
+            }
+            warnings => warnings,
+        }
     }
 
     /// Adds the likely cause to the error of a setup that has failed.
     pub(super) fn explain(&self, error: StorageError) -> StorageError {
-        let Some(version) = &self.0 else { return error };
+        let (Some(version), StorageError::Failed(error)) = (&self.0, &error) else { return error };
         StorageError::Failed(format!("the database is not PostgreSQL but \"{version}\", and the setup failed: {error}"))
     }
 
@@ -50,9 +60,9 @@ impl Engine {
     }
 
     /// Fails with [`StorageError::Invalid`] if each connection draws numbers from a cache of its own.
-    pub(super) async fn check_sequence(&self, database: &Arc<Database>) -> Result<(), StorageError> {
+    pub(super) async fn check_sequence(&self, database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
         let cache = read_one(database, SEQUENCE_CACHE).await?.try_get(0).ok().flatten();
-        let Some(cache @ 2_i64..) = cache else { return Ok(()) };
+        let Some(cache @ 2_i64..) = cache else { return Ok(Vec::new()) };
         let is_yugabyte = self.0.as_ref().is_some_and(|version| version.contains("-YB-"));
         let first = if is_yugabyte { "start all YB-TServers with ysql_sequence_cache_minval=1, and " } else { "" };
         Err(StorageError::Invalid(format!(
@@ -79,7 +89,7 @@ mod tests {
             ("CockroachDB CCL v24.1.0 (x86_64-pc-linux-gnu, built 2024/05/15, go1.22.2)".into(), false),
             ("PostgreSQL 16".into(), false),
         ] {
-            assert_eq!(Engine::named(&version).is_postgres(), is_postgres, "{version}");
+            assert_eq!(Engine::named(&version).0.is_none(), is_postgres, "{version}");
         }
     }
 }

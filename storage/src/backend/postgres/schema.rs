@@ -90,12 +90,11 @@ const MISSING_PRIVILEGES: &str = "WITH objects AS (
     SELECT format('ALTER TABLE %s.%s DISABLE ROW LEVEL SECURITY', schema, name), name = 'gristmill_state' FROM objects
     WHERE kind = 'TABLE' AND row_security_active(object) AND object NOT IN (SELECT polrelid FROM pg_policy)";
 
-/// Creates the tables of states and reminders if they are missing. `state` is the script for the former, unless it is
-/// the ordinary one.
+/// Creates the tables of states and reminders if they are missing. `state` is the script for the former.
 ///
 /// # Errors
 /// Fails if they cannot be created.
-pub(super) async fn prepare(database: &Arc<Database>, state: Option<&str>) -> Result<(), StorageError> {
+pub(super) async fn create_missing(database: &Arc<Database>, state: &str) -> Result<(), StorageError> {
     if let Some(grant) = read_one(database, SKIPPED).await?.get::<_, Option<&str>>(0) {
         let problem = "the database user may not use the first schema in its search_path";
         return Err(StorageError::Failed(format!("{problem}. As the owner, run: {grant}")));
@@ -103,15 +102,16 @@ pub(super) async fn prepare(database: &Arc<Database>, state: Option<&str>) -> Re
     let found = read_one(database, FIND).await?;
     if !found.get::<_, bool>("has_state") {
         check_creation(&found).map_err(StorageError::Failed)?;
-        let script = [state.unwrap_or(tables::STATE), tables::REMINDERS, RECORD_PATH].join("; ");
+        let script = [state, tables::REMINDERS, RECORD_PATH].join("; ");
         database.run(Script::new(&script)).await?;
     }
     Ok(())
 }
 
-/// Creates the objects for transactions on a single server, and returns whether they exist. A database created by 0.1.0
+/// Creates missing ordinary tables, and returns whether the objects for transactions exist. A database created by 0.1.0
 /// lacks them, and its user may not be allowed to create them.
-pub(super) async fn prepare_rows(database: &Arc<Database>) -> Result<bool, StorageError> {
+pub(super) async fn prepare(database: &Arc<Database>) -> Result<bool, StorageError> {
+    create_missing(database, tables::STATE).await?;
     let found = read_one(database, FIND).await?;
     let [may_create, has_rows]: [bool; 2] = ["may_create", "has_rows"].map(|name| found.get(name));
     if !has_rows && may_create {

@@ -15,13 +15,16 @@ use bytes::BytesMut;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepared};
 
+use super::database::Database;
 use super::failure::{Failure, Fault, error_chain, with_timeout};
 use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
+use crate::caller::Caller;
+use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
 
@@ -58,7 +61,8 @@ pub(super) const POSTGRES: Dialect =
 pub(super) struct Transaction<'a> {
     pub(super) dialect: &'static Dialect,
     /// The statements that check the preconditions and apply the state and row changes.
-    pub(super) own: Vec<Statement>,
+    pub(super) first: Statement,
+    pub(super) rest: Vec<Statement>,
     pub(super) statements: &'a [&'a Sql],
     /// The statements belong to several commits.
     pub(super) is_shared: bool,
@@ -66,12 +70,28 @@ pub(super) struct Transaction<'a> {
 }
 
 /// An application query.
-pub(super) struct Select {
-    pub(super) dialect: &'static Dialect,
-    pub(super) sql: Sql,
+struct Select {
+    dialect: &'static Dialect,
+    sql: Sql,
     /// The caller's deadline.
-    pub(super) deadline: Instant,
-    pub(super) _query_permit: OwnedSemaphorePermit,
+    deadline: Instant,
+    _query_permit: OwnedSemaphorePermit,
+}
+
+/// Runs a query in a read-only transaction.
+pub(super) async fn select(
+    database: &Arc<Database>,
+    dialect: &'static Dialect,
+    sql: &Sql,
+) -> Result<Vec<SqlRow>, StorageError> {
+    sql.check()?;
+    let (deadline, background) = (Budget::current().deadline, Caller::current().background);
+    // Admit background work first, so that callers do not queue behind a backlog for a query permit.
+    let _permit = database.admit(background.as_deref(), deadline).await.map_err(StorageError::Unavailable)?;
+    let permit = timeout_at(deadline, database.connections.queries.acquire()).await.ok().flatten();
+    let _query_permit =
+        permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
+    database.run(Select { dialect, sql: sql.clone(), deadline, _query_permit }).await
 }
 
 impl Transaction<'_> {
@@ -79,8 +99,8 @@ impl Transaction<'_> {
     /// to and including one that fails.
     pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
         let (Session { client, comment, .. }, mut rows) = (session, Vec::new());
-        let Some((first, rest)) = self.own.split_first() else { return Ok(rows) };
-        let sizes = self.own.iter().map(|own| own.size).chain(self.statements.iter().map(|sql| sql.size()));
+        let Self { first, rest, .. } = self;
+        let sizes = rest.iter().chain([first]).map(|own| own.size).chain(self.statements.iter().map(|sql| sql.size()));
         let (limit, prepared_first) = (Statement::timeout(sizes.sum()), first.prepare(session).await?);
         let (reset, prepared) =
             tokio::join!(biased; begin(self.changes_session, session, self.dialect.begin_write), self.prepare(session));

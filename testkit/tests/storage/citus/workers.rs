@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use deadpool_postgres::tokio_postgres::Client;
 
 use super::*;
-use crate::target::Worker;
+use crate::target::{Worker, eventually};
 
 async fn given() -> Option<Target> {
     Target::given_citus().await.or_else(|| {
@@ -68,11 +68,28 @@ async fn grain_needs_only_its_own_shard() {
     for keys in [keys::collections(&grain), Table::Inbox.of_grain(&grain), Table::Inbox.of_slot(keys::slot(&grain))] {
         assert_eq!(values(&storage, keys).await, Ok(vec!["own".into()]));
     }
+    let collections = keys::collections(&grain);
+    assert_eq!(storage.count_rows(&collections.start..&collections.end).await, Ok(1));
     let blocked = storage.commit(&Commit::new(change(2), vec![send(&elsewhere, "call")])).await;
     assert!(matches!(blocked, Err(StorageError::Unavailable(_))), "{blocked:?}");
     for blocker in blockers {
         blocker.batch_execute("COMMIT").await.unwrap();
     }
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn table_on_the_coordinator_makes_two_phases() {
+    let Some(target) = given().await else { return };
+    let (storage, admin) = (target.connect().await, target.session().await);
+    storage.execute_batch("CREATE TABLE near (id INT)").await.unwrap();
+    // Keeps the recovery from removing the coordinator's records of its decisions.
+    admin.batch_execute("BEGIN; SELECT recover_prepared_transactions()").await.unwrap();
+    let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
+    let (before, commit) = (decisions().await, Commit::new(None, vec![send(&account(0), "call")]));
+    storage.commit(&with_sql(commit, [Sql::new("INSERT INTO near VALUES (1)")])).await.unwrap();
+    assert!(decisions().await > before);
+    admin.batch_execute("COMMIT").await.unwrap();
     target.remove().await;
 }
 
@@ -107,7 +124,7 @@ async fn commit_that_a_crash_hides_is_never_missed() {
     }
     let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
     create_accounts(&storage).await;
-    let tables = "CREATE TABLE near (id INT); CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')";
+    let tables = "CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')";
     storage.execute_batch(tables).await.unwrap();
     let (mut grains, mut id) = (Vec::new(), 0);
     for grain in (0..20).map(account) {
@@ -125,26 +142,19 @@ async fn commit_that_a_crash_hides_is_never_missed() {
         .await
         .unwrap();
 
-    // One worker and a table on the coordinator need two phases, too.
-    let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
-    let (before, near) = (decisions().await, Sql::new("INSERT INTO near VALUES (1)"));
-    storage.commit(&with_sql(Commit::new(None, vec![send(bystander, "call")]), [near])).await.unwrap();
-    assert_eq!(decisions().await, before + 1);
-
     let far = Sql::new("INSERT INTO far VALUES ($1)").bind(id);
     let commit = with_sql(Commit::new(create(sender), vec![send(receiver, "first")]), [far]);
     commit_and_crash(&target, &storage, commit, &victim).await;
     // The coordinator's connections to the worker have broken.
-    while storage.load(bystander).await.is_err() {}
-    let second = Commit::new(None, vec![send(receiver, "second")]);
-    while let Err(error) = storage.commit(&second).await {
-        assert!(matches!(error, StorageError::Unavailable(_)), "{error}");
-    }
+    eventually(async || storage.load(bystander).await).await;
+    assert_eq!(storage.commit(&Commit::new(None, vec![send(receiver, "second")])).await, Ok(()));
     let reads = async || {
         tokio::join!(storage.load(sender), values(&storage, Table::Inbox.of_grain(receiver)), count(&storage, "far"))
     };
-    let hidden = reads().await;
-    assert!(matches!(hidden, (Err(_), Err(_), Err(_))), "{hidden:?}");
+    let (state, calls, rows) = reads().await;
+    for (error, why) in [(state.err(), "lock timeout"), (calls.err(), "lock timeout"), (rows.err(), "not recovered")] {
+        assert!(error.as_ref().is_some_and(|error| error.to_string().contains(why)), "{error:?}");
+    }
 
     admin.batch_execute("COMMIT").await.unwrap();
     target.session().await.batch_execute("SELECT recover_prepared_transactions()").await.unwrap();

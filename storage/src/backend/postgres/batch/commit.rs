@@ -68,8 +68,8 @@ impl Batching for Commits {
 impl CommitStatements for Commits {
     const DIALECT: &'static Dialect = &POSTGRES;
 
-    async fn statements(&self, commits: &[Commit], _: Session<'_>) -> Result<Vec<Statement>, Failure> {
-        Ok(vec![self.statement(commits)?])
+    async fn statements(&self, commits: &[Commit], _: Session<'_>) -> Result<(Statement, Vec<Statement>), Failure> {
+        Ok((self.statement(commits)?, Vec::new()))
     }
 
     fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {

@@ -8,9 +8,13 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::{Batching, share};
+use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::schema::optional::OptionalObjects;
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
+use crate::backend::postgres::{bytes, clamp_limit, key_and_value, number};
+use crate::commit::Order;
+use crate::error::StorageError;
 
 pub(in crate::backend::postgres) const MAX_SCANS: usize = 256;
 
@@ -43,6 +47,20 @@ impl Batching for Scans {
         };
         Ok(pages(scans.len(), &statement.run(session).await?.0))
     }
+}
+
+/// Runs a scan as a statement of its own.
+pub(in crate::backend::postgres) async fn alone(
+    database: &Arc<Database>,
+    keys: Range<&[u8]>,
+    order: Order,
+    limit: usize,
+) -> Result<Rows, StorageError> {
+    const FIRST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3";
+    const LAST: &str = "SELECT key, value FROM gristmill_rows WHERE key >= $1 AND key < $2 ORDER BY key DESC LIMIT $3";
+    let values = vec![bytes(keys.start), bytes(keys.end), number(clamp_limit(limit))];
+    let rows = database.read(if order == Order::Ascending { FIRST } else { LAST }, values).await?;
+    Ok(rows.iter().map(key_and_value).collect())
 }
 
 /// Returns arrays of the starts, the ends and the limits.

@@ -44,12 +44,12 @@ pub(in crate::backend::postgres) trait CommitStatements:
 {
     const DIALECT: &'static Dialect;
 
-    /// Returns the statements for everything but the application's SQL. There is at least one.
+    /// Returns the first and the further statements for everything but the application's SQL.
     fn statements(
         &self,
         commits: &[Commit],
         session: Session<'_>,
-    ) -> impl Future<Output = Result<Vec<Statement>, Failure>> + Send;
+    ) -> impl Future<Output = Result<(Statement, Vec<Statement>), Failure>> + Send;
 
     /// Returns the result of each commit, given the rows of the first statement.
     fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>>;
@@ -102,9 +102,11 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let statements: Vec<_> = commits.iter().flat_map(|commit| &commit.sql).collect();
+        let (first, rest) = self.commits.statements(commits, session).await?;
         let transaction = user_sql::Transaction {
             dialect: C::DIALECT,
-            own: self.commits.statements(commits, session).await?,
+            first,
+            rest,
             statements: &statements,
             is_shared: commits.len() > 1,
             changes_session: Self::changes_session(commits),

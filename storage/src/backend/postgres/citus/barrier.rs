@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::types::Type;
 
-use super::layout::VALUES;
+use super::layout::{VALUES, on_worker_of};
 use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
@@ -26,9 +26,10 @@ const WORKERS: &str = "SELECT min(part), nodename || ':' || nodeport FROM unnest
     JOIN pg_dist_placement ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part)
     JOIN pg_dist_node USING (groupid) WHERE noderole = 'primary' GROUP BY 2";
 
-/// The condition routes the statement to the worker of the part.
-const PREPARED: &str = "SELECT ARRAY(SELECT gid FROM pg_prepared_xact() WHERE starts_with(gid, 'citus_'))
-    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $1 LIMIT 0)";
+const PREPARED: &str = concat!(
+    "SELECT ARRAY(SELECT gid FROM pg_prepared_xact() WHERE starts_with(gid, 'citus_')) WHERE ",
+    on_worker_of!("$1")
+);
 
 /// Concurrent requests share one barrier, which begins after all of them.
 pub(super) struct Barrier;

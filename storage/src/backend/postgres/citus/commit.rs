@@ -10,8 +10,8 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::errors::CITUS;
-use super::layout::{Part, Place};
+use super::dialect::CITUS;
+use super::layout::{Part, Place, lock_with, on_worker_of};
 use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
 use crate::backend::postgres::batch::sql_commit::CommitStatements;
@@ -25,9 +25,7 @@ const ROWS_PER_INSERT: usize = 1_000;
 
 const NUMBERS: &str = "SELECT nextval('gristmill_appended') FROM generate_series(1, $1) ORDER BY 1";
 
-/// See the lock of a [read](super::read).
-const LOCK: &str = "SELECT pg_advisory_xact_lock_shared(1735551347, id) FROM unnest($1) AS id
-    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $2 LIMIT 0)";
+const LOCK: &str = lock_with!("pg_advisory_xact_lock_shared");
 
 /// Citus would commit the changes of one worker, and those of an ordinary table on the coordinator, one after the
 /// other. An insert that it cannot route, even of no rows, makes it use two phases.
@@ -82,9 +80,9 @@ impl Batching for Commits {
     }
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
-        let own = self.statements(commits, session).await?;
+        let (first, rest) = self.statements(commits, session).await?;
         let transaction =
-            Transaction { dialect: &CITUS, own, statements: &[], is_shared: false, changes_session: false };
+            Transaction { dialect: &CITUS, first, rest, statements: &[], is_shared: false, changes_session: false };
         Ok(Self::positions(commits, &transaction.run(session, &mut Vec::new()).await?))
     }
 }
@@ -92,17 +90,25 @@ impl Batching for Commits {
 impl CommitStatements for Commits {
     const DIALECT: &'static Dialect = &CITUS;
 
-    async fn statements(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Statement>, Failure> {
+    async fn statements(
+        &self,
+        commits: &[Commit],
+        session: Session<'_>,
+    ) -> Result<(Statement, Vec<Statement>), Failure> {
         check_overlap(commits)?;
         let rows = commits.iter().flat_map(|commit| &commit.rows);
         let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
             0 => Vec::new(),
             count => numbers(count, session).await?,
         };
-        Ok(encode(commits, numbers))
+        let mut statements = encode(commits, numbers).into_iter();
+        // A commit may be empty.
+        let mut first = statements.next().unwrap_or_else(|| Statement::write("SELECT", Vec::new(), 0));
+        first.size = commits.iter().map(size).sum();
+        Ok((first, statements.collect()))
     }
 
-    /// A call that travels with its wake would not wait for an earlier one that is hidden.
+    /// Returns no positions, so that a receiver always reads its inbox, under its lock.
     fn positions(commits: &[Commit], _: &[Row]) -> Vec<Vec<Appended>> {
         vec![Vec::new(); commits.len()]
     }
@@ -150,9 +156,7 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
     let [locks, states, rows] = stages;
     let locks = locks.into_iter().filter(|_| may_have_two_phases);
     let two_phases = has_sql.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
-    let mut all = Vec::from_iter(locks.chain(states).chain(rows).chain(two_phases));
-    all.iter_mut().take(1).for_each(|first| first.size = commits.iter().map(size).sum());
-    all
+    locks.chain(states).chain(rows).chain(two_phases).collect()
 }
 
 impl<'a> Changes<'a> {

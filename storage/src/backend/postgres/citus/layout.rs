@@ -15,6 +15,22 @@ pub(super) const VALUES: [i32; SLOTS as usize] = [1, 24, 10, 5, 4, 16, 0, 3, 52,
 /// Grains share this many locks, which is far fewer than the lock table of a server holds by default.
 const LOCKS: u64 = 512;
 
+/// A condition that is always true, and routes a statement without tables to the worker of the part in a parameter.
+macro_rules! on_worker_of {
+    ($part:literal) => {
+        concat!("NOT EXISTS (SELECT FROM gristmill_rows WHERE part = ", $part, " LIMIT 0)")
+    };
+}
+pub(super) use on_worker_of;
+
+/// A statement that takes the locks `$1` on the worker of the part `$2`. Their first key is "gris" in ASCII.
+macro_rules! lock_with {
+    ($function:literal) => {
+        concat!("SELECT ", $function, "(1735551347, id) FROM unnest($1) AS id WHERE ", on_worker_of!("$2"))
+    };
+}
+pub(super) use lock_with;
+
 /// The data of one slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(u8);
@@ -94,6 +110,11 @@ impl Place {
     }
 }
 
+/// Whether a range within one slot is that of a sweep: its due calls, or the rest of a table.
+pub(super) fn is_poll(Range { start, end }: Range<&[u8]>) -> bool {
+    start.first() == Some(&b'D') || start.get(..2).is_some_and(|slot| *end == *keys::behind(slot))
+}
+
 /// The part of a key that has a slot.
 fn slot_of(key: &[u8]) -> Option<Part> {
     match key {
@@ -133,8 +154,10 @@ mod tests {
             assert_eq!(Place::of_key(&keys::due(&Table::Schedule.key(&grain, &[&[1; 16]]), 7)), unlocked);
             let rest = Table::Inbox.of_grain(&grain).start..Table::Inbox.of_slot(slot).end;
             for range in [rest, Table::Inbox.of_slot(slot), keys::due_until(slot, 7)] {
-                assert_eq!(of_range(&range), Some(unlocked));
+                assert_eq!((of_range(&range), is_poll(&range.start..&range.end)), (Some(unlocked), true));
             }
+            let kind = Table::Inbox.of_kind(slot, "account");
+            assert_eq!((of_range(&kind), is_poll(&kind.start..&kind.end)), (Some(unlocked), false));
         }
     }
 

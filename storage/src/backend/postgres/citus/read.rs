@@ -7,7 +7,7 @@ use gristmill_messages::ClusterIdentity;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
-use super::layout::{Part, Place};
+use super::layout::{Part, Place, lock_with, on_worker_of};
 use crate::backend::postgres::batch::load::{self, MAX_LOADS};
 use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
 use crate::backend::postgres::batch::{Batching, share};
@@ -19,9 +19,7 @@ use crate::commit::{Order, Record};
 const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL citus.propagate_set_commands = 'local';
     SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
 
-/// The first key is "gris" in ASCII. The condition routes the statement to the worker of the part.
-const LOCK: &str = "SELECT pg_advisory_xact_lock(1735551347, id) FROM unnest($1) AS id
-    WHERE NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $2 LIMIT 0)";
+const LOCK: &str = lock_with!("pg_advisory_xact_lock");
 
 const LOAD: &str = "SELECT version, schema_version, data, number
     FROM unnest($1, $2) WITH ORDINALITY AS asked (k, i, number),

@@ -1,14 +1,17 @@
 //! Creates and recognises the distributed tables, and checks the settings of Citus.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
+use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
 use super::barrier::workers;
+use super::layout::on_worker_of;
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::index::ANSWERED;
 use crate::backend::postgres::schema::{self, read_one};
-use crate::backend::postgres::statement::Statement;
 use crate::error::StorageError;
 
 /// The column `schema` has another name, so that a version without support for Citus fails at its first load.
@@ -29,19 +32,20 @@ const TABLES: &str = "
 
 const DISTRIBUTE: &str = "
     SET LOCAL citus.shard_replication_factor = 1;
-    SELECT create_distributed_table('gristmill_state', 'part', colocate_with => 'none', shard_count => 16),
-        create_distributed_table('gristmill_rows', 'part', colocate_with => 'gristmill_state')
-    WHERE NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = 'gristmill_state'::regclass)";
+    SELECT create_distributed_table('gristmill_state', 'part', colocate_with => 'none', shard_count => 16)
+    WHERE NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = 'gristmill_state'::regclass);
+    SELECT create_distributed_table('gristmill_rows', 'part', colocate_with => 'gristmill_state')
+    WHERE NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = 'gristmill_rows'::regclass)";
 
-const FIND: &str = "SELECT to_regclass('pg_dist_partition') IS NOT NULL AS has_citus,
-    EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('gristmill_state') AND attname = 'part') AS has_parts";
+const HAS_PARTS: &str =
+    "SELECT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('gristmill_state') AND attname = 'part')";
 
 /// Ordinary tables that Citus knows have the method `n` and the model `s`.
 const CLUSTER: &str = "SELECT (SELECT groupid = 0 FROM pg_dist_local_group) AS is_coordinator,
-    EXISTS (
-        SELECT FROM pg_dist_partition WHERE (partmethod <> 'n' OR repmodel = 't' OR colocationid > 0)
+    (
+        SELECT count(*) FROM pg_dist_partition WHERE (partmethod <> 'n' OR repmodel = 't' OR colocationid > 0)
             AND logicalrelid IN (to_regclass('gristmill_state'), to_regclass('gristmill_rows'))
-    ) AS is_distributed,
+    ) AS distributed,
     EXISTS (SELECT FROM pg_dist_placement WHERE groupid > 0) AS has_shards,
     EXISTS (
         SELECT FROM pg_dist_placement JOIN pg_dist_shard USING (shardid)
@@ -58,74 +62,75 @@ const CLUSTER: &str = "SELECT (SELECT groupid = 0 FROM pg_dist_local_group) AS i
     ) AS unwatched,
     (SELECT setting::int FROM pg_settings WHERE name = 'citus.recover_2pc_interval') AS recovery_ms";
 
-/// The condition routes the statement to the worker of the part.
-const UNSAFE_SETTINGS: &str = "SELECT name
-    FROM unnest(ARRAY['fsync', 'full_page_writes', 'synchronous_commit']) AS name
-    WHERE current_setting(name) = 'off' AND NOT EXISTS (SELECT FROM gristmill_rows WHERE part = $1 LIMIT 0)";
+const UNSAFE_SETTINGS: &str = concat!(
+    "SELECT name FROM unnest(ARRAY['fsync', 'full_page_writes', 'synchronous_commit']) AS name
+    WHERE current_setting(name) = 'off' AND ",
+    on_worker_of!("$1")
+);
+
+/// A worker that is down must not delay the other checks for longer.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Locks and atomicity depend on how Citus plans some statements, which another version might change.
+const TESTED_VERSION: &str = "Citus 13.";
 
 /// A longer interval between recoveries is a warning.
 const MAX_RECOVERY_MS: i32 = 10_000;
 
-/// Creates the tables of states and reminders if they are missing, as distributed ones if `distributes` is set. Returns
-/// whether the tables are distributed.
+pub(in crate::backend::postgres) async fn is_installed(database: &Arc<Database>) -> Result<bool, StorageError> {
+    Ok(read_one(database, "SELECT to_regclass('pg_dist_partition') IS NOT NULL").await?.get(0))
+}
+
+/// Returns whether the tables are distributed. If `distributes` is set, creates them so.
 ///
 /// # Errors
 /// Fails if the tables cannot be created, or cannot be used on this server.
 pub(in crate::backend::postgres) async fn prepare(
     database: &Arc<Database>,
+    is_installed: bool,
     distributes: bool,
 ) -> Result<bool, StorageError> {
     let fail = |problem: &str| Err(StorageError::Failed(problem.into()));
-    let found = read_one(database, FIND).await?;
-    if found.get("has_citus") {
-        let cluster = read_one(database, CLUSTER).await?;
-        let [is_coordinator, is_distributed]: [bool; 2] =
-            ["is_coordinator", "is_distributed"].map(|it| cluster.get(it));
-        // A worker has the distributed tables too, but would get a sequence of its own.
-        if !is_coordinator && (distributes || is_distributed) {
-            return fail("this server is a Citus worker: connect to the coordinator");
-        }
-        if is_distributed && !read_one(database, FIND).await?.get::<_, bool>("has_parts") {
-            return fail(
-                "Gristmill's tables were distributed by hand, which does not work: undo that with undistribute_table, \
-                 and use PostgresBuilder::citus and copy_storage",
-            );
-        }
-    } else if distributes {
-        return fail("the database does not have the extension citus: run CREATE EXTENSION citus on all its servers");
+    let has_parts = async || Ok::<bool, StorageError>(read_one(database, HAS_PARTS).await?.get(0));
+    if !is_installed {
+        return match distributes || has_parts().await? {
+            true => fail("distributed tables need the extension citus: run CREATE EXTENSION citus on all servers"),
+            false => Ok(false),
+        };
     }
-    let index = ANSWERED.definition("gristmill_rows");
-    let script = format!("{TABLES}; CREATE INDEX IF NOT EXISTS {index}; {DISTRIBUTE}");
-    schema::prepare(database, distributes.then_some(&script)).await?;
-    let has_parts: bool = read_one(database, FIND).await?.get("has_parts");
-    if distributes && !has_parts {
-        return fail(
+    let cluster = read_one(database, CLUSTER).await?;
+    let is_distributed = cluster.get::<_, i64>("distributed") > 0;
+    // A worker has the distributed tables too, but would get a sequence of its own.
+    if !cluster.get::<_, bool>("is_coordinator") && (distributes || is_distributed) {
+        return fail("this server is a Citus worker: connect to the coordinator");
+    }
+    if distributes {
+        let index = ANSWERED.definition("gristmill_rows");
+        schema::create_missing(database, &format!("{TABLES}; CREATE INDEX IF NOT EXISTS {index}; {DISTRIBUTE}"))
+            .await?;
+    }
+    match (has_parts().await?, read_one(database, CLUSTER).await?.get::<_, i64>("distributed")) {
+        (true, 2) => check(database).await.map(|_| true),
+        (true, _) => {
+            fail(&format!("Gristmill's tables were made for Citus, but are not distributed. Run: {DISTRIBUTE}"))
+        }
+        (false, 0) if !distributes => Ok(false),
+        (false, 0) => fail(
             "Gristmill's tables exist, but are not distributed: connect to a new schema or database, and move the \
              data there with copy_storage",
-        );
+        ),
+        (false, _) => fail(
+            "Gristmill's tables were distributed by hand, which does not work: undo that with undistribute_table, and \
+             use PostgresBuilder::citus and copy_storage",
+        ),
     }
-    Ok(has_parts)
-}
-
-/// Returns a warning if Gristmill's tables are ordinary ones, in a database that has distributed tables.
-pub(in crate::backend::postgres) async fn check_ordinary(
-    database: &Arc<Database>,
-) -> Result<Option<String>, StorageError> {
-    let has_shards: bool =
-        read_one(database, FIND).await?.get("has_citus") && read_one(database, CLUSTER).await?.get("has_shards");
-    let warning = "a turn's statements on distributed tables are not atomic with its commit, since Gristmill's own \
-                   tables are not distributed: move them with PostgresBuilder::citus and copy_storage";
-    Ok(has_shards.then(|| warning.into()))
 }
 
 /// Returns one warning, with a remedy, for each setting that puts the distributed tables at risk.
 ///
 /// # Errors
 /// Fails with [`StorageError::Invalid`] if a setting breaks a guarantee.
-pub(in crate::backend::postgres) async fn check_distributed(
-    database: &Arc<Database>,
-    warns_of_durability: bool,
-) -> Result<Vec<String>, StorageError> {
+pub(in crate::backend::postgres) async fn check(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
     let (cluster, mut warnings) = (read_one(database, CLUSTER).await?, Vec::new());
     if cluster.get("is_replicated") {
         let problem = "the shards of Gristmill's tables have several placements, so reads may be stale: use a \
@@ -150,13 +155,43 @@ pub(in crate::backend::postgres) async fn check_distributed(
              gristmill_rows: move one there with citus_move_shard_placement"
         ));
     }
-    for (part, worker) in if warns_of_durability { workers(database).await? } else { Vec::new() } {
-        // A worker that is down must not hide the other warnings, and shows in the errors of the storage backend.
-        let found = database.run(Statement::read(UNSAFE_SETTINGS, vec![(Box::new(part), Type::INT4)])).await;
-        warnings.extend(found.unwrap_or_default().0.iter().map(|row| {
-            let setting: &str = row.get(0);
-            format!("the worker {worker} can lose confirmed commits in a crash, since {setting} is off: turn it on")
-        }));
-    }
     Ok(warnings)
+}
+
+pub(in crate::backend::postgres) async fn check_version(
+    database: &Arc<Database>,
+) -> Result<Option<String>, StorageError> {
+    let version: String = read_one(database, "SELECT split_part(citus_version(), ' on ', 1)").await?.get(0);
+    Ok((!version.starts_with(TESTED_VERSION)).then(|| {
+        format!(
+            "Gristmill has not been tested on {version}: qualify it with .ci/qualify --crash-workers in Gristmill's \
+             repository, and then call without_engine_warning()"
+        )
+    }))
+}
+
+/// For ordinary tables of Gristmill. Returns a warning if the database has distributed ones.
+pub(in crate::backend::postgres) async fn check_ordinary(
+    database: &Arc<Database>,
+) -> Result<Option<String>, StorageError> {
+    let warning = "a turn's statements on distributed tables are not atomic with its commit, since Gristmill's own \
+                   tables are not distributed: move them with PostgresBuilder::citus and copy_storage or, if no turn \
+                   has such statements, call without_engine_warning()";
+    let has_shards = is_installed(database).await? && read_one(database, CLUSTER).await?.get("has_shards");
+    Ok(has_shards.then(|| warning.into()))
+}
+
+/// Returns a warning for each setting under which a worker can lose commits, and for each worker that is down.
+pub(in crate::backend::postgres) async fn check_workers(database: &Arc<Database>) -> Result<Vec<String>, StorageError> {
+    let check = async |(part, worker): (i32, String)| {
+        let settings = database.read(UNSAFE_SETTINGS, vec![(Box::new(part), Type::INT4)]);
+        let warning = |setting: &str| {
+            format!("the worker {worker} can lose confirmed commits in a crash, since {setting} is off: turn it on")
+        };
+        match timeout(WORKER_TIMEOUT, settings).await {
+            Ok(Ok(rows)) => rows.iter().map(|row| warning(row.get(0))).collect(),
+            Ok(Err(_)) | Err(_) => vec![format!("the worker {worker} does not respond: check that it is running")],
+        }
+    };
+    Ok(join_all(workers(database).await?.into_iter().map(check)).await.concat())
 }

@@ -7,14 +7,13 @@ use crate::backend::postgres::failure::{Failure, Fault, error_chain, is_remote};
 use crate::backend::postgres::user_sql::{self, Dialect};
 use crate::error::StorageError;
 
-/// The settings also reach the workers. In the sequential mode, a transaction has one connection to each worker, so
-/// that its locks and its changes there are prepared together.
+/// The timeouts are as for a single server, and also reach the workers. In the sequential mode, a transaction has one
+/// connection to each worker, so that its locks and its changes there are prepared together.
 const BEGIN_WRITE: &str = "BEGIN; SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
     SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
     SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
 
-pub(in crate::backend::postgres) const CITUS: Dialect =
-    Dialect { begin_write: BEGIN_WRITE, own_failure, user_failure, commit_failure };
+pub(super) const CITUS: Dialect = Dialect { begin_write: BEGIN_WRITE, own_failure, user_failure, commit_failure };
 
 /// A statement reports a precondition that does not hold by an invalid cast, or by a duplicate key.
 fn own_failure(error: Error) -> Failure {

@@ -1,0 +1,147 @@
+//! States and rows in ordinary tables of one server.
+
+use std::future::ready;
+use std::ops::Range;
+use std::sync::Arc;
+
+use gristmill_core::transaction::{Appended, IndexScan, Rows};
+use gristmill_messages::ClusterIdentity;
+use tokio_postgres::types::Type;
+
+use super::batch::Batcher;
+use super::batch::commit::Commits;
+use super::batch::load::{Loads, record};
+use super::batch::scan::{self, Scans};
+use super::batch::sql_commit::SqlCommits;
+use super::database::Database;
+use super::schema::optional::OptionalObjects;
+use super::snapshots::SnapshotMonitor;
+use super::statement::Statement;
+use super::{index, number, schema, text};
+use crate::commit::{Commit, Order, Record};
+use crate::error::StorageError;
+use crate::grain_storage::StorageFuture;
+
+pub(super) struct Single {
+    database: Arc<Database>,
+    commits: Arc<Batcher<Commits>>,
+    /// Separate from `commits`, so that the application's statements delay no commit without any.
+    sql_commits: Arc<Batcher<SqlCommits<Commits>>>,
+    loads: Arc<Batcher<Loads>>,
+    scans: Arc<Batcher<Scans>>,
+    objects: Arc<OptionalObjects>,
+    snapshots: Arc<SnapshotMonitor>,
+    /// False if the database predates `gristmill_rows` and this role may not create the table.
+    pub(super) has_rows: bool,
+}
+
+impl Single {
+    /// Creates what is missing of the tables, as far as that is allowed.
+    pub(super) async fn open(database: &Arc<Database>) -> Result<Self, StorageError> {
+        let (has_rows, objects) = (schema::prepare(database).await?, Arc::<OptionalObjects>::default());
+        if has_rows {
+            objects.create(database).await?;
+        }
+        let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(database)));
+        let commits = Commits { objects: Arc::clone(&objects), snapshots: Arc::clone(&snapshots) };
+        Ok(Self {
+            sql_commits: Batcher::new(SqlCommits::new(commits.clone()), database),
+            commits: Batcher::new(commits, database),
+            loads: Batcher::new(Loads, database),
+            scans: Batcher::new(Scans(Arc::clone(&objects)), database),
+            database: Arc::clone(database),
+            objects,
+            snapshots,
+            has_rows,
+        })
+    }
+
+    pub(super) fn load(&self, grain: &ClusterIdentity) -> StorageFuture<'_, Option<Record>> {
+        Box::pin(self.loads.run(grain.clone()))
+    }
+
+    pub(super) async fn load_many(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Record>>, StorageError> {
+        const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
+            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
+            ON TRUE ORDER BY number";
+        let values = vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)];
+        Ok(self.database.read_and_lock(LOAD, values).await?.iter().map(record).collect())
+    }
+
+    /// A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but
+    /// does not tie up a connection that other grains need.
+    pub(super) fn replace<'a>(
+        &'a self,
+        grain: &'a ClusterIdentity,
+        old: Option<u64>,
+        new: Option<Record>,
+    ) -> StorageFuture<'a, ()> {
+        const INSERT: &str = "INSERT INTO gristmill_state VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
+        const UPDATE: &str = "WITH own AS (
+                SELECT FROM gristmill_state WHERE kind = $1 AND identity = $2 AND version = $6
+                FOR NO KEY UPDATE NOWAIT
+            )
+            UPDATE gristmill_state SET version = $3, schema = $4, data = $5
+            WHERE kind = $1 AND identity = $2 AND version = $6 AND EXISTS (SELECT FROM own)";
+        const DELETE: &str = "WITH own AS (
+                SELECT FROM gristmill_state WHERE kind = $1 AND identity = $2 AND version = $3 FOR UPDATE NOWAIT
+            )
+            DELETE FROM gristmill_state
+            WHERE kind = $1 AND identity = $2 AND version = $3 AND EXISTS (SELECT FROM own)";
+        if self.has_rows {
+            return Box::pin(async move { self.commits.run(Commit::replace(grain, old, new)).await.map(drop) });
+        }
+        Box::pin(async move {
+            let mut values = vec![text(&grain.kind), text(&grain.identity)];
+            let Some(Record { version, schema, data }) = new else {
+                return match old {
+                    Some(old) => {
+                        values.push(number(old));
+                        self.database.change(DELETE, 0, values).await
+                    }
+                    None if self.load(grain).await?.is_some() => Err(StorageError::StaleWriter),
+                    None => Ok(()),
+                };
+            };
+            let size = data.len();
+            values.extend([
+                number(version),
+                (Box::new(schema.cast_signed()) as _, Type::INT4),
+                (Box::new(Vec::from(data)) as _, Type::BYTEA),
+            ]);
+            values.extend(old.map(number));
+            self.database.change(if old.is_none() { INSERT } else { UPDATE }, size, values).await
+        })
+    }
+
+    pub(super) fn commit(&self, commit: &Commit, shares_transactions: bool) -> StorageFuture<'_, Vec<Appended>> {
+        match commit.sql.is_empty() {
+            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
+            true => Box::pin(self.commits.run(commit.clone())),
+            false if shares_transactions => Box::pin(self.sql_commits.run(commit.clone())),
+            false => Box::pin(self.sql_commits.run_alone(commit.clone())),
+        }
+    }
+
+    pub(super) fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
+        match order {
+            _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
+            Order::Ascending => Box::pin(self.scans.run((keys.start.into()..keys.end.into(), limit))),
+            Order::Descending => Box::pin(scan::alone(&self.database, keys, order, limit)),
+        }
+    }
+
+    /// Returns the statement for a scan of an index, if the database has that.
+    pub(super) fn scan_index(&self, scan: &IndexScan) -> Option<Statement> {
+        (self.objects.has_indexes() && self.objects.has_functions()).then(|| index::scan(scan))
+    }
+
+    pub(super) fn append_horizon(&self) -> Option<u64> {
+        self.has_rows.then(|| self.snapshots.horizon())?
+    }
+
+    /// Returns warnings about missing functions and indexes, and begins to use those that have appeared.
+    pub(super) async fn check(&self) -> Result<Vec<String>, StorageError> {
+        if self.has_rows { self.objects.check(&self.database).await } else { Ok(Vec::new()) }
+    }
+}
