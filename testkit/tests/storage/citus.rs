@@ -1,5 +1,6 @@
 //! Distributed tables: on the user's Citus cluster if there is one, and otherwise on a stand-in.
 
+mod concurrency;
 mod workers;
 
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! What only a real Citus cluster can show.
 
+mod failures;
+
 use std::collections::BTreeSet;
 
 use deadpool_postgres::tokio_postgres::Client;

@@ -52,6 +52,9 @@ const CLEAR_ROWS: &str = "DELETE FROM gristmill_rows WHERE key = ANY ($1) AND pa
 
 const OVERWRITE: &str = " ON CONFLICT (key, part) DO UPDATE SET value = excluded.value";
 
+/// A `DELETE` ignores a row whose insert is hidden, but an `INSERT` of the same key waits for it.
+const AWAIT_INSERT: &str = " ON CONFLICT DO NOTHING";
+
 /// Batches commits. It ignores their SQL statements.
 pub(super) struct Commits;
 
@@ -64,6 +67,8 @@ struct Changes<'a> {
     absent: Vec<&'a StateChange>,
     inserted: Vec<Values>,
     removed: Vec<Bytea>,
+    /// The cleared rows that a hidden commit may have inserted.
+    awaited: Vec<Values>,
     cleared: Vec<Bytea>,
     added: Vec<Values>,
     set: Vec<Values>,
@@ -138,13 +143,17 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
         let Place { part, lock } = Place::of_grain(&state.grain);
         parts.entry(part).or_default().add_state(state, lock);
     }
-    for (key, change) in commits.iter().flat_map(|commit| &commit.rows) {
-        let key = match change {
-            RowChange::Append(_) => [key, &numbers.next().unwrap_or_default().to_be_bytes()[..]].concat().into(),
-            _ => key.clone(),
-        };
-        let Place { part, lock } = Place::of_key(&key);
-        parts.entry(part).or_default().add_row(key, change, lock);
+    for commit in commits {
+        // A hidden commit of a grain also hides its version, so that the next one fails. Its indexes are elsewhere.
+        let is_versioned = commit.state.as_ref().is_some_and(|state| state.old.is_some());
+        for (key, change) in &commit.rows {
+            let key: Bytes = match change {
+                RowChange::Append(_) => [key, &numbers.next().unwrap_or_default().to_be_bytes()[..]].concat().into(),
+                _ => key.clone(),
+            };
+            let (Place { part, lock }, is_fenced) = (Place::of_key(&key), is_versioned && !key.starts_with(b"I"));
+            parts.entry(part).or_default().add_row(key, change, lock, is_fenced);
+        }
     }
     let has_sql = commits.iter().any(|commit| !commit.sql.is_empty());
     let may_have_two_phases = has_sql || parts.len() > 1;
@@ -176,14 +185,17 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn add_row(&mut self, key: Bytes, change: &RowChange, lock: Option<i32>) {
+    fn add_row(&mut self, key: Bytes, change: &RowChange, lock: Option<i32>, is_fenced: bool) {
         self.locks.extend(lock);
         let row = |key, value: &Bytes| -> Values {
             vec![(Box::new(Bytea(key)), Type::BYTEA), (Box::new(Bytea(value.clone())), Type::BYTEA)]
         };
         match change {
             RowChange::Remove => self.removed.push(Bytea(key)),
-            RowChange::Clear => self.cleared.push(Bytea(key)),
+            RowChange::Clear => {
+                self.awaited.extend((!is_fenced).then(|| row(key.clone(), &Bytes::new())));
+                self.cleared.push(Bytea(key));
+            }
             RowChange::Add(value) | RowChange::Append(value) => self.added.push(row(key, value)),
             RowChange::Set(value) => self.set.push(row(key, value)),
         }
@@ -202,6 +214,7 @@ impl<'a> Changes<'a> {
             records.push(statement(text, states(changes.into_iter())));
         }
         records.extend(inserts("gristmill_state", self.inserted, part, ""));
+        rows.extend(inserts("gristmill_rows", self.awaited, part, AWAIT_INSERT));
         for (text, keys) in [(REMOVE_ROWS, self.removed), (CLEAR_ROWS, self.cleared)] {
             rows.extend((!keys.is_empty()).then(|| statement(text, vec![(Box::new(keys), Type::BYTEA_ARRAY)])));
         }

@@ -1,0 +1,62 @@
+//! Commits that follow a hidden one, or that a failure could otherwise split, reorder or leave in doubt.
+
+use super::*;
+
+/// The value of the distribution column for each slot.
+const PARTS: [i32; 16] = [1, 24, 10, 5, 4, 16, 0, 3, 52, 28, 6, 13, 2, 41, 9, 11];
+
+/// One grain of each slot, with the address of its worker.
+async fn grains_by_slot(session: &Client) -> Vec<(ClusterIdentity, String)> {
+    let mut grains = Vec::new();
+    for (slot, part) in (0..).zip(PARTS) {
+        let grain = (0..1_000).map(account).find(|grain| keys::slot(grain) == slot).unwrap();
+        grains.push((grain, shard_with(session, "gristmill_state", part).await.1));
+    }
+    grains
+}
+
+fn update(grain: &ClusterIdentity) -> Option<StateChange> {
+    Some(StateChange { grain: grain.clone(), old: Some(1), new: NewState::Version(2) })
+}
+
+/// Tries `second` while `first` is hidden on the victim, and again after the recovery if it was not stored.
+async fn follow_hidden(target: &Target, storage: &PostgresStorage, victim: &Worker, [first, second]: [Commit; 2]) {
+    // No other session can recover until this transaction ends.
+    let admin = target.session().await;
+    let hold = "SET citus.max_cached_conns_per_worker = 0; BEGIN; SELECT recover_prepared_transactions()";
+    admin.batch_execute(hold).await.unwrap();
+    commit_and_crash(target, storage, first, victim).await;
+    let early = storage.commit(&second).await;
+    admin.batch_execute("COMMIT").await.unwrap();
+    target.session().await.batch_execute("SELECT recover_prepared_transactions()").await.unwrap();
+    if let Err(error) = early {
+        assert!(matches!(error, StorageError::Unavailable(_)), "{error}");
+        storage.commit(&second).await.unwrap();
+    }
+}
+
+async fn crashable() -> Option<Target> {
+    let target = given().await?;
+    if target.may_crash_workers() {
+        return Some(target);
+    }
+    println!("skipped: GRISTMILL_TEST_CRASH_WORKERS is not set");
+    target.remove().await;
+    None
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn next_turn_removes_a_hidden_index_entry() {
+    let Some(target) = crashable().await else { return };
+    let (storage, victim) = (target.connect().await, target.workers().await.remove(0));
+    let grains = grains_by_slot(&target.session().await).await;
+    let find = |is_victim| &grains.iter().find(|(_, worker)| (*worker == victim.address) == is_victim).unwrap().0;
+    // An index is placed like the grain with its name.
+    let (grain, index) = (find(false), format!("Iaccount\0{}\0", find(true).identity));
+    let entry = |value: &'static str| (Bytes::from(format!("{index}{value}")), RowChange::Set(value.into()));
+    let first = Commit::new(create(grain), vec![entry("old")]);
+    let second = Commit::new(update(grain), vec![(entry("old").0, RowChange::Clear), entry("new")]);
+    follow_hidden(&target, &storage, &victim, [first, second]).await;
+    assert_eq!(values(&storage, keys::prefixed(index.into())).await, Ok(vec!["new".into()]));
+    target.remove().await;
+}
