@@ -19,3 +19,20 @@ async fn clearing_a_row_waits_for_its_insert() {
     }
     target.remove().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn statements_wait_for_prepared_transactions() {
+    let Some(server) = Server::start_with("citus-statements", "max_prepared_transactions=1").await else { return };
+    let target = Target::own(Arc::new(server), "statements", true).await;
+    let (storage, other) = (target.connect().await, target.session().await);
+    storage.execute_batch("CREATE TABLE orders (id INT)").await.unwrap();
+    other.batch_execute("BEGIN; INSERT INTO orders VALUES (1); PREPARE TRANSACTION 'citus_0_1'").await.unwrap();
+    let commit = async |text: &'static str| storage.commit(&with_sql(Commit::default(), [Sql::new(text)])).await;
+    assert_eq!(commit("SELECT 1").await, Ok(()), "no worker has a table of the application");
+
+    other.batch_execute("SELECT create_distributed_table('orders', 'id')").await.unwrap();
+    let early = commit("DELETE FROM orders").await;
+    assert!(matches!(&early, Err(StorageError::Unavailable(why)) if why.contains("not recovered")), "{early:?}");
+    other.batch_execute("COMMIT PREPARED 'citus_0_1'").await.unwrap();
+    assert_eq!((commit("DELETE FROM orders").await, count(&storage, "orders").await), (Ok(()), Ok(0)));
+}

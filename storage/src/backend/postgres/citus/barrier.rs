@@ -26,6 +26,14 @@ const WORKERS: &str = "SELECT min(part), nodename || ':' || nodeport FROM unnest
     JOIN pg_dist_placement ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part)
     JOIN pg_dist_node USING (groupid) WHERE noderole = 'primary' GROUP BY 2";
 
+/// The same for the workers that have shards of other tables than Gristmill's.
+const WORKERS_OF_USER_TABLES: &str = "SELECT min(part), nodename || ':' || nodeport FROM unnest($1) AS part
+    JOIN pg_dist_placement ON shardid = get_shard_id_for_distribution_column('gristmill_rows', part)
+    JOIN pg_dist_node USING (groupid) WHERE noderole = 'primary' AND groupid IN (
+        SELECT groupid FROM pg_dist_placement JOIN pg_dist_shard USING (shardid)
+        JOIN pg_class ON pg_class.oid = logicalrelid WHERE relname NOT IN ('gristmill_state', 'gristmill_rows')
+    ) GROUP BY 2";
+
 const PREPARED: &str = concat!(
     "SELECT ARRAY(SELECT gid FROM pg_prepared_xact() WHERE starts_with(gid, 'citus_')) WHERE ",
     on_worker_of!("$1")
@@ -45,32 +53,42 @@ impl Batching for Barrier {
     }
 
     async fn run(&self, requests: &[()], session: Session<'_>) -> Result<Vec<()>, Failure> {
-        for row in list_workers().run(session).await?.0 {
-            let (part, worker): (i32, &str) = (row.get(0), row.get(1));
-            let statement = Statement::read(PREPARED, vec![(Box::new(part), Type::INT4)]);
-            let prepared = async || -> Result<Vec<String>, Failure> {
-                Ok(statement.run(session).await?.0.first().map(|row| row.get(0)).unwrap_or_default())
-            };
-            let (mut awaited, deadline) = (prepared().await?, Instant::now() + TIMEOUT);
-            while !awaited.is_empty() {
-                if Instant::now() > deadline {
-                    let text = format!("the worker {worker} has a prepared transaction that Citus has not recovered");
-                    return Err(Failure { fault: Fault::Retryable(text), closes_connection: false });
-                }
-                sleep(POLL_INTERVAL).await;
-                let remaining = prepared().await?;
-                awaited.retain(|id| remaining.contains(id));
-            }
-        }
+        pass(list_workers(WORKERS), session).await?;
         Ok(requests.to_vec())
     }
 }
 
-/// Returns the value of a part on each worker that has any, with the worker's address.
-pub(super) async fn workers(database: &Arc<Database>) -> Result<Vec<(i32, String)>, StorageError> {
-    Ok(database.run(list_workers()).await?.0.iter().map(|row| (row.get(0), row.get(1))).collect())
+/// Passes the barrier on the workers whose hidden commits the application's statements could miss.
+pub(super) async fn await_user_tables(session: Session<'_>) -> Result<(), Failure> {
+    pass(list_workers(WORKERS_OF_USER_TABLES), session).await
 }
 
-fn list_workers() -> Statement {
-    Statement::read(WORKERS, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)])
+async fn pass(workers: Statement, session: Session<'_>) -> Result<(), Failure> {
+    for row in workers.run(session).await?.0 {
+        let (part, worker): (i32, &str) = (row.get(0), row.get(1));
+        let statement = Statement::read(PREPARED, vec![(Box::new(part), Type::INT4)]);
+        let prepared = async || -> Result<Vec<String>, Failure> {
+            Ok(statement.run(session).await?.0.first().map(|row| row.get(0)).unwrap_or_default())
+        };
+        let (mut awaited, deadline) = (prepared().await?, Instant::now() + TIMEOUT);
+        while !awaited.is_empty() {
+            if Instant::now() > deadline {
+                let text = format!("the worker {worker} has a prepared transaction that Citus has not recovered");
+                return Err(Failure { fault: Fault::Retryable(text), closes_connection: false });
+            }
+            sleep(POLL_INTERVAL).await;
+            let remaining = prepared().await?;
+            awaited.retain(|id| remaining.contains(id));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the value of a part on each worker that has any, with the worker's address.
+pub(super) async fn workers(database: &Arc<Database>) -> Result<Vec<(i32, String)>, StorageError> {
+    Ok(database.run(list_workers(WORKERS)).await?.0.iter().map(|row| (row.get(0), row.get(1))).collect())
+}
+
+fn list_workers(text: &'static str) -> Statement {
+    Statement::read(text, vec![(Box::new(VALUES.to_vec()), Type::INT4_ARRAY)])
 }

@@ -10,6 +10,7 @@ use gristmill_core::transaction::Appended;
 use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
+use super::barrier::await_user_tables;
 use super::dialect::CITUS;
 use super::layout::{Part, Place, lock_with, on_worker_of};
 use crate::backend::postgres::batch::Batching;
@@ -101,6 +102,9 @@ impl CommitStatements for Commits {
         session: Session<'_>,
     ) -> Result<(Statement, Vec<Statement>), Failure> {
         check_overlap(commits)?;
+        if commits.iter().any(|commit| !commit.sql.is_empty()) {
+            await_user_tables(session).await.map_err(before_commit)?;
+        }
         let rows = commits.iter().flat_map(|commit| &commit.rows);
         let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
             0 => Vec::new(),
@@ -129,11 +133,15 @@ pub(super) fn only_part(Commit { state, rows, sql }: &Commit) -> Option<Part> {
 
 async fn numbers(count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
     let drawn = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8)]).run(session).await;
-    let (rows, _) = drawn.map_err(|failure| match failure.fault {
+    Ok(drawn.map_err(before_commit)?.0.iter().map(|row| row.get(0)).collect())
+}
+
+/// Reclassifies the failure of a statement that precedes the transaction.
+fn before_commit(failure: Failure) -> Failure {
+    match failure.fault {
         Fault::UnknownOutcome(_) => failure.before_changes(),
         _ => failure,
-    })?;
-    Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
 }
 
 /// `numbers` are those of the appended rows.

@@ -60,3 +60,23 @@ async fn next_turn_removes_a_hidden_index_entry() {
     assert_eq!(values(&storage, keys::prefixed(index.into())).await, Ok(vec!["new".into()]));
     target.remove().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn next_turn_updates_a_hidden_row() {
+    let Some(target) = crashable().await else { return };
+    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    let table =
+        "CREATE TABLE orders (id INT PRIMARY KEY, is_paid BOOL); SELECT create_distributed_table('orders', 'id')";
+    storage.execute_batch(table).await.unwrap();
+    let mut id = 0;
+    while shard_with(&admin, "orders", id).await.1 != victim.address {
+        id += 1;
+    }
+    let (grain, _) = grains_by_slot(&admin).await.into_iter().find(|(_, worker)| *worker != victim.address).unwrap();
+    let turn = |state, text| with_sql(Commit::new(state, Vec::new()), [Sql::new(text).bind(id)]);
+    let first = turn(create(&grain), "INSERT INTO orders VALUES ($1, FALSE)");
+    let second = turn(update(&grain), "UPDATE orders SET is_paid = TRUE WHERE id = $1");
+    follow_hidden(&target, &storage, &victim, [first, second]).await;
+    assert_eq!(count(&storage, "orders WHERE is_paid").await, Ok(1));
+    target.remove().await;
+}
