@@ -214,9 +214,9 @@ impl<'a> Changes<'a> {
             values.push(part.parameter());
             Statement::write(text, values, 0)
         };
-        if !self.locks.is_empty() {
-            locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
-        }
+        // Also without any lock. Citus overlooks that a second worker is changed, and commits in one phase, if the
+        // transaction has so far only read another shard there.
+        locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
         let changes = [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted), (EXPECT_NO_STATES, self.absent)];
         for (text, changes) in changes.into_iter().filter(|(_, changes)| !changes.is_empty()) {
             records.push(statement(text, states(changes.into_iter())));

@@ -80,3 +80,24 @@ async fn next_turn_updates_a_hidden_row() {
     assert_eq!(count(&storage, "orders WHERE is_paid").await, Ok(1));
     target.remove().await;
 }
+
+/// A `D` row belongs to no grain, and so has no lock.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn part_without_a_lock_keeps_the_two_phases() {
+    let Some(target) = given().await else { return };
+    let (storage, admin) = (target.connect().await, target.session().await);
+    let grains = grains_by_slot(&admin).await;
+    let (here, there): (Vec<_>, Vec<_>) = grains.iter().partition(|(_, worker)| *worker == grains[0].1);
+    let ([(scheduler, _), (receiver, _), ..], [(sender, _), ..]) = (&*here, &*there) else {
+        return target.remove().await;
+    };
+    // The records of the decisions stay until this transaction ends.
+    admin.batch_execute("BEGIN; SELECT recover_prepared_transactions()").await.unwrap();
+    let decisions = async || admin.query("SELECT FROM pg_dist_transaction", &[]).await.unwrap().len();
+    let (before, due) = (decisions().await, keys::due(&Table::Schedule.key(scheduler, &[&[0; 16]]), 1));
+    let rows = vec![(due, RowChange::Set("".into())), send(receiver, "call")];
+    storage.commit(&Commit::new(create(sender), rows)).await.unwrap();
+    assert!(decisions().await >= before + 2);
+    admin.batch_execute("COMMIT").await.unwrap();
+    target.remove().await;
+}
