@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::barrier::await_user_tables;
-use super::dialect::CITUS;
+use super::dialect::{CITUS, WITHOUT_SQL};
 use super::layout::{Part, Place, lock_with, on_worker_of};
 use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
@@ -87,8 +87,14 @@ impl Batching for Commits {
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let (first, rest) = self.statements(commits, session).await?;
-        let transaction =
-            Transaction { dialect: &CITUS, first, rest, statements: &[], is_shared: false, changes_session: false };
+        let transaction = Transaction {
+            dialect: &WITHOUT_SQL,
+            first,
+            rest,
+            statements: &[],
+            is_shared: false,
+            changes_session: false,
+        };
         Ok(Self::positions(commits, &transaction.run(session, &mut Vec::new()).await?))
     }
 }

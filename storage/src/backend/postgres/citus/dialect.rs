@@ -9,11 +9,24 @@ use crate::error::StorageError;
 
 /// The timeouts are as for a single server, and also reach the workers. In the sequential mode, a transaction has one
 /// connection to each worker, so that its locks and its changes there are prepared together.
-const BEGIN_WRITE: &str = "BEGIN; SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
-    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
-    SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
+macro_rules! begin_write {
+    ($begin:literal) => {
+        concat!(
+            $begin,
+            "; SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
+            SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
+            SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3"
+        )
+    };
+}
 
-pub(super) const CITUS: Dialect = Dialect { begin_write: BEGIN_WRITE, own_failure, user_failure, commit_failure };
+pub(super) const CITUS: Dialect =
+    Dialect { begin_write: begin_write!("BEGIN"), own_failure, user_failure, commit_failure };
+
+/// For commits without statements of the application. They may have one phase, in which a serialization failure would
+/// leave the outcome unknown.
+pub(super) const WITHOUT_SQL: Dialect =
+    Dialect { begin_write: begin_write!("BEGIN ISOLATION LEVEL READ COMMITTED"), ..CITUS };
 
 /// A statement reports a precondition that does not hold by an invalid cast, or by a duplicate key.
 fn own_failure(error: Error) -> Failure {
@@ -39,6 +52,10 @@ fn user_failure(error: Error) -> Failure {
 fn commit_failure(error: Error) -> Failure {
     if error.as_db_error().is_some_and(is_violation) {
         return user_failure(error);
+    }
+    // This is raised before the decision to commit.
+    if error.code() == Some(&SqlState::T_R_SERIALIZATION_FAILURE) {
+        return error.into();
     }
     Failure { fault: Fault::UnknownOutcome(error_chain(&error)), closes_connection: true }
 }

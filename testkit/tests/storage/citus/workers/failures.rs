@@ -101,3 +101,27 @@ async fn part_without_a_lock_keeps_the_two_phases() {
     admin.batch_execute("COMMIT").await.unwrap();
     target.remove().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn serialization_failures_are_retried() {
+    let Some(target) = given().await else { return };
+    target.connect().await.execute_batch("CREATE TABLE near (id INT)").await.unwrap();
+    let url = target.url.replace("options=", "options=-cdefault_transaction_isolation%3Dserializable%20");
+    let turns = async |number: usize| {
+        let (storage, grain) = (PostgresStorage::connect(&url).await?, account(number));
+        storage.commit(&Commit::new(create(&grain), Vec::new())).await?;
+        for old in 1..40 {
+            let entry = |version| Bytes::from(format!("Iaccount\0version\0{version}/{number}"));
+            let state = StateChange { grain: grain.clone(), old: Some(old), new: NewState::Version(old + 1) };
+            let rows = vec![(entry(old), RowChange::Clear), (entry(old + 1), RowChange::Set("".into()))];
+            let statement = (old % 2 == 0).then(|| Sql::new("INSERT INTO near VALUES (1)"));
+            let commit = with_sql(Commit::new(Some(state), rows), statement);
+            while let Err(error) = storage.commit(&commit).await {
+                assert!(matches!(error, StorageError::Unavailable(_)), "{error}");
+            }
+        }
+        Ok::<_, StorageError>(())
+    };
+    try_join_all((0..8).map(turns)).await.unwrap();
+    target.remove().await;
+}
