@@ -24,7 +24,10 @@ use crate::commit::{Commit, NewState, RowChange, StateChange};
 /// The number of rows in one `INSERT`, whose number of values is limited.
 const ROWS_PER_INSERT: usize = 1_000;
 
-const NUMBERS: &str = "SELECT nextval('gristmill_appended') FROM generate_series(1, $1) ORDER BY 1";
+/// A commit of one phase does not flush the coordinator's WAL, and neither does a `nextval` that another session has
+/// logged in advance. The message does, so that the numbers are not drawn again after a crash.
+const NUMBERS: &str = "SELECT nextval('gristmill_appended')
+    FROM pg_logical_emit_message(TRUE, 'gristmill', ''), generate_series(1, $1) ORDER BY 1";
 
 const LOCK: &str = lock_with!("pg_advisory_xact_lock_shared");
 

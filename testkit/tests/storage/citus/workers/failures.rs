@@ -125,3 +125,18 @@ async fn serialization_failures_are_retried() {
     try_join_all((0..8).map(turns)).await.unwrap();
     target.remove().await;
 }
+
+/// Otherwise a crash of the coordinator would give later calls lower numbers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn numbers_are_durable_before_their_calls() {
+    let Some(target) = given().await else { return };
+    let (storage, other) = (target.connect().await, target.session().await);
+    // As another member would: this logs the following numbers too, and has not flushed them yet.
+    other.batch_execute("BEGIN; SELECT nextval('gristmill_appended')").await.unwrap();
+    let logged: String = other.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await.unwrap().get(0);
+    storage.commit(&Commit::new(None, vec![send(&account(0), "call")])).await.unwrap();
+    let is_flushed = other.query_one("SELECT pg_current_wal_flush_lsn() >= $1::text::pg_lsn", &[&logged]).await;
+    assert!(is_flushed.unwrap().get::<_, bool>(0));
+    other.batch_execute("COMMIT").await.unwrap();
+    target.remove().await;
+}
