@@ -36,3 +36,18 @@ async fn statements_wait_for_prepared_transactions() {
     other.batch_execute("COMMIT PREPARED 'citus_0_1'").await.unwrap();
     assert_eq!((commit("DELETE FROM orders").await, count(&storage, "orders").await), (Ok(()), Ok(0)));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_commit_has_a_longer_timeout() {
+    let Some(target) = stand_in("citus_large").await else { return };
+    let storage = target.connect().await;
+    let record_timeouts = "CREATE TABLE seen (timeout TEXT DEFAULT current_setting('statement_timeout'));
+        CREATE FUNCTION see() RETURNS TRIGGER LANGUAGE plpgsql
+            AS $$ BEGIN INSERT INTO seen DEFAULT VALUES; RETURN NULL; END $$;
+        CREATE TRIGGER see AFTER INSERT ON gristmill_rows FOR EACH ROW EXECUTE FUNCTION see()";
+    storage.execute_batch(record_timeouts).await.unwrap();
+    let commit = Commit::new(None, vec![("large".into(), RowChange::Set(vec![0; 3 << 20].into()))]);
+    storage.commit(&with_sql(commit, [Sql::new("INSERT INTO seen DEFAULT VALUES")])).await.unwrap();
+    let seen = target.session().await.query("SELECT timeout FROM seen ORDER BY ctid", &[]).await.unwrap();
+    assert_eq!(Vec::from_iter(seen.iter().map(|row| row.get::<_, &str>(0))), ["5s", "2s"]);
+}

@@ -24,6 +24,9 @@ use crate::commit::{Commit, NewState, RowChange, StateChange};
 /// The number of rows in one `INSERT`, whose number of values is limited.
 const ROWS_PER_INSERT: usize = 1_000;
 
+/// The `statement_timeout` with which a transaction begins.
+const TIMEOUT_SECONDS: usize = 2;
+
 /// A commit of one phase does not flush the coordinator's WAL, and neither does a `nextval` that another session has
 /// logged in advance. The message does, so that the numbers are not drawn again after a crash.
 const NUMBERS: &str = "SELECT nextval('gristmill_appended')
@@ -182,7 +185,11 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
     let [locks, states, rows] = stages;
     let locks = locks.into_iter().filter(|_| may_have_two_phases);
     let two_phases = has_sql.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
-    locks.chain(states).chain(rows).chain(two_phases).collect()
+    // The timeout of a large commit grows like that of its response, except for the application's statements.
+    let mebibytes = commits.iter().map(size).sum::<usize>() >> 20;
+    let set_timeout = |seconds| Statement::write(format!("SET LOCAL statement_timeout = '{seconds}s'"), Vec::new(), 0);
+    let [raise, restore] = [mebibytes, 0].map(|more| (mebibytes > 0).then(|| set_timeout(TIMEOUT_SECONDS + more)));
+    raise.into_iter().chain(locks).chain(states).chain(rows).chain(two_phases).chain(restore).collect()
 }
 
 impl<'a> Changes<'a> {
