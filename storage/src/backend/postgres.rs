@@ -148,8 +148,7 @@ impl PostgresStorage {
     /// Turns off the warning that Gristmill has not been tested on this database engine, or this version of Citus. Use
     /// it once you have qualified the engine, as `docs/operations/scaling.md` describes.
     ///
-    /// It also turns off the warning about ordinary tables of Gristmill beside distributed ones, which does not apply
-    /// if no turn changes those.
+    /// It also turns off the warning that the database is a Citus cluster, but Gristmill's tables are not distributed.
     #[must_use]
     pub const fn without_engine_warning(mut self) -> Self {
         self.warns_of_engine = false;

@@ -217,8 +217,6 @@ async fn wrong_setups_are_rejected_with_a_remedy() {
 
     let ordinary = PostgresStorage::connect(&target.url).await.unwrap().without_durability_warnings();
     assert!(distributed(&target.url).await.contains("copy_storage"));
-    assert_eq!(ordinary.check_configuration().await, Ok(vec![]));
-    ordinary.execute_batch("CREATE TABLE far (id INT); SELECT create_distributed_table('far', 'id')").await.unwrap();
     assert!(ordinary.check_configuration().await.unwrap().concat().contains("not atomic"));
     assert_eq!(ordinary.clone().without_engine_warning().check_configuration().await, Ok(vec![]));
 
@@ -227,6 +225,12 @@ async fn wrong_setups_are_rejected_with_a_remedy() {
     assert!(connect().await.contains("undistribute_table"));
     ordinary.execute_batch("UPDATE pg_dist_local_group SET groupid = 1").await.unwrap();
     assert!(connect().await.contains("connect to the coordinator"));
+
+    let Some(worker) = stand_in("citus_worker").await else { return };
+    let admin = worker.session().await;
+    admin.batch_execute("UPDATE pg_dist_local_group SET groupid = 1").await.unwrap();
+    assert!(PostgresStorage::connect(&worker.url).await.unwrap_err().to_string().contains("Citus worker"));
+    assert!(admin.query("SELECT FROM pg_class WHERE relname LIKE 'gristmill%'", &[]).await.unwrap().is_empty());
 
     // As after a restore of `pg_dump`.
     let Some(target) = stand_in("citus_restored").await else { return };

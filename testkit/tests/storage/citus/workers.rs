@@ -95,6 +95,15 @@ async fn table_on_the_coordinator_makes_two_phases() {
     target.remove().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn query_that_citus_cannot_plan_is_no_outage() {
+    let Some(target) = given().await else { return };
+    let storage = target.connect().await;
+    let error = count(&storage, "gristmill_rows a JOIN gristmill_rows b USING (key)").await.unwrap_err();
+    assert!(matches!(error, StorageError::Statement(_)), "{error:?}");
+    target.remove().await;
+}
+
 /// Acknowledges a commit that `victim` has only prepared: another worker's check of a deferred constraint delays the
 /// second phase until the victim has crashed.
 async fn commit_and_crash(target: &Target, storage: &PostgresStorage, mut commit: Commit, victim: &Worker) {

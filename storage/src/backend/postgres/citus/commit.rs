@@ -34,8 +34,9 @@ const NUMBERS: &str = "SELECT nextval('gristmill_appended')
 
 const LOCK: &str = lock_with!("pg_advisory_xact_lock_shared");
 
-/// Citus would commit the changes of one worker, and those of an ordinary table on the coordinator, one after the
-/// other. An insert that it cannot route, even of no rows, makes it use two phases.
+/// Left to itself, Citus commits each server separately if the only other change is to an ordinary table, or is on a
+/// worker on which the transaction has read another shard before. An insert that it cannot route, even of no rows,
+/// makes it use two phases.
 const USE_TWO_PHASES: &str = "INSERT INTO gristmill_rows SELECT '', '', part FROM unnest('{}'::int[]) AS part";
 
 const UPDATE_STATES: &str = "WITH done AS (
@@ -175,16 +176,15 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
             parts.entry(part).or_default().add_row(key, change, lock, is_fenced);
         }
     }
-    let has_sql = commits.iter().any(|commit| !commit.sql.is_empty());
-    let may_have_two_phases = has_sql || parts.len() > 1;
+    let has_two_phases = parts.len() > 1 || commits.iter().any(|commit| !commit.sql.is_empty());
     let mut stages: [Vec<Statement>; 3] = Default::default();
     for (part, changes) in parts {
         changes.encode(part, &mut stages);
     }
     // All states precede all rows, so that a commit that has waited for an index build sees the entries of that build.
     let [locks, states, rows] = stages;
-    let locks = locks.into_iter().filter(|_| may_have_two_phases);
-    let two_phases = has_sql.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
+    let locks = locks.into_iter().filter(|_| has_two_phases);
+    let two_phases = has_two_phases.then(|| Statement::write(USE_TWO_PHASES, Vec::new(), 0));
     // The timeout of a large commit grows like that of its response, except for the application's statements.
     let mebibytes = commits.iter().map(size).sum::<usize>() >> 20;
     let set_timeout = |seconds| Statement::write(format!("SET LOCAL statement_timeout = '{seconds}s'"), Vec::new(), 0);
@@ -230,9 +230,9 @@ impl<'a> Changes<'a> {
             values.push(part.parameter());
             Statement::write(text, values, 0)
         };
-        // Also without any lock. Citus overlooks that a second worker is changed, and commits in one phase, if the
-        // transaction has so far only read another shard there.
-        locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
+        if !self.locks.is_empty() {
+            locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
+        }
         let changes = [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted), (EXPECT_NO_STATES, self.absent)];
         for (text, changes) in changes.into_iter().filter(|(_, changes)| !changes.is_empty()) {
             records.push(statement(text, states(changes.into_iter())));

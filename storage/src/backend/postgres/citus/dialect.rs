@@ -39,6 +39,10 @@ fn own_failure(error: Error) -> Failure {
 fn user_failure(error: Error) -> Failure {
     match error.as_db_error() {
         Some(it) if is_remote(it) => Failure::without_changes(error),
+        // Citus reports this as an internal error, like some outages.
+        Some(it) if it.message().contains("requires repartitioning") => {
+            StorageError::Statement(it.message().into()).into()
+        }
         // The coordinator relays only the code and the texts of a worker's error.
         Some(it) if is_violation(it) && it.table().is_none() && it.constraint().is_none() => {
             let problem = it.message().to_owned();

@@ -46,7 +46,7 @@ const CLUSTER: &str = "SELECT (SELECT groupid = 0 FROM pg_dist_local_group) AS i
         SELECT count(*) FROM pg_dist_partition WHERE (partmethod <> 'n' OR repmodel = 't' OR colocationid > 0)
             AND logicalrelid IN (to_regclass('gristmill_state'), to_regclass('gristmill_rows'))
     ) AS distributed,
-    EXISTS (SELECT FROM pg_dist_placement WHERE groupid > 0) AS has_shards,
+    EXISTS (SELECT FROM pg_dist_node WHERE groupid > 0) AS has_workers,
     EXISTS (
         SELECT FROM pg_dist_placement JOIN pg_dist_shard USING (shardid)
         WHERE logicalrelid IN (to_regclass('gristmill_state'), to_regclass('gristmill_rows'))
@@ -100,8 +100,10 @@ pub(in crate::backend::postgres) async fn prepare(
     }
     let cluster = read_one(database, CLUSTER).await?;
     let is_distributed = cluster.get::<_, i64>("distributed") > 0;
-    // A worker has the distributed tables too, but would get a sequence of its own.
-    if !cluster.get::<_, bool>("is_coordinator") && (distributes || is_distributed) {
+    // A worker would get a sequence of its own, or tables that keep the coordinator from creating them.
+    if !cluster.get::<_, bool>("is_coordinator")
+        && (is_distributed || distributes || schema::in_use(database).await?.is_none())
+    {
         return fail("this server is a Citus worker: connect to the coordinator");
     }
     if distributes {
@@ -170,15 +172,15 @@ pub(in crate::backend::postgres) async fn check_version(
     }))
 }
 
-/// For ordinary tables of Gristmill. Returns a warning if the database has distributed ones.
+/// For ordinary tables of Gristmill. Returns a warning if the database has workers.
 pub(in crate::backend::postgres) async fn check_ordinary(
     database: &Arc<Database>,
 ) -> Result<Option<String>, StorageError> {
-    let warning = "a turn's statements on distributed tables are not atomic with its commit, since Gristmill's own \
-                   tables are not distributed: move them with PostgresBuilder::citus and copy_storage or, if no turn \
-                   has such statements, call without_engine_warning()";
-    let has_shards = is_installed(database).await? && read_one(database, CLUSTER).await?.get("has_shards");
-    Ok(has_shards.then(|| warning.into()))
+    let warning = "Gristmill's tables are not distributed, so its data is on the Citus coordinator alone, and a turn's \
+                   statements on distributed tables are not atomic with its commit: move the data with \
+                   PostgresBuilder::citus and copy_storage or, if this is intended, call without_engine_warning()";
+    let has_workers = is_installed(database).await? && read_one(database, CLUSTER).await?.get("has_workers");
+    Ok(has_workers.then(|| warning.into()))
 }
 
 /// Returns a warning for each setting under which a worker can lose commits, and for each worker that is down.
