@@ -13,7 +13,7 @@
 //!   on the worker that stores it.
 //! - A read of one grain or index holds that lock *exclusively*, and so waits for all such commits.
 //! - Any other read passes a [barrier] first, unless it is a poll of a slot: the next one finds what it misses.
-//! - A commit that clears a row first inserts it, and so waits for a hidden commit that has inserted it.
+//! - A commit that clears a row, or expects no record, first inserts it, and so waits for a hidden insert.
 //! - A commit with statements of the application passes the barrier too, since those read the application's tables.
 //!
 //! All locks are taken in one order, before any row is changed, so they cannot deadlock.

@@ -19,7 +19,7 @@ use crate::backend::postgres::batch::sql_commit::CommitStatements;
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, Transaction};
-use crate::commit::{Commit, NewState, RowChange, StateChange};
+use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
 
 /// The number of rows in one `INSERT`, whose number of values is limited.
 const ROWS_PER_INSERT: usize = 1_000;
@@ -50,8 +50,9 @@ const DELETE_STATES: &str = "WITH done AS (
         WHERE part = $7 AND kind = k AND identity = i AND version = old RETURNING 1
     ) SELECT (CASE WHEN count(*) = cardinality($1) THEN '0' ELSE 'stale writer' END)::int FROM done";
 
-const EXPECT_NO_STATES: &str = "SELECT (CASE WHEN count(*) = 0 THEN '0' ELSE 'stale writer' END)::int
-    FROM gristmill_state, unnest($1, $2, $3, $4, $5, $6) AS given (k, i) WHERE part = $7 AND kind = k AND identity = i";
+/// A commit that expects no record inserts one and deletes it, because a `SELECT` would miss a hidden one.
+const DELETE_PLACEHOLDERS: &str = "DELETE FROM gristmill_state USING unnest($1, $2, $3, $4, $5, $6) AS given (k, i)
+    WHERE part = $7 AND kind = k AND identity = i";
 
 const REMOVE_ROWS: &str = "WITH done AS (DELETE FROM gristmill_rows WHERE key = ANY ($1) AND part = $2 RETURNING 1)
     SELECT (CASE WHEN count(*) = cardinality($1) THEN '0' ELSE 'stale writer' END)::int FROM done";
@@ -195,15 +196,21 @@ fn encode(commits: &[Commit], numbers: Vec<i64>) -> Vec<Statement> {
 impl<'a> Changes<'a> {
     fn add_state(&mut self, state @ StateChange { grain, old, new }: &'a StateChange, lock: Option<i32>) {
         self.locks.extend(lock);
-        match (old, new) {
-            (None, NewState::Record(record)) => self.inserted.push(vec![
+        let mut insert = |record: &Record| {
+            self.inserted.push(vec![
                 (Box::new(grain.kind.clone()), Type::TEXT),
                 (Box::new(grain.identity.clone()), Type::TEXT),
                 (Box::new(record.version.cast_signed()), Type::INT8),
                 (Box::new(record.schema.cast_signed()), Type::INT4),
                 (Box::new(Bytea(record.data.clone())), Type::BYTEA),
-            ]),
-            (None, NewState::Nothing) => self.absent.push(state),
+            ]);
+        };
+        match (old, new) {
+            (None, NewState::Record(record)) => insert(record),
+            (None, NewState::Nothing) => {
+                insert(&Record { version: 0, schema: 0, data: Bytes::new() });
+                self.absent.push(state);
+            }
             (Some(_), NewState::Nothing) => self.deleted.push(state),
             (_, NewState::Record(_) | NewState::Version(_)) => self.updated.push(state),
         }
@@ -233,11 +240,12 @@ impl<'a> Changes<'a> {
         if !self.locks.is_empty() {
             locks.push(statement(LOCK, vec![(Box::new(Vec::from_iter(self.locks)), Type::INT4_ARRAY)]));
         }
-        let changes = [(UPDATE_STATES, self.updated), (DELETE_STATES, self.deleted), (EXPECT_NO_STATES, self.absent)];
-        for (text, changes) in changes.into_iter().filter(|(_, changes)| !changes.is_empty()) {
-            records.push(statement(text, states(changes.into_iter())));
-        }
+        let change =
+            |text, changes: Vec<_>| (!changes.is_empty()).then(|| statement(text, states(changes.into_iter())));
+        records.extend(change(UPDATE_STATES, self.updated));
+        records.extend(change(DELETE_STATES, self.deleted));
         records.extend(inserts("gristmill_state", self.inserted, part, ""));
+        records.extend(change(DELETE_PLACEHOLDERS, self.absent));
         rows.extend(inserts("gristmill_rows", self.awaited, part, AWAIT_INSERT));
         for (text, keys) in [(REMOVE_ROWS, self.removed), (CLEAR_ROWS, self.cleared)] {
             rows.extend((!keys.is_empty()).then(|| statement(text, vec![(Box::new(keys), Type::BYTEA_ARRAY)])));

@@ -20,7 +20,12 @@ fn update(grain: &ClusterIdentity) -> Option<StateChange> {
 }
 
 /// Tries `second` while `first` is hidden on the victim, and again after the recovery if it was not stored.
-async fn follow_hidden(target: &Target, storage: &PostgresStorage, victim: &Worker, [first, second]: [Commit; 2]) {
+async fn follow_hidden(
+    target: &Target,
+    storage: &PostgresStorage,
+    victim: &Worker,
+    [first, second]: [Commit; 2],
+) -> Result<(), StorageError> {
     // No other session can recover until this transaction ends.
     let admin = target.session().await;
     let hold = "SET citus.max_cached_conns_per_worker = 0; BEGIN; SELECT recover_prepared_transactions()";
@@ -29,9 +34,9 @@ async fn follow_hidden(target: &Target, storage: &PostgresStorage, victim: &Work
     let early = storage.commit(&second).await;
     admin.batch_execute("COMMIT").await.unwrap();
     target.session().await.batch_execute("SELECT recover_prepared_transactions()").await.unwrap();
-    if let Err(error) = early {
-        assert!(matches!(error, StorageError::Unavailable(_)), "{error}");
-        storage.commit(&second).await.unwrap();
+    match early {
+        Err(StorageError::Unavailable(_)) => storage.commit(&second).await.map(drop),
+        outcome => outcome.map(drop),
     }
 }
 
@@ -56,7 +61,7 @@ async fn next_turn_removes_a_hidden_index_entry() {
     let entry = |value: &'static str| (Bytes::from(format!("{index}{value}")), RowChange::Set(value.into()));
     let first = Commit::new(create(grain), vec![entry("old")]);
     let second = Commit::new(update(grain), vec![(entry("old").0, RowChange::Clear), entry("new")]);
-    follow_hidden(&target, &storage, &victim, [first, second]).await;
+    follow_hidden(&target, &storage, &victim, [first, second]).await.unwrap();
     assert_eq!(values(&storage, keys::prefixed(index.into())).await, Ok(vec!["new".into()]));
     target.remove().await;
 }
@@ -76,7 +81,7 @@ async fn next_turn_updates_a_hidden_row() {
     let turn = |state, text| with_sql(Commit::new(state, Vec::new()), [Sql::new(text).bind(id)]);
     let first = turn(create(&grain), "INSERT INTO orders VALUES ($1, FALSE)");
     let second = turn(update(&grain), "UPDATE orders SET is_paid = TRUE WHERE id = $1");
-    follow_hidden(&target, &storage, &victim, [first, second]).await;
+    follow_hidden(&target, &storage, &victim, [first, second]).await.unwrap();
     assert_eq!(count(&storage, "orders WHERE is_paid").await, Ok(1));
     target.remove().await;
 }
@@ -138,5 +143,16 @@ async fn numbers_are_durable_before_their_calls() {
     let is_flushed = other.query_one("SELECT pg_current_wal_flush_lsn() >= $1::text::pg_lsn", &[&logged]).await;
     assert!(is_flushed.unwrap().get::<_, bool>(0));
     other.batch_execute("COMMIT").await.unwrap();
+    target.remove().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hidden_record_fences_a_writer_that_expects_none() {
+    let Some(target) = crashable().await else { return };
+    let (storage, admin, victim) = (target.connect().await, target.session().await, target.workers().await.remove(0));
+    let (grain, _) = grains_by_slot(&admin).await.into_iter().find(|(_, worker)| *worker == victim.address).unwrap();
+    let absent = Commit::new(Some(StateChange { grain: grain.clone(), old: None, new: NewState::Nothing }), Vec::new());
+    let commits = [Commit::new(create(&grain), Vec::new()), absent];
+    assert_eq!(follow_hidden(&target, &storage, &victim, commits).await, Err(StorageError::StaleWriter));
     target.remove().await;
 }
