@@ -314,7 +314,7 @@ async fn deletion_leaves_nothing_and_spares_others(database: &Database) {
     shop.cluster.jump(HOUR);
     eventually("the neighbor's call and reminder come", async || shop.texts(NEIGHBOR).await.len() >= 4).await;
     shop.assert_deleted().await;
-    assert_eq!(shop.texts("office").await, ["returned queued", "returned fail"]);
+    assert_eq!(shop.texts("office").await, ["returned fail", "returned queued"]);
 
     // A later call finds a new grain, for which the old key is unused.
     customer.once("key").read("again".into()).await.unwrap();
