@@ -5,9 +5,9 @@
 //! # Visibility
 //!
 //! A commit on several workers has two phases, and becomes visible on each one separately. If a worker fails between
-//! the phases, the commit is acknowledged but stays hidden there until Citus recovers it. Meanwhile a load would return
-//! the old state, and a later durable call would overtake a hidden one. A prepared transaction keeps its locks, even
-//! across a crash, so:
+//! the phases, the commit is acknowledged, but that worker has an in-doubt prepared transaction: the commit is *hidden*
+//! there until Citus recovers it. Meanwhile a load would return the old state, and a later durable call would overtake
+//! a hidden one. A prepared transaction keeps its locks, even across a crash, so:
 //!
 //! - A commit that may have two phases first takes a *shared* advisory lock for each grain and index that it changes,
 //!   on the worker that stores it.
