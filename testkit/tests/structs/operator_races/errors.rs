@@ -61,6 +61,7 @@ async fn error_of_a_call_does_not_quote_its_arguments() {
     deploy(&mut cluster, Kind::of::<Card>()).await;
     sleep(40 * SECOND).await;
     let [call] = &*preview(&cluster, Filter::default()).await.0 else { panic!("one call is stored") };
+    assert!(call.error.contains("invalid type: string, expected u64"), "{call:?}");
     assert!(call.message.is_none() && !call.error.contains(SECRET), "{call:?}");
 }
 
@@ -72,5 +73,6 @@ async fn error_of_an_activation_does_not_quote_the_state() {
     deploy(&mut cluster, Kind::of::<new::Card>()).await;
     new::CardClient::new(cluster.member(0).context(), "a").set(1).await.unwrap_err();
     let report = format!("{:?}", cluster.member(0).context().grain_report(&("card", "a").into()).await.unwrap());
+    assert!(report.contains("invalid type: string, expected u64"), "{report}");
     assert!(!report.contains(SECRET), "{report}");
 }

@@ -94,6 +94,7 @@ async fn part_without_a_lock_keeps_the_two_phases() {
     let grains = grains_by_slot(&admin).await;
     let (here, there): (Vec<_>, Vec<_>) = grains.iter().partition(|(_, worker)| *worker == grains[0].1);
     let ([(scheduler, _), (receiver, _), ..], [(sender, _), ..]) = (&*here, &*there) else {
+        println!("skipped: the cluster has only one worker");
         return target.remove().await;
     };
     // The records of the decisions stay until this transaction ends.
