@@ -119,7 +119,7 @@ impl Connector {
         Ok(Self { address, last: AtomicUsize::new(0), fallback: Once::new() })
     }
 
-    /// Tries each server in turn. As in libpq, the search stops at a server that rejects the client.
+    /// Tries each server in turn. Unlike in libpq, a standby that rejects the client does not hide the primary.
     pub(super) async fn open(&self) -> Result<OpenConnection, ConnectError> {
         let mut endpoints: Vec<_> = self.address.endpoints.iter().enumerate().collect();
         endpoints.rotate_left(self.last.load(Ordering::Relaxed));
@@ -127,7 +127,7 @@ impl Connector {
             endpoints.shuffle(&mut rand::rng());
         }
         let mut failures = Vec::new();
-        'search: for (index, endpoint) in endpoints {
+        for (index, endpoint) in endpoints {
             let servers = self.servers(endpoint).await.unwrap_or_else(|error| {
                 failures.push(ConnectError {
                     kind: ConnectErrorKind::Unreachable,
@@ -150,9 +150,6 @@ impl Connector {
                     }
                     Err(ConnectError { kind, text }) => {
                         failures.push(ConnectError { kind, text: format!("{}: {text}", name(endpoint)) });
-                        if kind == ConnectErrorKind::Rejected {
-                            break 'search;
-                        }
                     }
                 }
             }
