@@ -148,11 +148,6 @@ async fn a_statement_without_effect_is_refused() {
         ("DELETE FROM orders; PRAGMA query_only = ON; PRAGMA user_version = 1", "only until the end of its script"),
         ("DELETE FROM orders; PRAGMA journal_mode = DELETE", "cannot change it"),
         ("PRAGMA synchronous = OFF", "cannot change it"),
-        ("PRAGMA locking_mode = EXCLUSIVE", "cannot change it"),
-        ("PRAGMA page_size = 8192", "cannot change it"),
-        ("PRAGMA auto_vacuum = FULL", "cannot change it"),
-        ("PRAGMA encoding = 'UTF-16'", "cannot change it"),
-        ("PRAGMA soft_heap_limit = 1000000000", "all connections"),
         ("CREATE TEMP TRIGGER audit AFTER INSERT ON users BEGIN SELECT 1; END", "would never fire"),
         (
             "CREATE TABLE t (n CHECK (n > 0)); PRAGMA ignore_check_constraints = ON; INSERT INTO t VALUES (0);
@@ -167,6 +162,22 @@ async fn a_statement_without_effect_is_refused() {
         PRAGMA foreign_keys = ON; PRAGMA cache_size = -4000; PRAGMA integrity_check; PRAGMA user_version = 7";
     shop.run(usual).await;
     assert_eq!(shop.number("SELECT * FROM pragma_user_version").await, 7);
+}
+
+#[tokio::test]
+async fn pragma_that_changes_no_result_fails_no_script() {
+    let shop = Shop::new("harmless").await;
+    for pragma in [
+        "locking_mode = EXCLUSIVE",
+        "page_size = 8192",
+        "auto_vacuum = FULL",
+        "encoding = 'UTF-16'",
+        "soft_heap_limit = 1000000000",
+    ] {
+        shop.run(&format!("PRAGMA {pragma}; INSERT INTO orders VALUES (2)")).await;
+    }
+    assert_eq!(shop.orders().await, 8);
+    assert_eq!(shop.number("SELECT * FROM pragma_soft_heap_limit").await, 1_000_000_000);
 }
 
 #[tokio::test]

@@ -41,8 +41,11 @@ const TUNING: [&str; 14] = [
     "wal_autocheckpoint",
 ];
 
-/// Settings that the backend relies on, or that are fixed once the file exists.
-const FIXED: [&str; 6] = ["auto_vacuum", "encoding", "journal_mode", "locking_mode", "page_size", "synchronous"];
+/// Settings that the backend relies on, and that SQLite refuses to change in a transaction.
+const REQUIRED: [&str; 2] = ["journal_mode", "synchronous"];
+
+/// Settings that a script cannot change either, but on which neither results nor durability depend.
+const IGNORED: [&str; 4] = ["auto_vacuum", "encoding", "locking_mode", "page_size"];
 
 /// Settings that affect all connections in the process.
 const GLOBAL: [&str; 4] = ["data_store_directory", "hard_heap_limit", "soft_heap_limit", "temp_store_directory"];
@@ -82,12 +85,10 @@ impl<'a> Pragma<'a> {
             ("foreign_key_check", _) => return self.check_foreign_keys(connection),
             ("integrity_check" | "quick_check", _) => return self.check_integrity(connection),
             (_, None) => {}
-            (_, Some(value)) if FIXED.contains(&name) => return self.require(connection, value),
-            _ if GLOBAL.contains(&name) => {
-                return Err(invalid_sql(format!(
-                    "PRAGMA {name} would affect all connections of the process: remove it"
-                )));
+            (_, Some(value)) if REQUIRED.contains(&name) || IGNORED.contains(&name) => {
+                return self.compare(connection, value);
             }
+            _ if GLOBAL.contains(&name) => logging::warn!("PRAGMA {name} affects all connections of the process"),
             _ if TUNING.contains(&name) => logging::warn!("PRAGMA {name} applies only to the script that contains it"),
             _ => self.check_switch(is_last)?,
         }
@@ -114,8 +115,8 @@ impl<'a> Pragma<'a> {
         }
     }
 
-    /// Succeeds only if the setting already has this value.
-    fn require(&self, connection: &Connection, value: &str) -> Result<()> {
+    /// Reports a setting that does not already have this value.
+    fn compare(&self, connection: &Connection, value: &str) -> Result<()> {
         let Self { name, schema, .. } = self;
         let current = match connection.query_row(&format!("PRAGMA {schema}.{name}"), [], |row| row.get(0))? {
             Value::Text(text) => text.to_ascii_lowercase(),
@@ -134,7 +135,12 @@ impl<'a> Pragma<'a> {
         if value == current {
             return Ok(());
         }
-        Err(invalid_sql(format!("PRAGMA {name} is {current}, and a script cannot change it: remove the statement")))
+        let problem = format!("PRAGMA {name} is {current}, and a script cannot change it: remove the statement");
+        if REQUIRED.contains(&name.as_str()) {
+            return Err(invalid_sql(problem));
+        }
+        logging::warn!("{problem}");
+        Ok(())
     }
 
     fn check_foreign_keys(&self, connection: &Connection) -> Result<()> {
