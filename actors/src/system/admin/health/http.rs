@@ -81,11 +81,8 @@ fn response(health: &Health, request_line: &str) -> String {
         Some("/readyz" | "/ready") => Ok(health.ready()),
         Some(_) => Err(("404 Not Found", "use /livez or /readyz")),
     };
-    // HAProxy checks with OPTIONS by default.
-    let is_allowed = matches!(method, Some("GET" | "HEAD" | "OPTIONS"));
     let (status, text) = match check {
         Err((status, text)) => (status, text.into()),
-        Ok(_) if !is_allowed => ("405 Method Not Allowed", "use GET".into()),
         Ok(Ok(())) => {
             ("200 OK", health.warnings().iter().fold("ok".into(), |all: String, next| all + "\nwarning: " + next))
         }
@@ -145,8 +142,8 @@ mod tests {
             ("GET /alive HTTP/1.1\r\ncontent-length: 2\r\n\r\n{}", 200),
             (&long, 200),
             ("OPTIONS /ready HTTP/1.0\r\n\r\n", 503),
-            ("POST /alive HTTP/1.1\r\ncontent-length: 2\r\n\r\n{}", 405),
-            ("DELETE /ready HTTP/1.1\r\n\r\n", 405),
+            ("POST /alive HTTP/1.1\r\ncontent-length: 2\r\n\r\n{}", 200),
+            ("DELETE /ready HTTP/1.1\r\n\r\n", 503),
             ("GET /ready/x HTTP/1.1\r\n\r\n", 404),
             ("GET /?/ready HTTP/1.1\r\n\r\n", 404),
             ("GET http://ready HTTP/1.1\r\n\r\n", 404),
