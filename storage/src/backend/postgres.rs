@@ -11,6 +11,7 @@
 //! | [`index`] | defines and reads the secondary indexes |
 //! | [`snapshots`] | detects old snapshots, which slow down scans |
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
+//! | [`sharing`] | decides which of those statements may share a transaction |
 //! | [`database`] | runs a job on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
 //! | [`statement`] | defines statements and jobs |
@@ -26,6 +27,7 @@ mod failure;
 mod index;
 mod pool;
 mod schema;
+mod sharing;
 mod single;
 mod snapshots;
 mod statement;
@@ -157,9 +159,8 @@ impl PostgresStorage {
 
     /// Gives each turn with SQL statements a transaction of its own, which costs the database several times as much.
     ///
-    /// By default, concurrent turns of different grains may share a transaction. Use this if a trigger or function
-    /// depends on transaction boundaries: if it runs `SET LOCAL` or `NOTIFY`, or expects `now()` or the transaction id
-    /// to differ between turns.
+    /// By default, concurrent turns of different grains may share a transaction if their statements cannot observe
+    /// that. Use this if another program depends on transaction boundaries, such as a consumer of logical decoding.
     #[must_use]
     pub const fn without_shared_transactions(mut self) -> Self {
         self.shares_transactions = false;

@@ -17,8 +17,8 @@ use crate::standby::count;
 
 const ENTRIES: &str = "CREATE TABLE parents (id BIGINT PRIMARY KEY); INSERT INTO parents VALUES (0);
     CREATE TABLE entries (
-        id BIGINT PRIMARY KEY CHECK (id >= 0), parent BIGINT DEFAULT 0 REFERENCES parents INITIALLY DEFERRED,
-        note TEXT DEFAULT current_setting('app.note', TRUE), data BYTEA, transaction BIGINT DEFAULT txid_current()
+        id BIGINT PRIMARY KEY CHECK (id >= 0), parent BIGINT DEFAULT 0 REFERENCES parents,
+        note TEXT DEFAULT current_setting('app.note', TRUE), data BYTEA
     )";
 
 async fn database(name: &str) -> Option<(Arc<Server>, PostgresStorage, Client)> {
@@ -131,7 +131,7 @@ async fn turns_with_sql_share_transactions_unless_disabled() {
             commit_all(&storage, (first..first + 100).map(|id| create(id, [insert(id)]))).await,
             vec![Ok(()); 100]
         );
-        let transactions = format!("(SELECT DISTINCT transaction FROM entries WHERE id >= {first}) AS it");
+        let transactions = format!("(SELECT DISTINCT xmin::text FROM entries WHERE id >= {first}) AS it");
         assert!(expected.contains(&count(&session, &transactions).await));
     }
     assert_eq!(count(&session, "entries WHERE length(data) = 2").await, 200);

@@ -21,6 +21,7 @@ mod replication;
 mod schemas;
 mod script;
 mod sessions;
+mod sharing;
 mod sqlite;
 mod sqlite_answers;
 mod sqlite_rows;

@@ -22,6 +22,7 @@ use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepar
 
 use super::database::Database;
 use super::failure::{Failure, Fault, error_chain, with_timeout};
+use super::sharing::SchemaCheck;
 use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -64,8 +65,8 @@ pub(super) struct Transaction<'a> {
     pub(super) first: Statement,
     pub(super) rest: Vec<Statement>,
     pub(super) statements: &'a [&'a Sql],
-    /// The statements belong to several commits.
-    pub(super) is_shared: bool,
+    /// Set if the statements belong to several commits.
+    pub(super) schema_check: Option<SchemaCheck<'a>>,
     pub(super) changes_session: bool,
 }
 
@@ -111,14 +112,13 @@ impl Transaction<'_> {
         };
         // The statements of several commits have to share the time that one may take.
         let timeout = STATEMENT_TIMEOUT_MS / (self.statements.len() + 1);
-        let check_deferred = format!("{comment}SET CONSTRAINTS ALL IMMEDIATE");
         let (set_timeout, mut steps) =
             (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
         steps
             .extend(rest.iter().map(|own| {
                 async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await }.boxed()
             }));
-        if self.is_shared {
+        if self.schema_check.is_some() {
             steps.push(client.batch_execute(&set_timeout).boxed());
         }
         let own_steps = steps.len();
@@ -126,15 +126,12 @@ impl Transaction<'_> {
             let prepared = prepared.iter().find(|(other, _)| is_same(sql, other)).map(|(_, prepared)| prepared);
             execute(client, comment, sql, prepared).boxed()
         }));
-        if self.is_shared {
-            // No timeout applies to the deferred triggers of a `COMMIT`.
-            steps.push(client.batch_execute(&check_deferred).boxed());
+        if let Some(check) = &self.schema_check {
+            steps.push(check.run(session).boxed());
         }
         let mut step_times = Vec::new();
         let failed = with_timeout(limit, commit_all(client, comment, steps, &reset, &mut step_times)).await;
-        let count = self.statements.len();
-        let deferred = step_times.get(own_steps + count).map_or(Duration::ZERO, |time| time.div_f64(count as f64));
-        times.extend(step_times.into_iter().skip(own_steps).take(count).map(|time| time + deferred));
+        times.extend(step_times.into_iter().skip(own_steps).take(self.statements.len()));
         match failed?.map_err(self.dialect.commit_failure)? {
             None => Ok(rows),
             Some((step, error)) if step < own_steps => Err((self.dialect.own_failure)(error)),
@@ -146,7 +143,7 @@ impl Transaction<'_> {
     /// parameters from changing. An invalid one aborts the transaction, so that its first step fails.
     async fn prepare(&self, session: Session<'_>) -> Result<Vec<(&Sql, Prepared)>, Failure> {
         let mut repeated: Vec<&Sql> = Vec::new();
-        for sql in self.statements.iter().filter(|_| session.is_direct() && self.is_shared) {
+        for sql in self.statements.iter().filter(|_| session.is_direct() && self.schema_check.is_some()) {
             let executions = || self.statements.iter().filter(|other| is_same(sql, other));
             if !repeated.iter().any(|other| is_same(sql, other)) && executions().nth(MIN_PREPARED - 1).is_some() {
                 repeated.push(sql);

@@ -14,6 +14,7 @@ use tokio_postgres::Row;
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::sharing::Sharing;
 use crate::backend::postgres::statement::{Access, Session, Statement};
 use crate::backend::postgres::user_sql::{self, Dialect, session};
 use crate::commit::Commit;
@@ -57,13 +58,14 @@ pub(in crate::backend::postgres) trait CommitStatements:
 
 pub(in crate::backend::postgres) struct SqlCommits<C> {
     commits: C,
+    sharing: Sharing,
     /// A moving average for each statement in microseconds, by the hash of its text.
     costs: Mutex<HashMap<u64, usize>>,
 }
 
 impl<C> SqlCommits<C> {
     pub(in crate::backend::postgres) fn new(commits: C) -> Self {
-        Self { commits, costs: Mutex::default() }
+        Self { commits, sharing: Sharing::default(), costs: Mutex::default() }
     }
 
     fn record<'a>(&self, samples: impl Iterator<Item = (&'a Sql, Duration)>) {
@@ -86,7 +88,7 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
     const ACCESS: Access = Access::Write;
 
     fn weight(&self, commit: &Commit) -> usize {
-        if !commit.sql.iter().all(session::may_share_transaction) {
+        if commit.sql.iter().any(|sql| session::outlasts_transaction(sql) || self.sharing.runs_alone(sql)) {
             return BATCH_WEIGHT;
         }
         let costs = lock(&self.costs);
@@ -102,13 +104,14 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let statements: Vec<_> = commits.iter().flat_map(|commit| &commit.sql).collect();
+        let schema_check = if commits.len() > 1 { Some(self.sharing.admit(&statements, session).await?) } else { None };
         let (first, rest) = self.commits.statements(commits, session).await?;
         let transaction = user_sql::Transaction {
             dialect: C::DIALECT,
             first,
             rest,
             statements: &statements,
-            is_shared: commits.len() > 1,
+            schema_check,
             changes_session: Self::changes_session(commits),
         };
         let mut times = Vec::with_capacity(statements.len());

@@ -100,7 +100,7 @@ impl Batching for Commits {
             first,
             rest,
             statements: &[],
-            is_shared: false,
+            schema_check: None,
             changes_session: false,
         };
         Ok(Self::positions(commits, &transaction.run(session, &mut Vec::new()).await?))

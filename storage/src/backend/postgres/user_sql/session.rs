@@ -88,14 +88,6 @@ pub(in crate::backend::postgres) fn outlasts_transaction(sql: &Sql) -> bool {
         || text.split("set_config").skip(1).any(|call| !is_local(call))
 }
 
-/// Returns whether a statement may run in one transaction with those of other grains. It must not leave a setting or an
-/// advisory lock for them, which a statement that only calls a function often does.
-pub(in crate::backend::postgres) fn may_share_transaction(sql: &Sql) -> bool {
-    let text = sql.text().to_ascii_lowercase();
-    ["INSERT", "UPDATE", "DELETE", "MERGE", "WITH"].iter().any(|verb| verb.eq_ignore_ascii_case(sql.verb()))
-        && !["set_config", "pg_settings", "advisory_", "pg_notify"].iter().any(|name| text.contains(name))
-}
-
 /// Returns whether the `set_config` argument list at the start of the text ends with `true`.
 fn is_local(call: &str) -> bool {
     let (mut depth, mut is_quoted) = (0, false);
