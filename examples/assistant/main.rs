@@ -20,6 +20,7 @@ use gristmill::storage::{PostgresStorage, SqliteStorage};
 use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
 use tokio::net::TcpListener;
 use tokio::signal::ctrl_c;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +43,10 @@ async fn main() {
 }
 
 async fn serve() -> Result<(), Failure> {
+    #[cfg(unix)]
     let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let arguments: Vec<_> = env::args().skip(1).collect();
     let [database, address] = &arguments[..] else { return Err("arguments: DATABASE ADDRESS".into()) };
     let listener = TcpListener::bind(address).await?;

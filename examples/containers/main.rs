@@ -51,6 +51,9 @@ const DEADLINE: Duration = Duration::from_secs(3);
 static STOP: AtomicBool = AtomicBool::new(false);
 
 fn main() -> Result<(), Failure> {
+    if !cfg!(unix) {
+        return Err("this example needs the signals of Unix".into());
+    }
     if std::env::args().nth(1).is_some() { member::run() } else { client() }
 }
 

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
 use tokio::signal::ctrl_c;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Default, Clone)]
@@ -30,7 +31,10 @@ async fn main() {
 }
 
 async fn serve() -> Result<(), Box<dyn std::error::Error>> {
+    #[cfg(unix)]
     let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
 
     let config = ClusterConfig::builder("shop")

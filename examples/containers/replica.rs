@@ -5,6 +5,7 @@ use gristmill::storage::PostgresStorage;
 use gristmill::{ClusterActor, ClusterConfig, Kind, Shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::signal::ctrl_c;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
@@ -32,7 +33,10 @@ async fn main() {
 }
 
 async fn serve() -> Result<(), Box<dyn std::error::Error>> {
+    #[cfg(unix)]
     let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
     let variable = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
     let url = env::var("DATABASE_URL").map_err(|_| "DATABASE_URL is not set")?;
 

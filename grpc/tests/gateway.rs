@@ -119,11 +119,12 @@ async fn start() -> (Cluster, ClusterContext, Channel) {
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let channel = Channel::from_shared(format!("https://{}", incoming.local_addr().unwrap())).unwrap();
-    let tls = ServerTlsConfig::new()
-        .identity(Identity::from_pem(include_str!("certificates/tls.crt"), include_str!("certificates/tls.key")));
+    // Not `include_str!`: the folder is a symbolic link, which a clone on Windows may lack.
+    let pem = |name| std::fs::read(format!("{}/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem("tls.crt"), pem("tls.key")));
     let routes = Gateway::new(&context).service::<CounterClient>().service::<TillClient>().routes().unwrap();
     tokio::spawn(Server::builder().tls_config(tls).unwrap().add_routes(routes).serve_with_incoming(incoming));
-    let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(include_str!("certificates/ca.crt")));
+    let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem("ca.crt")));
     (cluster, context, channel.tls_config(tls.domain_name("shop.internal")).unwrap().connect().await.unwrap())
 }
 

@@ -2,6 +2,7 @@
 
 #[cfg(doctest)]
 mod pages {
+    #[cfg(unix)]
     #[doc = include_str!("../docs/README.md")]
     struct Readme;
     #[doc = include_str!("../docs/guide/first-grain.md")]
@@ -34,6 +35,7 @@ mod pages_0_1_1 {
     struct Errors;
     #[doc = include_str!("../0.1.1/docs/guide/grpc.md")]
     struct Grpc;
+    #[cfg(unix)]
     #[doc = include_str!("../0.1.1/docs/guide/nodes.md")]
     struct Nodes;
     #[doc = include_str!("../0.1.1/docs/guide/queries.md")]

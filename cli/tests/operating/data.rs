@@ -52,6 +52,7 @@ impl Odd {
     }
 }
 
+#[cfg_attr(not(unix), ignore = "needs bash")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_shows_state_collections_and_calls() {
     let bank = Bank::start_with(|config, _| config.kind(Resident::kind(Resident::default))).await;
@@ -206,6 +207,7 @@ async fn data_needs_a_right_of_its_own() {
     TestServer::serve(admin).await.run(&["data", "wallet/alice"]).assert_text(0, SECRET);
 }
 
+#[cfg_attr(not(unix), ignore = "needs bash")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_command_reaches_every_name_as_it_is_printed() {
     let bank = Bank::start_with(|config, _| config.kind(Kind::of::<Odd>())).await;

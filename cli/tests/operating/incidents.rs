@@ -33,6 +33,7 @@ impl Quote {
     }
 }
 
+#[cfg_attr(not(unix), ignore = "needs bash")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_backlog_and_failures_are_named() {
     let bank = Bank::start().await;

@@ -7,6 +7,7 @@ mod codegen;
 #[path = "../stored/grains.rs"]
 mod grains;
 mod keys;
+#[cfg(unix)]
 mod nodes;
 mod paths;
 #[path = "../../../testkit/tests/storage/postgres.rs"]

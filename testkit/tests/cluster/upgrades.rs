@@ -1,4 +1,5 @@
 //! Rolling upgrades that change secrets, certificates, settings and schemas.
+#![cfg_attr(not(unix), allow(unused_imports, reason = "the test with processes needs signals"))]
 
 use std::fs;
 use std::path::Path;
@@ -101,6 +102,7 @@ async fn settings_mismatch_is_reported_while_it_lasts() {
 }
 
 /// Runs in each member process, and creates a file in `settled/` once the member counts all three for the majority.
+#[cfg(unix)]
 async fn report_settled(context: ClusterContext, folder: &Path) {
     while !context.metrics().is_ok_and(|metrics| metrics.settled_members == 3) {
         sleep(Duration::from_millis(10)).await;
@@ -110,6 +112,7 @@ async fn report_settled(context: ClusterContext, folder: &Path) {
     fs::write(folder.join(std::process::id().to_string()), "").unwrap();
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn state_survives_stall_shutdown_and_kill() {
     let configure = async |config: ClusterConfigBuilder, folder: &Path| {

@@ -29,6 +29,7 @@ mod folder;
 #[cfg(feature = "sqlite")]
 mod in_memory;
 mod key_types;
+#[cfg(unix)]
 mod killed;
 #[path = "../storage/postgres.rs"]
 #[allow(dead_code)] // the storage tests use more of this module

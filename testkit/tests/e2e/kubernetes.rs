@@ -1,6 +1,8 @@
 //! Runs the guide's manifests as Kubernetes would: each pod is a process on its own host, with the environment, probes
 //! and grace period of the manifest. A pod's name resolves once the Service publishes it.
 
+mod production;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;

@@ -1,4 +1,5 @@
 //! End-to-end tests with nodes as processes, on loopback and in network namespaces.
+#![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // also in test helpers
 
 mod kubernetes;

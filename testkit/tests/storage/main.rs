@@ -7,9 +7,11 @@ mod contract;
 mod copy_target;
 mod databases;
 mod engines;
+#[cfg(unix)]
 mod files;
 mod folder;
 mod killed;
+#[cfg(unix)]
 mod libpq;
 mod migration;
 mod optional_objects;

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::Seek as _;
 use std::ops::Range;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,6 +38,16 @@ pub(crate) fn programs() -> Option<PathBuf> {
 fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
     command.stdout(Stdio::null()).stderr(Stdio::null());
+    #[cfg(unix)]
+    drop_root(&mut command, folder);
+    command.current_dir(folder);
+    command
+}
+
+#[cfg(unix)]
+fn drop_root(command: &mut Command, folder: &Path) {
+    use std::os::unix::process::CommandExt as _;
+
     let id = |flag| {
         let output = Command::new("id").args([flag, "postgres"]).output().ok()?;
         String::from_utf8(output.stdout).ok()?.trim().parse::<u32>().ok()
@@ -48,8 +57,6 @@ fn as_ordinary_user(folder: &Path, program: impl AsRef<Path>) -> Command {
         std::os::unix::fs::chown(folder, Some(user), Some(group)).unwrap();
         command.uid(user).gid(group);
     }
-    command.current_dir(folder);
-    command
 }
 
 /// Like [`as_ordinary_user`], in a network namespace. Only root may enter one, so the user changes afterwards.
