@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gristmill::PostgresStorage;
+use gristmill::{ClusterIdentity, GrainStorage as _, PostgresStorage};
 
 use crate::grains::TABLES;
 use crate::postgres::Server;
@@ -32,6 +32,10 @@ impl Database {
             storage.execute_batch("SELECT create_distributed_table('counters', 'name')").await.unwrap();
         }
         Some(Self { storage, target })
+    }
+
+    pub(crate) async fn has_roster(&self) -> bool {
+        self.storage.load(&ClusterIdentity::new("gristmill", "witness")).await.unwrap().is_some()
     }
 
     /// Only a single PostgreSQL is known to report old snapshots.

@@ -1,8 +1,9 @@
-//! The grains of the workload.
+//! The trait grains of the workload.
 //!
 //! Each grain appends a journal entry for every effect, in the commit of that effect. The grains do not deduplicate
 //! or validate anything, so a lost, repeated or reordered call shows in the journal.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use gristmill::{ErrorCode, GrainContext, GrainError, Kind, Rows, Sql, State, Turn};
@@ -13,7 +14,8 @@ use crate::messages::{
     Credit, DeadLetter, DeadLetters, Deposit, Effect, Entries, Entry, Reaction, SetAlarm, Totals, Transfer, View,
 };
 
-/// The tables of the counters. The journal has no unique constraint, which would hide a duplicate.
+/// The tables of the counters. The journal has no unique constraint, which would hide a duplicate. Wallets add their
+/// deposits to it.
 pub(crate) const TABLES: &str = "
     CREATE TABLE counters (name TEXT PRIMARY KEY, length BIGINT NOT NULL, balance BIGINT NOT NULL);
     CREATE TABLE counter_journal (
@@ -23,7 +25,7 @@ pub(crate) const TABLES: &str = "
 /// The text with which an account rejects a credit.
 pub(crate) const REJECTION: &str = "the workload rejects this credit";
 
-const ALARM_INTERVAL: Duration = Duration::from_millis(400);
+pub(crate) const ALARM_INTERVAL: Duration = Duration::from_millis(400);
 
 /// How long after it was sent a credit with [`Reaction::FailAtFirst`] fails.
 const FAILURE_MILLIS: u64 = 300;
@@ -127,7 +129,7 @@ impl Account for AccountGrain {
         let (entry, rejection) =
             (Entry::of_credit(Effect::Credited, &credit), GrainError::new(ErrorCode::FailedPrecondition, REJECTION));
         match credit.reaction() {
-            Reaction::FailAtFirst if epoch_millis(SystemTime::now()) < credit.sent + FAILURE_MILLIS => {
+            Reaction::FailAtFirst if is_failing(credit.sent) => {
                 Err(GrainError::internal("the workload fails this attempt"))
             }
             Reaction::Accept | Reaction::FailAtFirst => self.append(turn, entry).await,
@@ -229,11 +231,10 @@ impl CounterGrain {
     fn append(&mut self, turn: &Turn, entry: Entry) {
         const UPSERT: &str = "INSERT INTO counters (name, length, balance) VALUES ($1, $2, $3)
             ON CONFLICT (name) DO UPDATE SET length = $2, balance = $3";
-        const APPEND: &str = "INSERT INTO counter_journal (name, entry, amount) VALUES ($1, $2, $3)";
         let entry = following(self.length, self.balance, entry);
         (self.length, self.balance) = (entry.position, entry.balance);
         turn.execute(Sql::new(UPSERT).bind(turn.name()).bind(self.length).bind(self.balance));
-        turn.execute(Sql::new(APPEND).bind(turn.name()).bind(entry.encode_to_vec()).bind(entry.amount));
+        turn.execute(insert_entry(turn.name(), &entry));
     }
 
     fn view(&self) -> View {
@@ -246,7 +247,7 @@ impl Inspector for InspectorGrain {
         let letters = context.cluster().refused_calls().await?.into_iter().map(|call| DeadLetter {
             grain: call.grain().identity,
             method: call.method().into(),
-            credit: Credit::decode(call.message().clone()).ok().filter(|_| call.method().ends_with("redit")),
+            credit: decode_credit(call.message()).filter(|_| call.method().ends_with("redit")),
             reason: call.refusal().into(),
         });
         Ok(DeadLetters { letters: letters.collect() })
@@ -268,12 +269,22 @@ pub(crate) fn counter_journal(name: &str) -> Sql {
     Sql::new("SELECT entry FROM counter_journal WHERE name = $1 ORDER BY id").bind(name)
 }
 
+pub(crate) fn insert_entry(name: &str, entry: &Entry) -> Sql {
+    const INSERT: &str = "INSERT INTO counter_journal (name, entry, amount) VALUES ($1, $2, $3)";
+    Sql::new(INSERT).bind(name).bind(entry.encode_to_vec()).bind(entry.amount)
+}
+
+/// Whether a message that fails at first, and was sent at this time, still fails.
+pub(crate) fn is_failing(sent: u64) -> bool {
+    epoch_millis(SystemTime::now()) < sent + FAILURE_MILLIS
+}
+
 /// Completes an entry that follows a journal with this length and balance.
-fn following(length: u64, balance: i64, entry: Entry) -> Entry {
+pub(crate) fn following(length: u64, balance: i64, entry: Entry) -> Entry {
     Entry { position: length + 1, balance: balance + entry.amount, time: epoch_millis(SystemTime::now()), ..entry }
 }
 
-fn view(length: u64, balance: i64, totals: &Totals, member: &str) -> View {
+pub(crate) fn view(length: u64, balance: i64, totals: &Totals, member: &str) -> View {
     View { length, balance, saves: totals.saves.len() as u64, last_row: None, member: member.into() }
 }
 
@@ -281,6 +292,14 @@ fn own_client(turn: &Turn) -> AccountClient {
     AccountClient::new(turn.cluster(), turn.name())
 }
 
-fn system_time(millis: u64) -> SystemTime {
+pub(crate) fn system_time(millis: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(millis)
+}
+
+/// The arguments of a wallet are JSON, and those of the other grains protobuf.
+fn decode_credit(message: &[u8]) -> Option<Credit> {
+    match serde_json::from_slice::<BTreeMap<String, Credit>>(message) {
+        Ok(mut arguments) => arguments.remove("credit"),
+        Err(_) => Credit::decode(message).ok(),
+    }
 }

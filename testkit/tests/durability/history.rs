@@ -5,13 +5,14 @@ use std::fmt;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::messages::{Deposit, SetAlarm, Transfer, View};
+use crate::messages::{Deposit, Effect, SetAlarm, StartJob, Transfer, View};
 
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) operations: Vec<Operation>,
     /// The members that left the topology while their process was alive, and when the client noticed.
     pub(crate) evictions: BTreeMap<String, Time>,
+    pub(crate) has_witness: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -31,6 +32,11 @@ pub(crate) enum Action {
     Deposit(Deposit),
     Transfer(Transfer),
     SetAlarm(SetAlarm),
+    StartJob(StartJob),
+    CancelJob { started_by: u64 },
+    Subscribe,
+    Unsubscribe,
+    Publish { fails_at_first: bool },
     Save,
     Read { with_rows: bool },
     Deactivate,
@@ -57,6 +63,7 @@ pub(crate) struct Time(pub(crate) Duration);
 pub(crate) struct Names {
     pub(crate) accounts: Vec<String>,
     pub(crate) counters: Vec<String>,
+    pub(crate) wallets: Vec<String>,
 }
 
 impl Operation {
@@ -66,6 +73,23 @@ impl Operation {
             Outcome::Answered(view) => Some((*time, view)),
             _ => None,
         })
+    }
+}
+
+impl Action {
+    /// The effect of the entry that the action appends to the journal of its own grain.
+    pub(crate) const fn effect(&self) -> Option<Effect> {
+        match self {
+            Self::Deposit(_) => Some(Effect::Deposited),
+            Self::Transfer(_) => Some(Effect::Debited),
+            Self::SetAlarm(_) => Some(Effect::AlarmSet),
+            Self::StartJob(_) => Some(Effect::JobStarted),
+            Self::CancelJob { .. } => Some(Effect::JobCancelled),
+            Self::Subscribe => Some(Effect::Subscribed),
+            Self::Unsubscribe => Some(Effect::Unsubscribed),
+            Self::Publish { .. } => Some(Effect::Published),
+            Self::Save | Self::Read { .. } | Self::Deactivate => None,
+        }
     }
 }
 
@@ -95,15 +119,29 @@ impl Names {
 
     pub(crate) fn of_round(round: u32) -> Self {
         let names = |kind, count| (0..count).map(|index| format!("{}{round:04}-{kind}{index}", Self::PREFIX)).collect();
-        Self { accounts: names('a', 8), counters: names('c', 8) }
+        Self { accounts: names('a', 8), counters: names('c', 8), wallets: names('w', 8) }
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &String> {
-        self.accounts.iter().chain(&self.counters)
+        self.accounts.iter().chain(&self.counters).chain(&self.wallets)
+    }
+
+    pub(crate) fn is_account(name: &str) -> bool {
+        name.contains("-a")
     }
 
     pub(crate) fn is_counter(name: &str) -> bool {
         name.contains("-c")
+    }
+
+    pub(crate) fn is_wallet(name: &str) -> bool {
+        name.contains("-w")
+    }
+
+    /// The key of the topic that all wallets of a round share.
+    pub(crate) fn topic_of(wallet: &str) -> String {
+        let (round, _) = wallet.rsplit_once('-').unwrap();
+        format!("{round}-t0")
     }
 
     /// The first grain name that occurs in these bytes.

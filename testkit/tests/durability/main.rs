@@ -1,4 +1,5 @@
-//! End-to-end durability test: three member processes on PostgreSQL, under process and network faults.
+//! End-to-end durability test: member processes on PostgreSQL, under process and network faults. By default there are
+//! two with the witness, as the guide recommends. They run struct grains, jobs, a durable topic and trait grains.
 //!
 //! ```text
 //!  workload ──calls──► members ──► proxy ──► PostgreSQL
@@ -34,12 +35,14 @@ mod oracle;
 mod postgres;
 mod proxy;
 mod report;
+mod service;
 mod settings;
 mod snapshot;
 mod tally;
 #[path = "../storage/target.rs"]
 #[allow(dead_code, reason = "the storage tests use more of it")]
 mod target;
+mod wallet;
 mod workers;
 mod workload;
 
@@ -75,16 +78,18 @@ async fn guarantees_hold_under_process_and_network_faults() {
     let Some(database) = Database::open(&settings).await else { return };
     println!("durability: {settings}");
 
-    let tally = Tally::for_database(&database);
+    let tally = Tally::new(&database, &settings);
     let proxy = Proxy::start(database.target.address(), tally.clone()).await;
     let cluster = members::start(&database.target.url_at(proxy.address())).await;
+    assert_eq!(database.has_roster().await, settings.has_witness);
     let client = cluster.context().clone();
-    let mut nemesis = Nemesis::new(cluster, tally.clone());
+    let mut nemesis = Nemesis::new(cluster, settings.members, tally.clone());
     let mut seeds = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
 
     let rounds: u32 = settings.duration.as_secs().div_ceil(MAX_ROUND.as_secs()).try_into().unwrap();
     let length = settings.duration / rounds;
     for round in 1..=rounds + MAX_EXTRA_ROUNDS {
+        service::clear();
         let (names, end) = (Names::of_round(round), Instant::now() + length);
         let is_over = || {
             let may_end = round < rounds || tally.missing_faults().is_empty();
@@ -93,7 +98,7 @@ async fn guarantees_hold_under_process_and_network_faults() {
         let [load, processes, network, crashes] = [(); 4].map(|()| Xoshiro256PlusPlus::from_rng(&mut seeds));
         let (mut operations, (), (), (), backup) = tokio::join!(
             workload::run(&client, &names, settings.rate, load, is_over),
-            nemesis.run(processes, is_over),
+            nemesis.run(&proxy, processes, is_over),
             proxy.inject(network, is_over),
             workers::crash(&database.target, &tally, crashes, is_over),
             Backup::run(&database, &tally, length, round % 2 == rounds % 2),
@@ -103,7 +108,7 @@ async fn guarantees_hold_under_process_and_network_faults() {
         if tally.requires("shared_transactions") {
             tally.add("shared_transactions", snapshot::count_shared_transactions(&database, &names).await);
         }
-        let history = History { operations, evictions: nemesis.take_evictions() };
+        let history = History { operations, evictions: nemesis.take_evictions(), has_witness: settings.has_witness };
 
         let verdict = oracle::check(&history, &snapshot);
         tally.add_round(&history, &snapshot, &verdict);

@@ -6,20 +6,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, fmt, process};
 
-use gristmill::{OnEviction, PostgresStorage};
+use gristmill::{Kind, OnEviction, PostgresStorage, Timing};
 use gristmill_testkit::ProcessCluster;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
 use crate::grains;
 use crate::history::Time;
-
-pub(crate) const MEMBERS: usize = 3;
+use crate::settings::Settings;
+use crate::wallet::Wallet;
 
 const URL_FILE: &str = "url";
 const LOG_FILE: &str = "members.log";
 
-/// [`ProcessCluster`] runs the test again in each member process, with this variable set.
+/// [`ProcessCluster`] runs the test again in each member process, with this variable set. Its first line is the
+/// address of the member.
 const MEMBER_VARIABLE: &str = "GRISTMILL_TEST_MEMBER";
 
 /// Does not return in a member process.
@@ -59,12 +60,21 @@ fn is_member() -> bool {
 }
 
 async fn cluster() -> ProcessCluster {
-    ProcessCluster::start(MEMBERS, async |config, _| {
+    let settings = Settings::from_environment();
+    ProcessCluster::start(settings.members, async |mut config, _| {
         log_to_file();
         let url = fs::read_to_string(directory().join(URL_FILE)).unwrap();
+        // The proxy tells the members apart by this name.
+        let role = env::var(MEMBER_VARIABLE).unwrap();
+        let separator = if url.contains('?') { '&' } else { '?' };
+        let url = format!("{url}{separator}application_name={}", role.lines().next().unwrap());
         let storage = PostgresStorage::connect(&url).await.unwrap();
+        if settings.has_witness {
+            // As in the guide: no seeds, and the default timing.
+            config = config.witness().seeds([""]).timing(Timing::lan());
+        }
         // A busy machine can cause evictions that the nemesis did not plan; the member must come back by itself.
-        let config = config.storage(storage).on_eviction(OnEviction::Rejoin);
+        let config = config.storage(storage).on_eviction(OnEviction::Rejoin).kind(Kind::of::<Wallet>());
         grains::kinds().into_iter().fold(config, |config, kind| config.kind(kind))
     })
     .await

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 
 use prost::{Enumeration, Message};
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct Deposit {
     #[prost(uint64, tag = "1")]
     pub(crate) operation: u64,
-    /// Zero violates a constraint of a counter's journal.
+    /// Zero violates a constraint of the table `counter_journal`.
     #[prost(int64, tag = "2")]
     pub(crate) amount: i64,
 }
 
 /// Debits an account, which sends each credit as a durable call.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     #[prost(uint64, tag = "1")]
     pub(crate) operation: u64,
@@ -22,7 +23,7 @@ pub(crate) struct Transfer {
     pub(crate) credits: Vec<Credit>,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct Credit {
     #[prost(uint64, tag = "1")]
     pub(crate) operation: u64,
@@ -61,7 +62,7 @@ pub(crate) enum Reaction {
 }
 
 /// Schedules, reschedules or cancels a call from an account to itself.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct SetAlarm {
     #[prost(uint64, tag = "1")]
     pub(crate) operation: u64,
@@ -75,8 +76,18 @@ pub(crate) struct SetAlarm {
     pub(crate) repeats: u32,
 }
 
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+pub(crate) struct StartJob {
+    pub(crate) operation: u64,
+    /// The wallet that the job calls.
+    pub(crate) partner: String,
+    /// The duration of the job's external step.
+    pub(crate) step_millis: u64,
+    pub(crate) fails_at_first: bool,
+}
+
 /// The state of a grain.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct Totals {
     /// The number of journal entries.
     #[prost(uint64, tag = "1")]
@@ -95,7 +106,7 @@ pub(crate) struct Totals {
 }
 
 /// A journal entry. Every transactional turn that succeeds appends at least one.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct Entry {
     /// Counts from 1.
     #[prost(uint64, tag = "1")]
@@ -111,7 +122,7 @@ pub(crate) struct Entry {
     /// The balance after this entry.
     #[prost(int64, tag = "6")]
     pub(crate) balance: i64,
-    /// The sequence number of a credit, or the id of an alarm.
+    /// The sequence number of a credit, the id of an alarm or of a cancelled job, or the result of a job's step.
     #[prost(uint64, tag = "7")]
     pub(crate) number: u64,
     #[prost(uint64, optional, tag = "8")]
@@ -131,6 +142,15 @@ pub(crate) enum Effect {
     AlarmFired = 5,
     /// A recurring alarm has scheduled its next call.
     AlarmRenewed = 6,
+    JobStarted = 7,
+    JobUpdated = 8,
+    JobCalled = 9,
+    JobFinished = 10,
+    JobCancelled = 11,
+    Subscribed = 12,
+    Unsubscribed = 13,
+    Published = 14,
+    Received = 15,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -140,7 +160,7 @@ pub(crate) struct Entries {
 }
 
 /// The answer to reads and writes: the data that the activation had in memory at the end of the turn.
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, Serialize, Deserialize)]
 pub(crate) struct View {
     #[prost(uint64, tag = "1")]
     pub(crate) length: u64,
@@ -196,6 +216,10 @@ impl Entry {
     pub(crate) fn of_credit(effect: Effect, credit: &Credit) -> Self {
         let Credit { operation, part, amount, number, due, .. } = *credit;
         Self { part, number, due, ..Self::new(effect, operation, amount) }
+    }
+
+    pub(crate) fn of_job(effect: Effect, operation: u64, number: u64) -> Self {
+        Self { number, ..Self::new(effect, operation, 0) }
     }
 
     pub(crate) fn of_alarm(effect: Effect, operation: u64, alarm: u64, due: Option<u64>) -> Self {

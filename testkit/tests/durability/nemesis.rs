@@ -1,4 +1,4 @@
-//! Process faults: kills and stalls one member at a time, so that a majority normally survives.
+//! Process faults: kills, stalls and disconnects one member at a time, so that the cluster normally continues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -14,8 +14,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::history::Time;
-use crate::members::{self, MEMBERS};
+use crate::proxy::Proxy;
 use crate::tally::{Fault, Tally};
+use crate::{members, service};
 
 /// How long the cluster may take to become complete again.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,6 +29,12 @@ const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// A start can fail, for example when the proxy closes its connection. A process supervisor would try again, too.
 const MAX_STARTS: u32 = 5;
+
+/// How long a member loses the database, unless it is evicted earlier.
+const MAX_OUTAGE: Duration = Duration::from_secs(12);
+
+/// How long a fault waits for its member to run the step of a job, until one such fault has interrupted a step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -43,24 +50,25 @@ pub(crate) struct Nemesis {
 }
 
 impl Nemesis {
-    pub(crate) fn new(cluster: ProcessCluster, tally: Tally) -> Self {
+    pub(crate) fn new(cluster: ProcessCluster, members: usize, tally: Tally) -> Self {
         let address = |member| {
             let mut grains = (0..1_000).map(|name| ("account", name.to_string()));
             let grain = grains.find(|grain| cluster.owner(grain.clone()) == member).expect("the member owns no grain");
             cluster.context().owner(grain).unwrap().address.to_string()
         };
-        let (addresses, departures) = ((0..MEMBERS).map(address).collect(), Arc::default());
+        let addresses = (0..members).map(address).collect();
+        let departures = Arc::default();
         let observer = tokio::spawn(observe(cluster.context().clone(), Arc::clone(&departures)));
         Self { cluster, tally, addresses, departures, killed: BTreeSet::new(), observer }
     }
 
     /// Injects faults until the round is over. Returns when all members are running again.
-    pub(crate) async fn run(&mut self, mut random: impl Rng, is_over: impl Fn() -> bool) {
+    pub(crate) async fn run(&mut self, proxy: &Proxy, mut random: impl Rng, is_over: impl Fn() -> bool) {
         let mut deck = Vec::new();
         loop {
             self.wait_until_complete().await;
             sleep(SETTLING_TIME + Duration::from_millis(random.random_range(0..500))).await;
-            let member = random.random_range(0..MEMBERS);
+            let member = random.random_range(0..self.addresses.len());
             let duration = Duration::from_millis(random.random_range(50..1_200));
             let id = self.wait_until_complete().await[member];
             if is_over() {
@@ -68,15 +76,28 @@ impl Nemesis {
             }
             if deck.is_empty() {
                 deck = vec![Fault::Kill, Fault::Kill, Fault::ShortStall, Fault::ShortStall, Fault::LongStall];
+                deck.extend(self.tally.requires_fault(Fault::Outage).then_some(Fault::Outage));
                 deck.shuffle(&mut random);
             }
+            // Faults that have not occurred yet come first.
+            deck.sort_by_key(|fault| self.tally.lacks(*fault));
             let fault = deck.pop().unwrap();
+            match fault {
+                Fault::Kill => self.aim_at_step(id, Fault::KillDuringStep).await,
+                Fault::ShortStall | Fault::LongStall => self.aim_at_step(id, Fault::StallDuringStep).await,
+                _ => {}
+            }
             self.tally.fault(fault, format!("member {id} at {}", self.addresses[member]));
             if fault == Fault::Kill {
                 self.killed.insert(id);
                 // The restart may come before or after the others have noticed.
                 drop(tokio::join!(timeout(duration, self.cluster.kill(member)), sleep(duration)));
                 self.restart(member).await;
+            } else if fault == Fault::Outage {
+                proxy.block(Some(&self.addresses[member]));
+                poll(MAX_OUTAGE, || (self.id(member) != Some(id)).then_some(())).await;
+                sleep(duration).await;
+                proxy.block(None);
             } else {
                 self.cluster.stall(member);
                 let is_evicted = || (self.id(member) != Some(id)).then_some(());
@@ -97,6 +118,13 @@ impl Nemesis {
         evictions.map(|(id, time)| (id.to_string(), time)).collect()
     }
 
+    async fn aim_at_step(&self, member: MemberId, fault: Fault) {
+        let limit = if self.tally.lacks(fault) { STEP_TIMEOUT } else { Duration::ZERO };
+        if poll(limit, || service::is_called_by(member).then_some(())).await.is_some() {
+            self.tally.fault(fault, format!("member {member}"));
+        }
+    }
+
     async fn restart(&mut self, member: usize) {
         for _ in 0..MAX_STARTS {
             if AssertUnwindSafe(self.cluster.restart(member)).catch_unwind().await.is_ok() {
@@ -108,10 +136,13 @@ impl Nemesis {
     }
 
     async fn wait_until_complete(&self) -> Vec<MemberId> {
-        poll(JOIN_TIMEOUT, || (0..MEMBERS).map(|member| self.id(member)).collect()).await.unwrap_or_else(|| {
-            let (topology, faults) = (self.cluster.context().topology(), self.tally.take_timeline());
-            panic!("a member is missing in {topology:?} after {faults:#?}; see {}", members::directory().display())
-        })
+        poll(JOIN_TIMEOUT, || (0..self.addresses.len()).map(|member| self.id(member)).collect()).await.unwrap_or_else(
+            || {
+                let topology = self.cluster.context().topology();
+                let faults = self.tally.take_timeline();
+                panic!("a member is missing in {topology:?} after {faults:#?}; see {}", members::directory().display())
+            },
+        )
     }
 
     fn id(&self, member: usize) -> Option<MemberId> {

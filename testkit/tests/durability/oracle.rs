@@ -1,10 +1,12 @@
-//! Compares the history of a round with the stored data. [`Check`] lists the guarantees; their source is the section
-//! "Turns" of docs/semantics.md.
+//! Compares the history of a round with the stored data. [`Check`] lists the guarantees; their sources are the sections
+//! "Turns", "Reads", "Jobs" and "Topics" of docs/semantics.md.
 
 mod answers;
 mod calls;
+mod jobs;
 mod reads;
 mod tests;
+mod topics;
 
 use crate::history::History;
 use crate::snapshot::Snapshot;
@@ -26,7 +28,18 @@ pub(crate) enum Check {
     Reads,
     /// The dead letters are exactly the calls that a method rejected and that have no `or`.
     DeadLetters,
-    /// No call, due time or attempt marker remains.
+    /// A wallet's SQL statements are committed exactly if its changes are.
+    Statements,
+    /// A job runs only if the change that sent it is stored. It then runs to its end, and its updates and its call take
+    /// effect once. After its cancellation it updates nothing.
+    Jobs,
+    /// A step has one key of its own and one recorded result, and does not run again once that is recorded.
+    Steps,
+    /// A subscriber commits each later message once, none that was not published, and none after unsubscribing.
+    Delivery,
+    /// All subscribers see one order, which keeps that of each publisher.
+    TopicOrder,
+    /// No call, due time, attempt marker, record of a job or message of a topic remains.
     Drained,
 }
 
@@ -54,6 +67,10 @@ pub(crate) fn check(history: &History, snapshot: &Snapshot) -> Verdict {
     answers::check(history, snapshot, &mut verdict);
     reads::check(history, &mut verdict);
     calls::check_dead_letters(history, snapshot, &mut verdict);
+    calls::check_statements(snapshot, &mut verdict);
+    jobs::check(history, snapshot, &mut verdict);
+    topics::check_delivery(history, snapshot, &mut verdict);
+    topics::check_order(snapshot, &mut verdict);
     calls::check_drained(snapshot, &mut verdict);
     verdict
 }

@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::history::Names;
-use crate::tally::{Fault, Tally};
+use crate::tally::{Fault, Subject, Tally};
 
 /// The time after which the PostgreSQL backend of the library gives up on a commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,6 +54,8 @@ struct Shared {
     awaits_shared: AtomicBool,
     /// A change closes all connections.
     cut: watch::Sender<()>,
+    /// The address of the member that cannot reach the database.
+    blocked: watch::Sender<Option<String>>,
     triggers: Mutex<Vec<Trigger>>,
     /// Each held commit has a read guard until it is delivered.
     held: RwLock<()>,
@@ -69,6 +71,7 @@ enum CommitFault {
     /// Holds the commit until it is given up. Then lets this many requests for the same grain pass, and delivers the
     /// commit just before the next one. This places it between any two steps of the next activation.
     Hold {
+        subject: Subject,
         passing: u32,
     },
 }
@@ -86,12 +89,18 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (armed, awaits_shared, cut, triggers, held) = Default::default();
-        let shared = Arc::new(Shared { tally, armed, awaits_shared, cut, triggers, held });
+        let shared =
+            Arc::new(Shared { tally, armed, awaits_shared, cut, blocked: watch::Sender::default(), triggers, held });
         Self { address, listener: tokio::spawn(accept(listener, database.into(), Arc::clone(&shared))), shared }
     }
 
     pub(crate) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Closes the present and future connections of the member at this address, until the next call.
+    pub(crate) fn block(&self, member: Option<&str>) {
+        self.shared.blocked.send_replace(member.map(String::from));
     }
 
     /// Injects faults until the round is over. Returns when every held commit has been delivered.
@@ -137,7 +146,10 @@ fn shuffled_deck(random: &mut impl Rng) -> Vec<Option<CommitFault>> {
         Some(CommitFault::DelayAnswer(millis(20..500))),
         Some(CommitFault::DelayAnswer(millis(500..3_500))),
     ];
-    deck.extend([0..3, 1..4, 2..8].map(|passing| Some(CommitFault::Hold { passing: random.random_range(passing) })));
+    for subject in Subject::ALL {
+        let passing = if random.random_ratio(2, 3) { 0..4 } else { 2..8 };
+        deck.push(Some(CommitFault::Hold { subject, passing: random.random_range(passing) }));
+    }
     deck.shuffle(random);
     deck
 }
@@ -160,9 +172,16 @@ impl Shared {
         let (mut request, mut answer) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
         let (mut cut, mut delayed_until) = (self.cut.subscribe(), None);
         let mut commits = vec![COMMIT_FUNCTION.to_vec(), DISTRIBUTED_COMMIT.to_vec()];
+        let mut blocked = self.blocked.subscribe();
+        let mut startup = Vec::new();
         loop {
+            if blocked.borrow().as_ref().is_some_and(|address| contains(&startup, address.as_bytes())) {
+                self.tally.add("blocked_connections", 1);
+                return Ok(());
+            }
             let request = tokio::select! {
                 _ = cut.changed() => return Ok(()),
+                _ = blocked.changed() => continue,
                 () = async { sleep_until(delayed_until.unwrap()).await }, if delayed_until.is_some() => {
                     delayed_until = None;
                     continue;
@@ -178,6 +197,9 @@ impl Shared {
             };
             if request.is_empty() {
                 return Ok(());
+            }
+            if startup.is_empty() && contains(request, b"application_name") {
+                startup = request.to_vec();
             }
             self.deliver_held_before(request).await;
             commits.extend(prepared_commit(request).map(Vec::from));
@@ -204,7 +226,9 @@ impl Shared {
                     self.tally.fault(Fault::DelayedAnswer, format!("{grain}, by {delay:?}"));
                     delayed_until = Some(Instant::now() + delay);
                 }
-                CommitFault::Hold { passing } => return self.hold(member, database, request, grain, passing).await,
+                CommitFault::Hold { subject, passing } => {
+                    return self.hold(member, database, request, grain, subject, passing).await;
+                }
             }
         }
     }
@@ -214,7 +238,10 @@ impl Shared {
         if armed.is_none() || !commits.iter().any(|commit| contains(request, commit)) {
             return None;
         }
-        let grain = Names::first_in(request)?;
+        let grain = match *armed {
+            Some(CommitFault::Hold { subject, .. }) => grain_of(subject, request)?,
+            _ => Names::first_in(request)?,
+        };
         if contains(request, SHARED_TIMEOUT) {
             self.tally.fault(Fault::SharedCommit, grain);
         } else if self.awaits_shared.load(Ordering::Relaxed) {
@@ -229,6 +256,7 @@ impl Shared {
         mut database: TcpStream,
         request: &[u8],
         grain: &str,
+        subject: Subject,
         passing: u32,
     ) -> io::Result<()> {
         let _held = self.held.read().await;
@@ -245,7 +273,7 @@ impl Shared {
         database.shutdown().await?;
         database.read_to_end(&mut answer).await?;
         // A commit is held for less than the timeout if its member is killed.
-        let fault = if held_for >= COMMIT_TIMEOUT { Fault::LateCommit } else { Fault::OrphanedCommit };
+        let fault = if held_for >= COMMIT_TIMEOUT { Fault::LateCommit(subject) } else { Fault::OrphanedCommit };
         let is_applied = !contains(&answer, ERROR_FIELD);
         self.tally.fault(fault, format!("{grain}, held for {held_for:.3?}, applied: {is_applied}"));
         self.tally.add("held_commits_applied", is_applied.into());
@@ -276,6 +304,20 @@ async fn discard_answers(mut member: TcpStream, mut database: TcpStream) {
         _ = copy(&mut member, &mut requests) => {}
         _ = copy(&mut answers, &mut nowhere) => {}
     }
+}
+
+/// The grain whose data of this sort a commit changes. docs/internals/storage-format.md describes the keys of rows.
+fn grain_of(subject: Subject, commit: &[u8]) -> Option<&str> {
+    let prefix: &[u8] = match subject {
+        Subject::TraitGrain => {
+            return Names::first_in(commit).filter(|it| Names::is_account(it) || Names::is_counter(it));
+        }
+        Subject::StructGrain => b"Cwallet\0",
+        Subject::Job => b"Jwallet\0",
+        Subject::Topic => b"Cgristmill/topic\0",
+    };
+    let start = commit.windows(prefix.len()).position(|window| window == prefix)?;
+    Names::first_in(&commit[start..])
 }
 
 /// Returns the name in a `Parse` message for a commit function, with its terminating zero.

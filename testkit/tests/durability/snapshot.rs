@@ -12,12 +12,16 @@ use crate::backup::Backup;
 use crate::database::Database;
 use crate::grains::{AccountClient, InspectorClient, counter_journal, counter_row};
 use crate::history::Names;
-use crate::messages::{DeadLetter, Entry, Totals};
+use crate::messages::{DeadLetter, Effect, Entry, Totals};
+use crate::service::{self, Execution};
+use crate::wallet::{Wallet, WalletClient};
 
-/// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers. Only this module
-/// depends on the row layout. It is one statement, so it cannot miss a call that moves between the ranges.
-const PENDING_ROWS: &str = "SELECT key FROM gristmill_rows
-    WHERE key >= 'D' AND key < 'E' OR key >= 'Q' AND key < 'R' OR key >= 'S' AND key < 'T' ORDER BY key";
+/// Selects the inboxes (`Q`), schedules (`S`) and due times (`D`) with their attempt markers, the jobs (`J`) and the
+/// logs of topics. It is one statement, so it cannot miss a call that moves between the ranges.
+const PENDING_ROWS: &str = r"SELECT key FROM gristmill_rows
+    WHERE key >= 'D' AND key < 'E' OR key >= 'Q' AND key < 'R' OR key >= 'S' AND key < 'T' OR key >= 'J' AND key < 'K'
+        OR key >= 'Cgristmill/topic' AND key < 'Cgristmill/topid' AND position('\000log\000'::bytea IN key) > 0
+    ORDER BY key";
 
 const INBOX_ROWS: &str = "SELECT key FROM gristmill_rows WHERE key >= 'Q' AND key < 'R' ORDER BY key";
 
@@ -33,7 +37,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Snapshot {
     pub(crate) grains: BTreeMap<String, StoredGrain>,
     pub(crate) dead_letters: Vec<DeadLetter>,
-    /// The keys of the rows that remain in inboxes and schedules.
+    /// The operations that each wallet has written to the user table.
+    pub(crate) deposit_rows: BTreeMap<String, Vec<u64>>,
+    pub(crate) executions: Vec<Execution>,
+    /// The keys of the [`PENDING_ROWS`] that remain.
     pub(crate) pending: Vec<String>,
 }
 
@@ -61,11 +68,27 @@ impl Snapshot {
             pending = drain(database, PENDING_ROWS).await;
         }
         let mut grains = BTreeMap::new();
+        let mut deposit_rows = BTreeMap::new();
         for name in names.all() {
-            grains.insert(name.clone(), retry(async || read_grain(database, client, name).await).await);
+            let (grain, rows) = retry(async || read_grain(database, client, name).await).await;
+            grains.insert(name.clone(), grain);
+            if Names::is_wallet(name) {
+                deposit_rows.insert(name.clone(), rows.iter().map(|entry| entry.operation).collect());
+            }
         }
         let dead_letters = retry(async || inspector(client).dead_letters().await).await.letters;
-        Self { grains, dead_letters, pending }
+        Self { grains, dead_letters, deposit_rows, executions: service::executions(), pending }
+    }
+
+    /// The entries of all journals that have this effect, each with its grain.
+    pub(crate) fn entries(&self, effect: Effect) -> impl Iterator<Item = (&str, &Entry)> {
+        self.grains.iter().flat_map(move |(name, grain)| grain.entries(effect).map(move |entry| (&**name, entry)))
+    }
+}
+
+impl StoredGrain {
+    pub(crate) fn entries(&self, effect: Effect) -> impl Iterator<Item = &Entry> {
+        self.journal.iter().filter(move |entry| entry.effect() == effect)
     }
 }
 
@@ -103,27 +126,36 @@ async fn drain(database: &Database, query: &'static str) -> Vec<String> {
     }
 }
 
+/// Returns a grain's data, and its entries in the user table.
+///
 /// Fails if the grain changes meanwhile, which a call that the client has given up can still cause.
 async fn read_grain(
     database: &Database,
     client: &ClusterContext,
     name: &str,
-) -> Result<StoredGrain, Box<dyn std::error::Error>> {
+) -> Result<(StoredGrain, Vec<Entry>), Box<dyn std::error::Error>> {
     let totals = read_totals(database, name).await?;
+    let rows = database.storage.select(&counter_journal(name)).await?;
+    let rows: Vec<_> = rows.iter().map(|row| Entry::decode(&*row.get::<Vec<u8>>("entry").unwrap()).unwrap()).collect();
     let journal = if Names::is_counter(name) {
-        let rows = database.storage.select(&counter_journal(name)).await?;
-        rows.iter().map(|row| Entry::decode(&*row.get::<Vec<u8>>("entry").unwrap()).unwrap()).collect()
+        rows.clone()
+    } else if Names::is_wallet(name) {
+        WalletClient::new(client, name).journal().await?
     } else {
         AccountClient::new(client, name).journal().await?.entries
     };
     if read_totals(database, name).await? != totals {
         return Err(format!("{name} is still changing").into());
     }
-    Ok(StoredGrain { totals, journal })
+    Ok((StoredGrain { totals, journal }, rows))
 }
 
 /// Reads from the database, because the memory of an activation may be stale.
 async fn read_totals(database: &Database, name: &str) -> Result<Totals, gristmill::StorageError> {
+    if Names::is_wallet(name) {
+        let record = database.storage.load(&ClusterIdentity::new("wallet", name)).await?;
+        return Ok(record.map_or_else(Wallet::default, |record| serde_json::from_slice(&record.data).unwrap()).totals);
+    }
     let kind = if Names::is_counter(name) { "counter" } else { "account" };
     let record = database.storage.load(&ClusterIdentity::new(kind, name)).await?;
     let mut totals = record.map_or_else(Totals::default, |record| Totals::decode(record.data).unwrap());

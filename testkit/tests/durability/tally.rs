@@ -1,17 +1,18 @@
 //! Counts of faults and calls for the whole run, and the timeline of faults for the current round.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use crate::database::Database;
-use crate::history::{Action, History, Outcome, Time};
+use crate::history::{Action, History, Names, Outcome, Time};
 use crate::messages::Effect;
 use crate::oracle::Verdict;
+use crate::settings::Settings;
 use crate::snapshot::Snapshot;
 
 /// A run in which one of these counts is zero has not exercised all checks.
-const REQUIRED_WORK: [&str; 13] = [
+const REQUIRED_WORK: &[&str] = &[
     "deposits",
     "transfers",
     "rejections",
@@ -25,17 +26,31 @@ const REQUIRED_WORK: [&str; 13] = [
     "alarms_fired",
     "alarms_renewed",
     "alarms_cancelled",
+    "wallet_answers",
+    "wallet_rejections",
+    "jobs_finished",
+    "jobs_cancelled",
+    "steps_failed",
+    "steps_repeated",
+    "messages_received",
+    "unsubscriptions",
 ];
 
-const REQUIRED_FAULTS: [Fault; 9] = [
+const REQUIRED_FAULTS: &[Fault] = &[
     Fault::Kill,
     Fault::ShortStall,
+    Fault::LongStall,
+    Fault::KillDuringStep,
+    Fault::StallDuringStep,
     Fault::Eviction,
     Fault::CutAll,
     Fault::CutCommit,
     Fault::DroppedAnswer,
     Fault::DelayedAnswer,
-    Fault::LateCommit,
+    Fault::LateCommit(Subject::TraitGrain),
+    Fault::LateCommit(Subject::StructGrain),
+    Fault::LateCommit(Subject::Job),
+    Fault::LateCommit(Subject::Topic),
     Fault::SharedCommit,
 ];
 
@@ -49,12 +64,17 @@ pub(crate) enum Fault {
     LongStall,
     /// The eviction of a member during a long stall.
     Eviction,
+    /// A kill of a member that runs the step of a job.
+    KillDuringStep,
+    StallDuringStep,
+    /// One member alone loses the database.
+    Outage,
     CutAll,
     CutCommit,
     DroppedAnswer,
     DelayedAnswer,
     /// A commit that reaches the database after the commit timeout.
-    LateCommit,
+    LateCommit(Subject),
     /// A commit that reaches the database after its member was killed. It occurs only by coincidence.
     OrphanedCommit,
     /// Any fault in a commit that has the statements of several grains.
@@ -63,6 +83,15 @@ pub(crate) enum Fault {
     WorkerCrash,
     /// A commit that has taken place, but that such a worker has only prepared when it is back.
     HiddenCommit,
+}
+
+/// Whose data a commit changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    TraitGrain,
+    StructGrain,
+    Job,
+    Topic,
 }
 
 #[derive(Clone)]
@@ -79,9 +108,18 @@ struct Counts {
     is_backup_noticed: Option<bool>,
 }
 
+impl Subject {
+    pub(crate) const ALL: [Self; 4] = [Self::TraitGrain, Self::StructGrain, Self::Job, Self::Topic];
+}
+
 impl Tally {
-    pub(crate) fn for_database(database: &Database) -> Self {
-        let (mut required_faults, mut required_work) = (Vec::from(REQUIRED_FAULTS), Vec::from(REQUIRED_WORK));
+    pub(crate) fn new(database: &Database, settings: &Settings) -> Self {
+        let mut required_faults = REQUIRED_FAULTS.to_vec();
+        let mut required_work = REQUIRED_WORK.to_vec();
+        if settings.has_outages() {
+            required_faults.push(Fault::Outage);
+            required_work.push("blocked_connections");
+        }
         required_faults.extend(database.is_single_postgres().then_some(Fault::KillDuringBackup));
         required_faults.extend(database.target.may_crash_workers().then_some(Fault::HiddenCommit));
         // Another engine may not have the column `xmin`, by which they are counted.
@@ -92,6 +130,14 @@ impl Tally {
 
     pub(crate) fn requires(&self, work: &str) -> bool {
         self.0.lock().unwrap().required_work.contains(&work)
+    }
+
+    pub(crate) fn requires_fault(&self, fault: Fault) -> bool {
+        self.0.lock().unwrap().required_faults.contains(&fault)
+    }
+
+    pub(crate) fn lacks(&self, fault: Fault) -> bool {
+        !self.0.lock().unwrap().faults.contains_key(&fault)
     }
 
     pub(crate) fn fault(&self, fault: Fault, detail: impl fmt::Display) {
@@ -125,6 +171,13 @@ impl Tally {
     pub(crate) fn add_round(&self, history: &History, snapshot: &Snapshot, verdict: &Verdict) {
         for operation in &history.operations {
             let name = match (&operation.outcomes[0].1, &operation.action) {
+                (Outcome::Answered(_), Action::StartJob(_)) => "jobs_started",
+                (Outcome::Answered(_), Action::CancelJob { .. }) => "jobs_cancelled",
+                (Outcome::Answered(_), Action::Subscribe) => "subscriptions",
+                (Outcome::Answered(_), Action::Unsubscribe) => "unsubscriptions",
+                (Outcome::Answered(_), Action::Publish { .. }) => "publications",
+                (Outcome::Answered(_), _) if Names::is_wallet(&operation.grain) => "wallet_answers",
+                (Outcome::Rejected(_), _) if Names::is_wallet(&operation.grain) => "wallet_rejections",
                 (Outcome::Answered(_), Action::Deposit(_)) => "deposits",
                 (Outcome::Answered(_), Action::Transfer(_)) => "transfers",
                 (Outcome::Answered(_), Action::SetAlarm(request)) if request.due.is_none() => "alarms_cancelled",
@@ -146,7 +199,17 @@ impl Tally {
                 Effect::Refunded => self.add("refunds", 1),
                 Effect::AlarmFired => self.add("alarms_fired", 1),
                 Effect::AlarmRenewed => self.add("alarms_renewed", 1),
-                Effect::Deposited | Effect::Debited | Effect::AlarmSet => {}
+                Effect::JobFinished => self.add("jobs_finished", 1),
+                Effect::Received => self.add("messages_received", 1),
+                _ => {}
+            }
+        }
+        let mut executed = BTreeSet::new();
+        for execution in &snapshot.executions {
+            if execution.result.is_none() {
+                self.add("steps_failed", 1);
+            } else if !executed.insert(execution.operation) {
+                self.add("steps_repeated", 1);
             }
         }
         self.add("operations", history.operations.len());
@@ -178,5 +241,17 @@ impl fmt::Display for Tally {
         counts.work.iter().try_for_each(|(name, count)| write!(f, "{name}={count} "))?;
         write!(f, "| faults:")?;
         counts.faults.iter().try_for_each(|(fault, count)| write!(f, " {fault:?}={count}"))
+    }
+}
+
+#[test]
+fn fault_that_was_never_injected_is_reported() {
+    for omitted in REQUIRED_FAULTS {
+        let counts = Counts { required_faults: REQUIRED_FAULTS.to_vec(), ..Counts::default() };
+        let tally = Tally(Arc::new(Mutex::new(counts)));
+        for fault in REQUIRED_FAULTS.iter().filter(|fault| *fault != omitted) {
+            tally.fault(*fault, "");
+        }
+        assert_eq!(tally.missing_faults(), [format!("{omitted:?}")]);
     }
 }

@@ -5,7 +5,8 @@ mod script;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use gristmill::{ClusterContext, ErrorCode, RequestError};
+use gristmill::calls::Request;
+use gristmill::{CallError, ClusterContext, ErrorCode, RequestError};
 use rand::Rng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, sleep_until};
@@ -14,6 +15,7 @@ use self::script::{Generator, Step};
 use crate::grains::{AccountClient, CounterClient};
 use crate::history::{Action, Names, Operation, Outcome, Time};
 use crate::messages::View;
+use crate::wallet::WalletClient;
 
 /// No script is started while this many are in flight.
 const MAX_SCRIPTS: usize = 400;
@@ -35,6 +37,9 @@ pub(crate) async fn run(
     is_over: impl Fn() -> bool,
 ) -> Vec<Operation> {
     let (mut generator, mut scripts, mut operations) = (Generator::new(names, random), JoinSet::new(), Vec::new());
+    for step in generator.subscriptions() {
+        scripts.spawn(run_script(client.clone(), vec![step]));
+    }
     let mut ticks = interval(Duration::from_secs(1) / rate);
     while !is_over() {
         ticks.tick().await;
@@ -85,7 +90,11 @@ async fn run_step(client: &ClusterContext, step: Step) -> Operation {
 async fn call_until_answered(client: &ClusterContext, step: &Step) -> Outcome {
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     loop {
-        let outcome = call(client, step).await.map_or_else(classify, Outcome::Answered);
+        let outcome = if Names::is_wallet(&step.grain) {
+            call_wallet(client, step).await
+        } else {
+            call(client, step).await.map_or_else(classify, Outcome::Answered)
+        };
         let is_transient = matches!(outcome, Outcome::NotApplied(_) | Outcome::Unknown(_));
         if !step.has_key || !is_transient || Instant::now() > deadline {
             return outcome;
@@ -111,6 +120,45 @@ async fn call(client: &ClusterContext, step: &Step) -> Result<View, RequestError
         Action::Read { .. } if is_counter => counter.read().await,
         Action::Read { with_rows } => account.read(with_rows).await,
         Action::Deactivate => account.grain().deactivate().await.map(|()| View::default()),
+        other => unreachable!("only a wallet takes {other:?}"),
+    }
+}
+
+async fn call_wallet(client: &ClusterContext, step: &Step) -> Outcome {
+    let wallet = WalletClient::new(client, &step.grain);
+    let request = match step.action.clone() {
+        Action::Deposit(deposit) => wallet.deposit(deposit),
+        Action::SetAlarm(request) => wallet.set_alarm(request),
+        Action::StartJob(request) => wallet.start_job(request),
+        Action::CancelJob { started_by } => wallet.cancel_job(step.id, started_by),
+        Action::Subscribe => wallet.subscribe(step.id),
+        Action::Unsubscribe => wallet.unsubscribe(step.id),
+        Action::Publish { fails_at_first } => wallet.publish(step.id, fails_at_first),
+        Action::Save => wallet.save(step.id),
+        Action::Transfer(transfer) => return outcome_of(with_options(wallet.transfer(transfer), step).await),
+        Action::Read { with_rows } => return outcome_of(wallet.read(with_rows).deadline(ATTEMPT_TIMEOUT).await),
+        Action::Deactivate => {
+            return wallet.as_ref().deactivate().await.map_or_else(classify, |()| Outcome::Answered(View::default()));
+        }
+    };
+    outcome_of(with_options(request, step).await)
+}
+
+fn with_options<E>(request: Request<View, E>, step: &Step) -> Request<View, E> {
+    let request = request.deadline(ATTEMPT_TIMEOUT);
+    if step.has_key { request.once(step.id.to_string()) } else { request }
+}
+
+/// Relies on `may_have_committed`, as docs/guide/errors.md tells users to.
+fn outcome_of<E: std::error::Error>(result: Result<View, CallError<E>>) -> Outcome {
+    let may_have_committed = result.as_ref().is_err_and(CallError::may_have_committed);
+    match result {
+        Ok(view) => Outcome::Answered(view),
+        Err(CallError::Refused(refusal)) => Outcome::Rejected(refusal.to_string()),
+        Err(CallError::Failed(error)) => match classify(error) {
+            Outcome::Unknown(text) if !may_have_committed => Outcome::NotApplied(text),
+            other => other,
+        },
     }
 }
 

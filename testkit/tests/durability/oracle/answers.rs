@@ -2,7 +2,7 @@
 
 use super::{Check, Verdict};
 use crate::history::{Action, History, Operation, Outcome};
-use crate::messages::{Deposit, Effect, View};
+use crate::messages::{Deposit, View};
 use crate::snapshot::{Snapshot, StoredGrain};
 
 pub(super) fn check(history: &History, snapshot: &Snapshot, verdict: &mut Verdict) {
@@ -42,13 +42,10 @@ fn agrees(operation: &Operation, view: &View, stored: &StoredGrain) -> bool {
     let is_committed = saves.is_some()
         && ((view.length, view.balance) == (0, 0) || entries.clone().next().is_some())
         && view.last_row.is_none_or(|last| (view.length..=stored.totals.length).contains(&last));
-    let mut produced = |effect| entries.any(|entry| (entry.operation, entry.effect()) == (operation.id, effect));
+    let produced = |effect| entries.any(|entry| (entry.operation, entry.effect()) == (operation.id, effect));
     is_committed
         && match operation.action {
-            Action::Deposit(_) => produced(Effect::Deposited),
-            Action::Transfer(_) => produced(Effect::Debited),
-            Action::SetAlarm(_) => produced(Effect::AlarmSet),
             Action::Save => saves.and_then(<[u64]>::last) == Some(&operation.id),
-            Action::Read { .. } | Action::Deactivate => true,
+            _ => operation.action.effect().is_none_or(produced),
         }
 }

@@ -116,6 +116,15 @@ pub(super) fn check_dead_letters(history: &History, snapshot: &Snapshot, verdict
     }
 }
 
+pub(super) fn check_statements(snapshot: &Snapshot, verdict: &mut Verdict) {
+    for (name, rows) in &snapshot.deposit_rows {
+        let deposits: Vec<_> = snapshot.grains[name].entries(Effect::Deposited).map(|entry| entry.operation).collect();
+        if *rows != deposits {
+            verdict.report(Check::Statements, name, format!("the table has {rows:?} instead of {deposits:?}"));
+        }
+    }
+}
+
 pub(super) fn check_drained(snapshot: &Snapshot, verdict: &mut Verdict) {
     for key in &snapshot.pending {
         verdict.report(Check::Drained, Names::first_in(key.as_bytes()).unwrap_or("?"), format!("row {key} remains"));
@@ -139,18 +148,20 @@ fn effects_of(operation: &Operation) -> Vec<EffectId<'_>> {
             }
             effects
         }
-        Action::SetAlarm(_) => vec![own(Some(Effect::AlarmSet), 0)],
-        Action::Save => vec![own(None, 0)],
         Action::Read { .. } | Action::Deactivate => Vec::new(),
+        other => vec![own(other.effect(), 0)],
     }
 }
 
-/// Counts the stored effects, except for those that [`check_schedule`] covers.
+/// Counts the stored effects, except for those that the checks of schedules, jobs and topics cover.
 fn stored_effects(snapshot: &Snapshot) -> BTreeMap<EffectId<'_>, usize> {
+    use Effect::{AlarmFired, AlarmRenewed, JobCalled, JobFinished, JobUpdated, Received};
+
     let mut counts = BTreeMap::new();
     for (grain, stored) in &snapshot.grains {
-        let entries =
-            stored.journal.iter().filter(|it| !matches!(it.effect(), Effect::AlarmFired | Effect::AlarmRenewed));
+        let entries = stored.journal.iter().filter(|it| {
+            !matches!(it.effect(), AlarmFired | AlarmRenewed | JobUpdated | JobCalled | JobFinished | Received)
+        });
         let entries = entries.map(|it| (it.operation, it.part, Some(it.effect()), it.amount));
         let saves = stored.totals.saves.iter().map(|operation| (*operation, 0, None, 0));
         for (operation, part, effect, amount) in entries.chain(saves) {

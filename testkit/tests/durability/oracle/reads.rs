@@ -3,7 +3,8 @@
 //! There is one exception (docs/semantics.md, "Activations"): a member that was evicted while it stalled finishes its
 //! turns in flight, concurrently with the next activation. A stale read is therefore excused if the read and the write
 //! ran on different members, and one of them was answered around or after the eviction of its member. A killed member
-//! excuses nothing, and neither does a late commit.
+//! excuses nothing, and neither does a late commit. With the witness there is no exception, because a member is evicted
+//! only after its lease has expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,5 +56,5 @@ fn may_overlap(history: &History, read: &Answered<'_>, write: &Answered<'_>) -> 
     let is_from_evicted = |answer: &Answered<'_>| {
         history.evictions.get(&answer.view.member).is_some_and(|evicted| answer.time.0 + EVICTION_LAG >= evicted.0)
     };
-    read.view.member != write.view.member && (is_from_evicted(read) || is_from_evicted(write))
+    !history.has_witness && read.view.member != write.view.member && (is_from_evicted(read) || is_from_evicted(write))
 }

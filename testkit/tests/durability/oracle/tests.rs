@@ -1,5 +1,8 @@
 //! Each test damages a correct round in one way, and expects exactly the checks that cover the damage.
 
+mod jobs;
+mod topics;
+
 use std::time::Duration;
 
 use super::Check::{self, Answers, Conservation, Continuity, DeadLetters, Drained, Order, Reads, Schedule};
@@ -70,13 +73,17 @@ impl Round {
 
     /// Adds an operation on Alice, answered with her current totals.
     fn answer(&mut self, action: Action) {
+        self.answer_as(ALICE, action);
+    }
+
+    fn answer_as(&mut self, grain: &str, action: Action) {
         let id = self.history.operations.len() as u64;
-        let totals = &self.grain(ALICE).totals;
+        let totals = &self.grain(grain).totals;
         let (length, balance, saves) = (totals.length, totals.balance, totals.saves.len() as u64);
         let view = View { length, balance, saves, last_row: None, member: "first".into() };
         let (began, outcomes) = (at(10 * id), vec![(at(10 * id + 1), Outcome::Answered(view))]);
         let has_key = id <= SET_ALARM;
-        self.history.operations.push(Operation { id, grain: ALICE.into(), action, has_key, began, outcomes });
+        self.history.operations.push(Operation { id, grain: grain.into(), action, has_key, began, outcomes });
     }
 
     /// Changes a journal and keeps it continuous.
@@ -268,6 +275,19 @@ fn only_overlap_excuses_a_stale_read() {
     assert_passes(evicted("second", 10 * READ));
     assert_fails(&[Reads], evicted("first", 10 * SAVE));
     assert_fails(&[Reads], evicted("third", 10 * SET_ALARM));
+    assert_fails(&[Reads], |round| {
+        evicted("second", 10 * READ)(round);
+        round.history.has_witness = true;
+    });
+}
+
+#[test]
+fn lost_or_repeated_statement_is_detected() {
+    let stored =
+        |times| move |round: &mut Round| round.snapshot.deposit_rows = [(ALICE.into(), vec![DEPOSIT; times])].into();
+    assert_passes(stored(1));
+    assert_fails(&[Check::Statements], stored(0));
+    assert_fails(&[Check::Statements], stored(2));
 }
 
 #[test]

@@ -6,7 +6,10 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
 
 use crate::history::{Action, Names, epoch_millis};
-use crate::messages::{Credit, Deposit, Reaction, SetAlarm, Transfer};
+use crate::messages::{Credit, Deposit, Reaction, SetAlarm, StartJob, Transfer};
+
+/// The first wallets subscribe for the whole round. The next one subscribes and unsubscribes.
+const SUBSCRIBERS: usize = 3;
 
 /// An operation that begins when the previous one in its script has ended.
 pub(super) struct Step {
@@ -41,18 +44,25 @@ impl<'a, R: Rng> Generator<'a, R> {
         Self { names, random, last_id: 0 }
     }
 
+    pub(super) fn subscriptions(&mut self) -> Vec<Step> {
+        self.names.wallets[..SUBSCRIBERS].iter().map(|wallet| self.once(wallet, Action::Subscribe)).collect()
+    }
+
     /// The scripts to start together. Deposits at all counters at once make their statements share transactions.
     pub(super) fn scripts(&mut self) -> Vec<Vec<Step>> {
         if !self.random.random_ratio(1, 30) {
-            return vec![self.script()];
+            let mut scripts = vec![self.script()];
+            if self.random.random() {
+                scripts.push(self.wallet_script());
+            }
+            return scripts;
         }
         let names = self.names;
         let deposit = |counter: &String| {
             if !self.random.random_ratio(1, 20) {
                 return vec![self.deposit(counter)];
             }
-            let operation = self.next_id();
-            vec![Step::new(operation, counter, Action::Deposit(Deposit { operation, amount: 0 })), self.read(counter)]
+            self.violation(counter)
         };
         names.counters.iter().map(deposit).collect()
     }
@@ -70,6 +80,59 @@ impl<'a, R: Rng> Generator<'a, R> {
         }
     }
 
+    fn wallet_script(&mut self) -> Vec<Step> {
+        let wallet = self.wallet();
+        match self.random.random_range(0..100) {
+            0..15 => vec![self.transfer(wallet), self.read(wallet)],
+            15..33 => vec![self.deposit(wallet), self.read(wallet)],
+            33..35 => self.violation(wallet),
+            35..45 => vec![self.plain(wallet, Action::Save), self.read(wallet)],
+            45..52 => self.alarm(wallet),
+            52..70 => self.job(wallet),
+            70..95 => vec![self.publication(wallet), self.read(wallet)],
+            95..97 => {
+                let subscriber = &self.names.wallets[self.random.random_range(0..SUBSCRIBERS)];
+                vec![self.once(subscriber, Action::Subscribe)]
+            }
+            _ => {
+                let subscriber = &self.names.wallets[SUBSCRIBERS];
+                vec![
+                    self.once(subscriber, Action::Unsubscribe),
+                    self.once(subscriber, Action::Subscribe).not_before(300),
+                ]
+            }
+        }
+    }
+
+    fn job(&mut self, wallet: &str) -> Vec<Step> {
+        let operation = self.next_id();
+        let request = StartJob {
+            operation,
+            partner: self.wallet().into(),
+            step_millis: self.random.random_range(0..2_000),
+            fails_at_first: self.random.random_ratio(1, 10),
+        };
+        let interrupt_at = self.random.random_range(0..request.step_millis + 500);
+        let start = self.keyed(operation, wallet, Action::StartJob(request));
+        let interruption = match self.random.random_range(0..20) {
+            0..4 => self.once(wallet, Action::CancelJob { started_by: operation }),
+            4 => self.plain(wallet, Action::Deactivate),
+            _ => self.read(wallet),
+        };
+        vec![start, interruption.not_before(interrupt_at)]
+    }
+
+    fn publication(&mut self, wallet: &str) -> Step {
+        let action = Action::Publish { fails_at_first: self.random.random_ratio(1, 15) };
+        if self.random.random() { self.once(wallet, action) } else { self.plain(wallet, action) }
+    }
+
+    /// A deposit that violates a constraint.
+    fn violation(&mut self, grain: &str) -> Vec<Step> {
+        let operation = self.next_id();
+        vec![Step::new(operation, grain, Action::Deposit(Deposit { operation, amount: 0 })), self.read(grain)]
+    }
+
     fn deposit(&mut self, grain: &str) -> Step {
         let id = self.next_id();
         let action = Action::Deposit(Deposit { operation: id, amount: self.random.random_range(1..=100) });
@@ -79,7 +142,13 @@ impl<'a, R: Rng> Generator<'a, R> {
     /// Credits go to one receiver, so that their order can be checked.
     fn transfer(&mut self, sender: &str) -> Step {
         let operation = self.next_id();
-        let receiver = if self.random.random_ratio(1, 8) { self.counter() } else { self.account() };
+        let receiver = if Names::is_wallet(sender) {
+            self.wallet()
+        } else if self.random.random_ratio(1, 8) {
+            self.counter()
+        } else {
+            self.account()
+        };
         let credits = (0..self.random.random_range(1..=5)).map(|part| self.credit(operation, part, receiver)).collect();
         self.keyed(operation, sender, Action::Transfer(Transfer { operation, credits }))
     }
@@ -142,6 +211,11 @@ impl<'a, R: Rng> Generator<'a, R> {
         Step::new(self.next_id(), grain, action)
     }
 
+    fn once(&mut self, grain: &str, action: Action) -> Step {
+        let id = self.next_id();
+        self.keyed(id, grain, action)
+    }
+
     fn keyed(&mut self, id: u64, grain: &str, action: Action) -> Step {
         let duplicate_after = match self.random.random_range(0..10) {
             0 => Some(Duration::ZERO),
@@ -157,6 +231,10 @@ impl<'a, R: Rng> Generator<'a, R> {
 
     fn counter(&mut self) -> &'a str {
         self.names.counters.choose(&mut self.random).unwrap()
+    }
+
+    fn wallet(&mut self) -> &'a str {
+        self.names.wallets.choose(&mut self.random).unwrap()
     }
 
     const fn next_id(&mut self) -> u64 {
