@@ -101,6 +101,22 @@ async fn plain_statements_share_transactions() {
 }
 
 #[tokio::test]
+async fn comment_exempts_only_its_table_or_function() {
+    let Some(database) = Database::new("sharing_comment").await else { return };
+    let table = format!("{TRIGGER}; COMMENT ON TABLE t IS 'Orders. gristmill: shared transactions'");
+    let call = "INSERT INTO t VALUES (loud($1))";
+    for (script, text, is_shared) in [
+        ("ALTER TABLE t ALTER at SET DEFAULT now()", INSERT, true),
+        ("ALTER TABLE t ADD UNIQUE (note) INITIALLY DEFERRED", INSERT, false),
+        ("", call, false),
+        ("COMMENT ON FUNCTION loud IS 'gristmill: shared transactions'", call, true),
+    ] {
+        let storage = database.reset(&format!("{table}; {script}")).await;
+        assert_eq!(database.ever_shares(&storage, text, 0..10).await, is_shared, "{script}; {text}");
+    }
+}
+
+#[tokio::test]
 async fn statements_that_observe_their_transaction_run_alone() {
     let Some(database) = Database::new("sharing_text").await else { return };
     let storage = database.reset(r#"CREATE TABLE other."My T" (id BIGINT, at TIMESTAMPTZ DEFAULT now())"#).await;

@@ -64,38 +64,46 @@ const RESOLVE: &str = concat!(
 
 /// Inspects the objects in `$2`. The flags say whether the statement may use defaults, update rows and delete rows.
 ///
+/// The user can exempt an object with a comment, except for its deferred constraints: no timeout applies to them.
 /// A deferred constraint has an internal trigger. Bits 2 to 4 of `tgtype` are the events other than `TRUNCATE`.
 const INSPECT: &str = concat!(
     "SELECT ",
     checksum!(),
     " AS checksum,
     EXISTS (
-        SELECT FROM pg_trigger WHERE tgrelid = ANY ($2) AND (tginitdeferred OR NOT tgisinternal AND tgtype & 28 <> 0)
-        UNION ALL SELECT FROM pg_rewrite WHERE ev_class = ANY ($2) AND rulename <> '_RETURN'
-        UNION ALL SELECT FROM pg_class WHERE oid = ANY ($2) AND (relkind = 'f' OR relpersistence = 't')
-        UNION ALL SELECT FROM pg_constraint WHERE confrelid = ANY ($2) AND $4 AND 'd' IN (confupdtype, confdeltype)
-        UNION ALL SELECT FROM pg_proc WHERE oid = ANY ($2) AND provolatile <> 'i' AND CASE
+        SELECT FROM pg_trigger WHERE tgrelid = ANY ($2) AND tginitdeferred
+        UNION ALL SELECT FROM pg_trigger WHERE tgrelid = ANY (ids) AND NOT tgisinternal AND tgtype & 28 <> 0
+        UNION ALL SELECT FROM pg_rewrite WHERE ev_class = ANY (ids) AND rulename <> '_RETURN'
+        UNION ALL SELECT FROM pg_class WHERE oid = ANY (ids) AND (relkind = 'f' OR relpersistence = 't')
+        UNION ALL SELECT FROM pg_constraint WHERE confrelid = ANY (ids) AND $4 AND 'd' IN (confupdtype, confdeltype)
+        UNION ALL SELECT FROM pg_proc WHERE oid = ANY (ids) AND provolatile <> 'i' AND CASE
             WHEN oid >= 16384 THEN probin IS NULL OR proname !~ '^(uuid_generate|gen_random)_'
             ELSE proname ~ '^(now$|transaction_timestamp|set_config|txid_|query_to_xml|pg_)'
                 AND proname !~ '^pg_(sleep|typeof|column_size|backend_pid|get_serial_sequence)'
         END
     ) AS runs_alone,
     ARRAY(
-        SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY ($2)
+        SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY (ids)
         UNION SELECT conrelid FROM pg_constraint
-        WHERE confrelid = ANY ($2) AND ($4 AND confupdtype IN ('c', 'n') OR $5 AND confdeltype IN ('c', 'n'))
-        UNION SELECT atttypid FROM pg_attribute WHERE attrelid = ANY ($2) AND atttypid >= 16384
-        UNION SELECT unnest(ARRAY[typbasetype, typelem, typrelid]) FROM pg_type WHERE oid = ANY ($2) AND oid >= 16384
-        UNION SELECT unnest(ARRAY[aggtransfn, aggfinalfn])::oid FROM pg_aggregate WHERE aggfnoid = ANY ($2)
+        WHERE confrelid = ANY (ids) AND ($4 AND confupdtype IN ('c', 'n') OR $5 AND confdeltype IN ('c', 'n'))
+        UNION SELECT atttypid FROM pg_attribute WHERE attrelid = ANY (ids) AND atttypid >= 16384
+        UNION SELECT unnest(ARRAY[typbasetype, typelem, typrelid]) FROM pg_type WHERE oid = ANY (ids) AND oid >= 16384
+        UNION SELECT unnest(ARRAY[aggtransfn, aggfinalfn])::oid FROM pg_aggregate WHERE aggfnoid = ANY (ids)
     ) AS objects,
     ARRAY(
-        SELECT concat(adbin) FROM pg_attrdef WHERE adrelid = ANY ($2) AND $3
-        UNION ALL SELECT concat(typdefaultbin) FROM pg_type WHERE oid = ANY ($2) AND $3
-        UNION ALL SELECT concat(conbin) FROM pg_constraint WHERE conrelid = ANY ($2) OR contypid = ANY ($2)
-        UNION ALL SELECT concat(ev_action) FROM pg_rewrite WHERE ev_class = ANY ($2)
-        UNION ALL SELECT concat(polqual, polwithcheck) FROM pg_policy WHERE polrelid = ANY ($2)
-        UNION ALL SELECT concat(proargdefaults) FROM pg_proc WHERE oid = ANY ($2)
-    ) AS expressions"
+        SELECT concat(adbin) FROM pg_attrdef WHERE adrelid = ANY (ids) AND $3
+        UNION ALL SELECT concat(typdefaultbin) FROM pg_type WHERE oid = ANY (ids) AND $3
+        UNION ALL SELECT concat(conbin) FROM pg_constraint WHERE conrelid = ANY (ids) OR contypid = ANY (ids)
+        UNION ALL SELECT concat(ev_action) FROM pg_rewrite WHERE ev_class = ANY (ids)
+        UNION ALL SELECT concat(polqual, polwithcheck) FROM pg_policy WHERE polrelid = ANY (ids)
+        UNION ALL SELECT concat(proargdefaults) FROM pg_proc WHERE oid = ANY (ids)
+    ) AS expressions
+    FROM (
+        SELECT array_agg(id) FROM unnest($2) AS id WHERE NOT EXISTS (
+            SELECT FROM pg_description
+            WHERE objoid = id AND objsubid = 0 AND description LIKE '%gristmill: shared transactions%'
+        )
+    ) AS unmarked (ids)"
 );
 
 /// The keywords that set each flag of [`INSPECT`]. A deletion updates rows through `ON DELETE SET NULL`.
