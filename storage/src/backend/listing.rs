@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use gristmill_core::transaction::keys;
+
 use crate::commit::Order;
 use crate::error::StorageError;
 use crate::grain_storage::GrainStorage;
@@ -42,4 +44,9 @@ pub(super) fn counted(rows: Result<Vec<SqlRow>, StorageError>) -> Result<u64, St
         Err(StorageError::Statement(too_slow)) => Err(StorageError::Unavailable(too_slow)),
         rows => rows?.first().map_or(Ok(0), |row| row.get("count")),
     }
+}
+
+/// Splits the key of a durable call. A damaged key, whose number no counter can have reached, has the number 0.
+pub(crate) fn inbox_and_number(key: &[u8]) -> (&[u8], u64) {
+    keys::parse_inbox(key).filter(|(_, number)| *number < 1 << 56).unwrap_or((key, 0))
 }

@@ -2,6 +2,7 @@
 
 mod answers;
 mod change;
+mod counter;
 mod file;
 mod memory;
 mod parameters;
@@ -102,6 +103,7 @@ impl SqliteStorage {
             answers::create_index(writer, &path);
             writer = file::open(&path)?;
         }
+        counter::repair(&writer).map_err(|error| failed(file::describe_error(&path, &error)))?;
         user_sql::install_hooks(&mut writer).map_err(failed)?;
         writer.busy_handler(Some(file::poll_lock::<500>)).map_err(failed)?;
         let reader = connect_reader(&path)?;
@@ -409,12 +411,12 @@ impl GrainStorage for SqliteStorage {
     }
 
     fn appended(&self, at_least: u64) -> StorageFuture<'_, u64> {
-        const RAISE: &str = "UPDATE gristmill_numbers SET value = max(value, ?1) WHERE name = 'appended'";
-        const READ: &str = "SELECT value FROM gristmill_numbers WHERE name = 'appended'";
         Box::pin(async move {
-            let raise = move |connection: &Connection| connection.execute(RAISE, [at_least.cast_signed()]);
+            let raise = move |connection: &Connection| connection.execute(counter::RAISE, [at_least.cast_signed()]);
             self.change(move |connection| raise(connection).map(|_| Some(Applied::default()))).await?;
-            self.read(|connection| connection.query_row(READ, [], |row| row.get(0))).await.map(i64::cast_unsigned)
+            self.read(|connection| connection.query_row(counter::READ, [], |row| row.get(0)))
+                .await
+                .map(i64::cast_unsigned)
         })
     }
 

@@ -16,11 +16,31 @@ use crate::sql::{Sql, SqlRow, SqlValue};
 /// `SQLITE_CONSTRAINT_DATATYPE`: a value does not have the type of its column in a `STRICT` table.
 const WRONG_TYPE: i32 = 3091;
 
+/// `SQLITE_CORRUPT_VTAB`: a full-text index does not match its content, usually because of a wrong trigger.
+const INCONSISTENT_VIRTUAL_TABLE: i32 = 267;
+
+/// The pragmas whose argument is not a new setting. A function such as `pragma_table_info` runs its pragma.
+const PRAGMAS_WITHOUT_SETTING: [&str; 11] = [
+    "foreign_key_check",
+    "foreign_key_list",
+    "index_info",
+    "index_list",
+    "index_xinfo",
+    "integrity_check",
+    "quick_check",
+    "table_info",
+    "table_list",
+    "table_xinfo",
+    "wal_checkpoint",
+];
+
 /// Installs the hooks that enforce timeouts and keep statements from changing the connection's settings. A `PRAGMA`
 /// takes effect when it is parsed, even if it follows another statement.
 pub(super) fn install_hooks(connection: &mut Connection) -> Result<()> {
     let authorizer = connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
-        AuthAction::Pragma { pragma_name, pragma_value: Some(_) } if pragma_name != "wal_checkpoint" => {
+        AuthAction::Pragma { pragma_name, pragma_value: Some(_) }
+            if !PRAGMAS_WITHOUT_SETTING.contains(&pragma_name) =>
+        {
             Authorization::Deny
         }
         _ => Authorization::Allow,
@@ -91,7 +111,7 @@ pub(super) fn select(connection: &Connection, sql: &Sql, limit: Duration) -> Res
 pub(super) fn statement_error(error: &Error) -> Option<StorageError> {
     let problem = error.to_string();
     match error.sqlite_error_code() {
-        _ if file::extended_code(error) == Some(WRONG_TYPE) => Some(StorageError::Statement(problem)),
+        _ if matches!(file::extended_code(error), Some(WRONG_TYPE | INCONSISTENT_VIRTUAL_TABLE)) => Some(StorageError::Statement(problem)),
         Some(ErrorCode::ConstraintViolation) => {
             let name = match problem.split_once(" constraint failed") {
                 Some((sort, "")) => sort,
@@ -109,6 +129,11 @@ pub(super) fn statement_error(error: &Error) -> Option<StorageError> {
             ErrorCode::Unknown
             | ErrorCode::TypeMismatch
             | ErrorCode::TooBig
+            | ErrorCode::ParameterOutOfRange
+            | ErrorCode::ApiMisuse
+            | ErrorCode::OperationAborted
+            // Unlike `DatabaseBusy`, this is a conflict within the connection.
+            | ErrorCode::DatabaseLocked
             | ErrorCode::AuthorizationForStatementDenied,
         ) => Some(StorageError::Statement(problem)),
         Some(ErrorCode::OperationInterrupted) => Some(StorageError::Statement("it timed out".into())),
