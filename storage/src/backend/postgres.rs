@@ -5,9 +5,11 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | [`single`], [`citus`] | keep states and rows in ordinary or in distributed tables |
+//! | [`recovery`] | terminates silent sessions and repairs the sequence, in the background |
 //! | [`engine`] | recognises servers that are not PostgreSQL |
 //! | [`batch`] | combines concurrent commits, loads or scans into one transaction |
 //! | [`schema`] | creates the tables, and checks privileges and server settings |
+//! | [`sequence`] | keeps the sequence ahead of the stored calls |
 //! | [`index`] | defines and reads the secondary indexes |
 //! | [`snapshots`] | detects old snapshots, which slow down scans |
 //! | [`user_sql`] | runs the application's statements, queries and scripts |
@@ -16,6 +18,7 @@
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
 //! | [`statement`] | defines statements and jobs |
 //! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
+//! | [`silence`] | limits how long the server waits for a client |
 //! | [`failure`] | classifies errors |
 
 mod batch;
@@ -26,8 +29,11 @@ mod engine;
 mod failure;
 mod index;
 mod pool;
+mod recovery;
 mod schema;
+mod sequence;
 mod sharing;
+mod silence;
 mod single;
 mod snapshots;
 mod statement;
@@ -41,7 +47,7 @@ use bytes::Bytes;
 use deadpool_postgres::Pool;
 use futures_util::TryFutureExt as _;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
-use gristmill_messages::ClusterIdentity;
+use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
@@ -50,7 +56,9 @@ use self::connect::Connector;
 use self::database::Database;
 use self::engine::Engine;
 use self::pool::ConnectionPool;
+use self::recovery::Recovery;
 use self::schema::durability;
+use self::sequence::Sequence;
 use self::single::Single;
 use self::statement::{Statement, Values};
 use self::user_sql::POSTGRES;
@@ -70,6 +78,8 @@ use crate::sql::{Sql, SqlRow};
 pub struct PostgresStorage {
     database: Arc<Database>,
     tables: Arc<Tables>,
+    sequence: Arc<Sequence>,
+    _recovery: Arc<Recovery>,
     engine: Engine,
     /// The database had the extension when the backend connected.
     has_citus: bool,
@@ -168,21 +178,31 @@ impl PostgresStorage {
     }
 
     async fn with(connections: ConnectionPool, distributes: bool) -> Result<Self, StorageError> {
-        let database = Arc::new(Database { connections });
+        let database = Arc::new(Database { connections, check_requested: Arc::default() });
         let engine = Engine::of(&database).await.map_err(as_failed)?;
         Self::set_up(database, engine.clone(), distributes).await.map_err(|error| engine.explain(as_failed(error)))
     }
 
     async fn set_up(database: Arc<Database>, engine: Engine, distributes: bool) -> Result<Self, StorageError> {
+        // One of them may hold the lock for scripts.
+        recovery::terminate_silent_sessions(&database).await;
+        let sequence = Arc::<Sequence>::default();
         let has_citus = citus::setup::is_installed(&database).await?;
         let tables = match citus::setup::prepare(&database, has_citus, distributes).await? {
-            true => Tables::Citus(Citus::new(&database)),
-            false => Tables::Single(Single::open(&database).await?),
+            true => Tables::Citus(Citus::new(&database, &sequence)),
+            false => Tables::Single(Single::open(&database, &sequence).await?),
         };
         // A member that starts does not wait long for `check_configuration`.
         engine.tolerate("a cached sequence", engine.check_sequence(&database).await)?;
         let schema = schema::in_use(&database).await?.unwrap_or_default().into();
+        // A locked table or a failed worker does not prevent the start.
+        if let Err(error) = sequence.repair(&database).await {
+            logging::warn!(%error, "failed to compare the sequence gristmill_appended with the stored calls; will retry");
+        }
+        sequence.check()?;
         Ok(Self {
+            _recovery: Arc::new(Recovery::start(Arc::clone(&database), Arc::clone(&sequence))),
+            sequence,
             database,
             tables: Arc::new(tables),
             engine,
@@ -479,6 +499,8 @@ impl GrainStorage for PostgresStorage {
 
     fn check_configuration(&self) -> StorageFuture<'_, Vec<String>> {
         Box::pin(async move {
+            self.database.check_requested.notify_one();
+            self.sequence.check()?;
             let engine = &self.engine;
             let mut warnings = engine.tolerate("a cached sequence", engine.check_sequence(&self.database).await)?;
             warnings.extend(engine.tolerate("missing tables and privileges", self.check_tables().await)?);

@@ -22,8 +22,10 @@ mod replaced;
 mod replication;
 mod schemas;
 mod script;
+mod sequence;
 mod sessions;
 mod sharing;
+mod silent;
 mod sqlite;
 mod sqlite_answers;
 mod sqlite_rows;
@@ -32,6 +34,7 @@ mod stale;
 mod standby;
 mod state;
 mod target;
+mod user_errors;
 
 use std::process::Command;
 use std::sync::Arc;

@@ -41,6 +41,7 @@ use super::batch::Batcher;
 use super::batch::scan;
 use super::batch::sql_commit::SqlCommits;
 use super::database::Database;
+use super::sequence::Sequence;
 use super::statement::Statement;
 use super::{index, user_sql};
 use crate::backend::listing::{COUNT_ROWS, counted};
@@ -62,12 +63,13 @@ pub(super) struct Citus {
 }
 
 impl Citus {
-    pub(super) fn new(database: &Arc<Database>) -> Self {
+    pub(super) fn new(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Self {
+        let commits = || Commits(Arc::clone(sequence));
         Self {
             database: Arc::clone(database),
-            local_commits: PerPart::new(|_| Batcher::new(Commits, database)),
-            commits: Batcher::new(Commits, database),
-            sql_commits: Batcher::new(SqlCommits::new(Commits), database),
+            local_commits: PerPart::new(|_| Batcher::new(commits(), database)),
+            commits: Batcher::new(commits(), database),
+            sql_commits: Batcher::new(SqlCommits::new(commits()), database),
             loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
             locking_loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
             ascending: PerPart::new(|part| Batcher::new(Scans(part, Order::Ascending), database)),

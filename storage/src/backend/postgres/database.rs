@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use gristmill_messages::logging;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::Row;
 
-use super::failure::{Failure, Fault};
+use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
 use super::pool::{ConnectionPool, Lease};
 use super::statement::{Access, Job, Statement, Values};
@@ -25,6 +25,8 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Database {
     pub(super) connections: ConnectionPool,
+    /// Wakes the task of [`recovery`](super::recovery).
+    pub(super) check_requested: Arc<Notify>,
 }
 
 impl Database {
@@ -51,6 +53,7 @@ impl Database {
         let background = Caller::current().background.filter(|_| !job.is_admitted());
         let (budget, job) = (Budget::current(), Arc::new(job));
         let mut backoff = Duration::from_millis(5);
+        let mut suspicion = Suspicion::default();
         loop {
             let permit = self.admit(background.as_deref(), budget.deadline).await.map_err(StorageError::Unavailable)?;
             let lease = self.connections.get(job.access(), budget).await.map_err(StorageError::Unavailable)?;
@@ -58,16 +61,19 @@ impl Database {
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
             let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
             drop(permit);
+            let now = Instant::now();
+            let is_last_attempt = now + backoff >= budget.outage_deadline;
+            let response = response.map(|sent| sent.map_err(|fault| suspicion.judge(fault, now, is_last_attempt)));
             let error = match response {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(Fault::Rejected(error))) => return Err(error),
                 Ok(Err(Fault::UnknownOutcome(error))) if job.access() == Access::Write => {
                     return Err(StorageError::Failed(error));
                 }
-                Ok(Err(Fault::Retryable(error) | Fault::UnknownOutcome(error))) => error,
+                Ok(Err(Fault::Retryable(error) | Fault::Suspect(error) | Fault::UnknownOutcome(error))) => error,
                 Err(error) => return Err(StorageError::Failed(error.to_string())),
             };
-            if Instant::now() + backoff >= budget.outage_deadline {
+            if is_last_attempt {
                 return Err(StorageError::Unavailable(error));
             }
             sleep(backoff).await;
@@ -109,6 +115,7 @@ impl Database {
             if !abandoned.is_empty() {
                 Box::pin(abandoned.check(lease.session())).await.map_err(Failure::before_changes)?;
             }
+            lease.session().configure().await?;
             job.run(lease.session()).await
         };
         let mut response = response.await;
@@ -125,6 +132,9 @@ impl Database {
             }
             _ if job.changes_session() => lease.close(),
             _ => lease.release(),
+        }
+        if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
+            self.check_requested.notify_one();
         }
         response.map_err(|failure| failure.fault)
     }

@@ -3,7 +3,7 @@
 use std::iter::successors;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
@@ -16,10 +16,16 @@ const STALE_WRITER: &str = "GM001";
 /// deallocated the prepared statements.
 const WRONG_SESSION: [SqlState; 2] = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::INVALID_SQL_STATEMENT_NAME];
 
+/// How often in a row, and for how long, a [`Fault::Suspect`] has to occur before it counts against the statement.
+const SUSPECT_ATTEMPTS: u32 = 3;
+const SUSPECT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The outcome of a failed transaction.
 pub(super) enum Fault {
     /// Nothing was changed, and a retry may succeed.
     Retryable(String),
+    /// The same, but the database worked until it ran an application statement, which is the cause if this repeats.
+    Suspect(String),
     /// Nothing was changed, and the error is returned without a retry.
     Rejected(StorageError),
     /// The transaction may or may not have committed.
@@ -31,6 +37,29 @@ pub(super) struct Failure {
     pub(super) fault: Fault,
     /// The connection must not be used again.
     pub(super) closes_connection: bool,
+}
+
+/// The consecutive attempts of one job that have ended with [`Fault::Suspect`].
+#[derive(Default)]
+pub(super) struct Suspicion {
+    attempts: u32,
+    since: Option<Instant>,
+}
+
+impl Suspicion {
+    /// Records the fault of an attempt, and returns it, or the error of the statement once that is the cause.
+    pub(super) fn judge(&mut self, fault: Fault, now: Instant, is_last_attempt: bool) -> Fault {
+        let Fault::Suspect(problem) = fault else {
+            *self = Self::default();
+            return fault;
+        };
+        self.attempts += 1;
+        let since = *self.since.get_or_insert(now);
+        if self.attempts >= SUSPECT_ATTEMPTS && (is_last_attempt || now - since >= SUSPECT_TIMEOUT) {
+            return Fault::Rejected(StorageError::Statement(problem));
+        }
+        Fault::Suspect(problem)
+    }
 }
 
 /// Formats an error with its sources, because tokio-postgres puts the details only there.
@@ -50,6 +79,11 @@ pub(super) async fn with_timeout<T>(limit: Duration, response: impl Future<Outpu
 pub(super) fn is_remote(error: &DbError) -> bool {
     let is_lost = *error.code() == SqlState::CONNECTION_FAILURE || error.code().code().starts_with("57P");
     is_lost && error.parsed_severity() == Some(Severity::Error) && error.routine().is_some()
+}
+
+/// Returns whether the server itself, and not a pooler, has ended the session, so that no later statement runs.
+pub(super) fn ends_session(error: &DbError) -> bool {
+    error.parsed_severity() == Some(Severity::Fatal) && error.routine().is_some()
 }
 
 impl Failure {
@@ -111,6 +145,12 @@ impl Fault {
         let transient = [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED];
         if class == "40" || transient.contains(code) || WRONG_SESSION.contains(code) {
             return Self::Retryable(text);
+        }
+        // See `sequence::unless_behind`.
+        if *code == SqlState::INVALID_TEXT_REPRESENTATION && db_error.routine() == Some("boolin") {
+            return Self::Retryable(
+                "the sequence gristmill_appended is behind, which would reorder durable calls".into(),
+            );
         }
         let stale = code.code() == STALE_WRITER
             || *code == SqlState::UNIQUE_VIOLATION && db_error.table() == Some("gristmill_rows");

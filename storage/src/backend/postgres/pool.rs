@@ -32,6 +32,11 @@ use crate::sync::lock;
 /// balancer may have dropped it silently.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the application's pool may take to validate an idle connection, and to provide any other. It may have no
+/// timeouts of its own.
+const EXTERNAL_VALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
+const EXTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -254,7 +259,14 @@ async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
         PoolError::Timeout(_) | PoolError::PostCreateHook(_) => ConnectErrorKind::Unreachable,
         PoolError::Closed | PoolError::NoRuntimeSpecified => ConnectErrorKind::Rejected,
     };
-    pool.get().await.map_err(|error| ConnectError { kind: kind(&error), text: error_chain(&error) })
+    let has_idle = pool.status().available > 0;
+    let limit = if has_idle { EXTERNAL_VALIDATION_TIMEOUT } else { EXTERNAL_TIMEOUT };
+    let Ok(taken) = timeout(limit, pool.get()).await else {
+        pool.retain(|_, _| false);
+        let text = format!("the connection pool provided no connection within {limit:?}");
+        return Err(ConnectError { kind: ConnectErrorKind::TooManyConnections, text });
+    };
+    taken.map_err(|error| ConnectError { kind: kind(&error), text: error_chain(&error) })
 }
 
 impl BuiltInPool {

@@ -15,6 +15,7 @@ use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
 use super::database::Database;
 use super::schema::optional::OptionalObjects;
+use super::sequence::Sequence;
 use super::snapshots::SnapshotMonitor;
 use super::statement::Statement;
 use super::{index, number, schema, text};
@@ -37,13 +38,17 @@ pub(super) struct Single {
 
 impl Single {
     /// Creates what is missing of the tables, as far as that is allowed.
-    pub(super) async fn open(database: &Arc<Database>) -> Result<Self, StorageError> {
+    pub(super) async fn open(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Result<Self, StorageError> {
         let (has_rows, objects) = (schema::prepare(database).await?, Arc::<OptionalObjects>::default());
         if has_rows {
             objects.create(database).await?;
         }
         let snapshots = Arc::new(SnapshotMonitor::new(Arc::clone(database)));
-        let commits = Commits { objects: Arc::clone(&objects), snapshots: Arc::clone(&snapshots) };
+        let commits = Commits {
+            objects: Arc::clone(&objects),
+            snapshots: Arc::clone(&snapshots),
+            sequence: Arc::clone(sequence),
+        };
         Ok(Self {
             sql_commits: Batcher::new(SqlCommits::new(commits.clone()), database),
             commits: Batcher::new(commits, database),
@@ -61,11 +66,15 @@ impl Single {
     }
 
     pub(super) async fn load_many(&self, kind: &str, names: &[String]) -> Result<Vec<Option<Record>>, StorageError> {
+        // A statement of its own, so that no lock is held while large states are sent.
+        const AWAIT_COMMITS: &str = "SELECT count(*) FROM unnest($2) AS name,
+            LATERAL (SELECT FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found";
         const LOAD: &str = "SELECT version, schema, data FROM unnest($2) WITH ORDINALITY AS asked (name, number)
-            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name FOR SHARE) AS found
+            LEFT JOIN LATERAL (SELECT * FROM gristmill_state WHERE kind = $1 AND identity = name LIMIT 1) AS found
             ON TRUE ORDER BY number";
-        let values = vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)];
-        Ok(self.database.read_and_lock(LOAD, values).await?.iter().map(record).collect())
+        let values = || vec![text(kind), (Box::new(names.to_vec()), Type::TEXT_ARRAY)];
+        self.database.read_and_lock(AWAIT_COMMITS, values()).await?;
+        Ok(self.database.read(LOAD, values()).await?.iter().map(record).collect())
     }
 
     /// A write first locks its row with `NOWAIT`. While another session holds that lock, the grain keeps retrying, but

@@ -9,11 +9,13 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use gristmill_messages::logging;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row, RowStream, Statement as Prepared};
 
-use super::connect::direct::is_direct;
+use super::connect::direct::configure_if_direct;
 use super::failure::{Failure, Fault, with_timeout};
+use super::silence::{MAX_UNDECLARED_TIMEOUT, declare_timeout};
 use crate::sync::lock;
 
 /// How long the database may take to respond before the connection is closed.
@@ -109,10 +111,6 @@ impl Statement {
         if let Some((_, prepared)) = lock(&cache.statements).iter().find(|(text, _)| *text == self.text) {
             return Ok(Some(prepared.clone()));
         }
-        if cache.is_direct.get().is_none() {
-            let is_direct = before_changes(Box::pin(is_direct(session.client, session.comment))).await?;
-            cache.is_direct.get_or_init(|| is_direct);
-        }
         if !session.is_direct() {
             return Ok(None);
         }
@@ -137,6 +135,22 @@ impl Statement {
 }
 
 impl Session<'_> {
+    /// On the first use of a connection, finds out whether it is direct, and if so sets its timeouts.
+    pub(super) async fn configure(self) -> Result<(), Failure> {
+        if let Some(cache) = self.cache.filter(|cache| cache.is_direct.get().is_none()) {
+            let is_direct = match before_changes(Box::pin(configure_if_direct(self.client, self.comment))).await {
+                // The user may not read the settings, or another engine lacks them.
+                Err(Failure { fault: Fault::Rejected(error), .. }) => {
+                    logging::warn!(%error, "failed to set the timeouts of a PostgreSQL session");
+                    false
+                }
+                result => result?,
+            };
+            cache.is_direct.get_or_init(|| is_direct);
+        }
+        Ok(())
+    }
+
     /// Returns whether the connection is known to lead to one server process, so that statements can be prepared.
     pub(super) fn is_direct(self) -> bool {
         self.cache.and_then(|cache| cache.is_direct.get()) == Some(&true)
@@ -151,7 +165,10 @@ impl Job for Statement {
     }
 
     async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {
-        let (prepared, limit) = (self.prepare(session).await?, Self::timeout(self.size));
+        let limit = Self::timeout(self.size);
+        let declared = (limit > MAX_UNDECLARED_TIMEOUT).then(|| declare_timeout(session.comment, limit));
+        let session = declared.as_deref().map_or(session, |comment| Session { comment, cache: None, ..session });
+        let prepared = self.prepare(session).await?;
         let failure = if self.access == Access::Write { Failure::from } else { Failure::without_changes };
         let mut rows = pin!(with_timeout(limit, self.send(session, prepared)).await?.map_err(failure)?);
         let limit = if self.access == Access::Write { limit } else { TRANSFER_TIMEOUT };

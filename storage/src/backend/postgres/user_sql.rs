@@ -3,26 +3,29 @@
 //! Values are sent and received as text, and the server infers their types. This supports every column type, including
 //! those of extensions, and avoids type lookups, for which the driver would need a named prepared statement.
 
+pub(super) mod errors;
+mod pipeline;
 pub(super) mod session;
 
 use std::error::Error as StdError;
 use std::future::ready;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
-use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepared};
 
+use self::errors::{commit_failure, user_failure};
+use self::pipeline::{Ended, commit_all};
 use super::database::Database;
-use super::failure::{Failure, Fault, error_chain, with_timeout};
+use super::failure::{Failure, ends_session, with_timeout};
 use super::sharing::SchemaCheck;
+use super::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
 use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
@@ -31,10 +34,10 @@ use crate::sql::{Sql, SqlRow, SqlValue, time};
 
 /// A statement that waits for a lock, such as one held by `ALTER TABLE`, releases its connection and is retried. The
 /// server cancels a slow statement before this process times out, so that the outcome is known.
-const BEGIN_WRITE: &str = "BEGIN; SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
+const WRITE_SETTINGS: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s';
     SET LOCAL extra_float_digits = 3";
 
-/// As in [`BEGIN_WRITE`].
+/// As in [`WRITE_SETTINGS`].
 const STATEMENT_TIMEOUT_MS: usize = 2_000;
 
 /// The text format of values must not depend on the server's settings.
@@ -47,6 +50,7 @@ const MIN_PREPARED: usize = 3;
 /// How a kind of server begins a transaction, and what its errors mean.
 pub(super) struct Dialect {
     pub(super) begin_write: &'static str,
+    pub(super) write_settings: &'static str,
     /// Classifies the error of one of the library's statements, after which the transaction was rolled back.
     pub(super) own_failure: fn(Error) -> Failure,
     /// The same for an application statement.
@@ -55,8 +59,13 @@ pub(super) struct Dialect {
 }
 
 /// A single PostgreSQL server.
-pub(super) const POSTGRES: Dialect =
-    Dialect { begin_write: BEGIN_WRITE, own_failure: Failure::from, user_failure, commit_failure };
+pub(super) const POSTGRES: Dialect = Dialect {
+    begin_write: "BEGIN",
+    write_settings: WRITE_SETTINGS,
+    own_failure: Failure::from,
+    user_failure,
+    commit_failure,
+};
 
 /// A transaction that commits changes of the library together with application statements.
 pub(super) struct Transaction<'a> {
@@ -99,26 +108,41 @@ impl Transaction<'_> {
     /// Returns the rows of the first of its own statements. Adds the time of each application statement to `times`, up
     /// to and including one that fails.
     pub(super) async fn run(&self, session: Session<'_>, times: &mut Vec<Duration>) -> Result<Vec<Row>, Failure> {
-        let (Session { client, comment, .. }, mut rows) = (session, Vec::new());
         let Self { first, rest, .. } = self;
         let sizes = rest.iter().chain([first]).map(|own| own.size).chain(self.statements.iter().map(|sql| sql.size()));
-        let (limit, prepared_first) = (Statement::timeout(sizes.sum()), first.prepare(session).await?);
-        let (reset, prepared) =
-            tokio::join!(biased; begin(self.changes_session, session, self.dialect.begin_write), self.prepare(session));
-        let (reset, prepared) = (reset?, prepared?);
+        let limit = Statement::timeout(sizes.sum());
+        // The text of a cached statement cannot declare a longer timeout.
+        let prepared_first = first.prepare(session).await?.filter(|_| limit == Statement::timeout(0));
+        let Dialect { begin_write, write_settings, .. } = self.dialect;
+        let begin_text = format!("{begin_write}; {}; {write_settings}", transaction_settings(limit));
+        let begun = begin(self.changes_session, session, &begin_text);
+
+        let client = session.client;
+        let comment = &declare_timeout(session.comment, limit);
+        // Nothing is prepared on Citus, where the first statement is not either.
+        let cache = session.cache.filter(|_| prepared_first.is_some());
+        let session = Session { comment, cache, ..session };
+        let (reset, prepared) = tokio::join!(biased; begun, self.prepare(session));
+        let reset = reset?;
+        let prepared = prepared?;
+
+        let mut rows = Vec::new();
         let first = async {
             rows = first.send(session, prepared_first).await?.try_collect().await?;
             Ok(())
         };
         // The statements of several commits have to share the time that one may take.
-        let timeout = STATEMENT_TIMEOUT_MS / (self.statements.len() + 1);
+        let shares = if self.schema_check.is_some() { self.statements.len() + 1 } else { 1 };
+        // The server's timer already runs while the values arrive.
+        let mebibytes = self.statements.iter().map(|sql| sql.size() >> 20).max().unwrap_or(0);
+        let timeout = STATEMENT_TIMEOUT_MS / shares + 1_000 * mebibytes;
         let (set_timeout, mut steps) =
             (format!("{comment}SET LOCAL statement_timeout = {timeout}"), vec![first.boxed()]);
         steps
             .extend(rest.iter().map(|own| {
                 async move { own.send(session, None).await?.try_for_each(|_| ready(Ok(()))).await }.boxed()
             }));
-        if self.schema_check.is_some() {
+        if timeout != STATEMENT_TIMEOUT_MS {
             steps.push(client.batch_execute(&set_timeout).boxed());
         }
         let own_steps = steps.len();
@@ -130,12 +154,16 @@ impl Transaction<'_> {
             steps.push(check.run(session).boxed());
         }
         let mut step_times = Vec::new();
-        let failed = with_timeout(limit, commit_all(client, comment, steps, &reset, &mut step_times)).await;
+        let ended = commit_all(session, steps, &reset, limit, &mut step_times).await;
         times.extend(step_times.into_iter().skip(own_steps).take(self.statements.len()));
-        match failed?.map_err(self.dialect.commit_failure)? {
-            None => Ok(rows),
-            Some((step, error)) if step < own_steps => Err((self.dialect.own_failure)(error)),
-            Some((_, error)) => Err((self.dialect.user_failure)(error)),
+        match ended? {
+            Ended::Committed => Ok(rows),
+            Ended::StepFailed(step, error) if step >= own_steps => Err((self.dialect.user_failure)(error)),
+            Ended::StepFailed(_, error) if error.as_db_error().is_some_and(ends_session) => {
+                Err(Failure::from(error).before_changes())
+            }
+            Ended::StepFailed(_, error) => Err((self.dialect.own_failure)(error)),
+            Ended::CommitFailed(error) => Err((self.dialect.commit_failure)(error)),
         }
     }
 
@@ -174,20 +202,27 @@ impl Job for Select {
     }
 
     async fn run(&self, session: Session<'_>) -> Result<Vec<SqlRow>, Failure> {
-        let Session { client, comment, .. } = session;
+        let remaining = self.deadline.saturating_duration_since(Instant::now());
+        let limit = (remaining + Statement::timeout(0)).min(TRANSFER_TIMEOUT);
+        let client = session.client;
+        let comment = &declare_timeout(session.comment, limit);
+        let session = Session { comment, ..session };
+
+        let timeout = remaining.min(TRANSFER_TIMEOUT / 2).as_millis().max(1);
+        let settings = transaction_settings(limit.min(LINK_TIMEOUT));
+        let begin_text = format!("{BEGIN_READ}; {settings}; SET LOCAL statement_timeout = {timeout}");
+        let reset = begin(self.changes_session(), session, &begin_text).await?;
+
         // Only the simple query protocol returns text, and only the extended one takes values. A cursor combines both.
-        let (declare, mut found) = (format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR "), Vec::new());
-        let remaining =
-            self.deadline.saturating_duration_since(Instant::now()).min(TRANSFER_TIMEOUT / 2).as_millis().max(1);
-        let reset =
-            begin(self.changes_session(), session, &format!("{BEGIN_READ}; SET LOCAL statement_timeout = {remaining}"))
-                .await?;
+        let declare = format!("{comment}DECLARE gristmill NO SCROLL CURSOR FOR ");
+        let mut found = Vec::new();
         let fetch = format!("{comment}FETCH ALL FROM gristmill");
         let fetch = client.simple_query(&fetch).map(|all| all.map(|all| found = all));
         let steps = vec![execute(client, &declare, &self.sql, None).boxed(), fetch.boxed()];
-        let ended = with_timeout(TRANSFER_TIMEOUT, commit_all(client, comment, steps, &reset, &mut Vec::new())).await?;
-        if let Some((_, error)) = ended.map_err(self.dialect.commit_failure)? {
-            return Err((self.dialect.user_failure)(error));
+        match commit_all(session, steps, &reset, limit, &mut Vec::new()).await? {
+            Ended::Committed => {}
+            Ended::StepFailed(_, error) => return Err((self.dialect.user_failure)(error)),
+            Ended::CommitFailed(error) => return Err((self.dialect.commit_failure)(error)),
         }
         let mut columns: Option<Arc<[String]>> = None;
         let rows = found.iter().filter_map(|message| {
@@ -212,57 +247,6 @@ async fn begin(
     Ok(reset)
 }
 
-/// Pipelines the steps and the `COMMIT`, so that no lock is held across a round trip or while this process stalls.
-/// Returns the index and error of the first failed step, in which case the server has rolled back all steps. `times`
-/// receives the time between the response to each step and that to the one before. The error is that of the `COMMIT`.
-async fn commit_all(
-    client: &Client,
-    comment: &str,
-    steps: Vec<BoxFuture<'_, Result<(), Error>>>,
-    reset: &str,
-    times: &mut Vec<Duration>,
-) -> Result<Option<(usize, Error)>, Error> {
-    let (mut sent, mut end) = (Vec::new(), "COMMIT");
-    for mut step in steps {
-        // The first poll sends the step. If it fails before that, the server does not know and must be told to roll
-        // back.
-        if let Some(outcome) = (&mut step).now_or_never() {
-            end = if outcome.is_ok() { end } else { "ROLLBACK" };
-            step = ready(outcome).boxed();
-        }
-        sent.push(step);
-    }
-    let first_failure = async {
-        let mut last = Instant::now();
-        for (index, step) in sent.into_iter().enumerate() {
-            let (result, now) = (step.await, Instant::now());
-            times.push(now - std::mem::replace(&mut last, now));
-            if let Err(error) = result {
-                return Some((index, error));
-            }
-        }
-        None
-    };
-    let end = format!("{comment}{end}; {reset}");
-    let ended = async {
-        let mut responses = pin!(client.simple_query_raw(&end).await?);
-        responses.try_next().await?;
-        // The first response decides. An error in the reset must not cause a committed transaction to be retried.
-        while let Ok(Some(_)) = responses.try_next().await {}
-        Ok::<_, Error>(())
-    };
-    let (ended, failed) = tokio::join!(ended, first_failure);
-    ended.map(|()| failed)
-}
-
-fn commit_failure(error: Error) -> Failure {
-    match Failure::from(&error).fault {
-        // A deferred constraint failed.
-        Fault::Rejected(_) => user_failure(error),
-        _ => error.into(),
-    }
-}
-
 /// Returns whether two statements differ only in values of the same types.
 fn is_same(one: &Sql, other: &Sql) -> bool {
     let sent_as = |value| TextParameter(value).sent_as();
@@ -276,28 +260,6 @@ async fn execute(client: &Client, before: &str, sql: &Sql, prepared: Option<&Pre
     }
     let values: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), value.sent_as())).collect();
     client.execute_typed(&format!("{before}{}", sql.text()), &values).await.map(drop)
-}
-
-/// Classifies the error of an application statement whose transaction was rolled back.
-pub(super) fn user_failure(error: Error) -> Failure {
-    let failure = Failure::from(&error);
-    let Some(db_error) = error.as_db_error() else { return StorageError::Statement(error_chain(&error)).into() };
-    let (class, problem) = (db_error.code().code().get(..2).unwrap_or_default(), db_error.message().to_owned());
-    if *db_error.code() == SqlState::QUERY_CANCELED {
-        return StorageError::Statement(problem).into();
-    }
-    // These classes mean that the server is out of resources, is shutting down, or has an internal error.
-    if matches!(failure.fault, Fault::Retryable(_)) && !failure.closes_connection
-        || ["53", "57", "58", "XX"].contains(&class)
-    {
-        return failure;
-    }
-    if class != "23" && db_error.routine() != Some("exec_stmt_raise") {
-        return StorageError::Statement(problem).into();
-    }
-    let column = db_error.table().zip(db_error.column()).map(|(table, column)| format!("{table}.{column}"));
-    let name = db_error.constraint().map(String::from).or(column).unwrap_or_else(|| problem.clone());
-    StorageError::Constraint { name, problem }.into()
 }
 
 #[derive(Debug)]

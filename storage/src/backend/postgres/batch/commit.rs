@@ -13,6 +13,7 @@ use super::sql_commit::CommitStatements;
 use super::{Batching, share};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::schema::optional::OptionalObjects;
+use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::snapshots::SnapshotMonitor;
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, POSTGRES};
@@ -26,27 +27,37 @@ const MAX_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 256;
 
 /// A warning is the only sign that the wait for a synchronous standby was cancelled.
-const COMMIT: &str = "SELECT gristmill_commit_2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15),
-    set_config('client_min_messages', 'warning', TRUE)";
+const COMMIT: &str = concat!(
+    "SELECT gristmill_commit_2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15),
+    set_config('client_min_messages', 'warning', TRUE)",
+    unless_behind!("$16")
+);
 
-const COMMIT_SMALL: &str = "SELECT gristmill_commit_small_1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12),
-    set_config('client_min_messages', 'warning', TRUE)";
+const COMMIT_SMALL: &str = concat!(
+    "SELECT gristmill_commit_small_1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12),
+    set_config('client_min_messages', 'warning', TRUE)",
+    unless_behind!("$13")
+);
 
 /// For a database that has only the function of version 0.1.1.
-const COMMIT_1: &str = "SELECT NULL::bigint[], set_config('client_min_messages', 'warning', TRUE), gristmill_commit_1(
+const COMMIT_1: &str = concat!(
+    "SELECT NULL::bigint[], set_config('client_min_messages', 'warning', TRUE), gristmill_commit_1(
         $1, $2, $3, $4, $5, $6,
         concat(
             repeat('=', cardinality($9)), repeat('+', cardinality($11)), repeat('#', cardinality($13)),
             repeat('-', cardinality($7)), repeat('0', cardinality($8))
         ),
         $9 || $11 || $13 || $7 || $8, $10 || $12 || $14
-    )";
+    )",
+    unless_behind!("$16")
+);
 
 /// Batches commits. It ignores their SQL statements.
 #[derive(Clone)]
 pub(in crate::backend::postgres) struct Commits {
     pub(in crate::backend::postgres) objects: Arc<OptionalObjects>,
     pub(in crate::backend::postgres) snapshots: Arc<SnapshotMonitor>,
+    pub(in crate::backend::postgres) sequence: Arc<Sequence>,
 }
 
 impl Batching for Commits {
@@ -61,7 +72,7 @@ impl Batching for Commits {
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
         let (rows, _) = self.statement(commits)?.run(session).await?;
-        Ok(positions(commits, &rows))
+        Ok(self.positions(commits, &rows))
     }
 }
 
@@ -72,8 +83,10 @@ impl CommitStatements for Commits {
         Ok((self.statement(commits)?, Vec::new()))
     }
 
-    fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
-        positions(commits, rows)
+    fn positions(&self, commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>> {
+        let positions = positions(commits, rows);
+        self.sequence.record(positions.iter().flatten().map(|position| position.number).max().unwrap_or(0));
+        positions
     }
 }
 
@@ -104,9 +117,11 @@ impl Commits {
         }
         let [.., prefixes, _] = &columns;
         let probes = (!prefixes.is_empty() && self.probes()).then(|| occur_once(prefixes));
+        let expected = self.sequence.expected(prefixes.len());
         let array = |column: Vec<Bytea>| (Box::new(Some(column).filter(|it| !it.is_empty())) as _, Type::BYTEA_ARRAY);
         values.extend(columns.map(array));
         values.push((Box::new(probes), Type::BOOL_ARRAY));
+        values.push(expected);
         let text = if self.objects.has_functions() { COMMIT } else { COMMIT_1 };
         Ok(Statement::write(text, values, size).prepared())
     }
@@ -140,6 +155,7 @@ impl Commits {
             bytea(prefix),
             bytea(appended_value),
             (Box::new(prefix.is_some() && self.probes()), Type::BOOL),
+            self.sequence.expected(prefix.iter().len()),
         ])
     }
 

@@ -53,7 +53,7 @@ pub(in crate::backend::postgres) trait CommitStatements:
     ) -> impl Future<Output = Result<(Statement, Vec<Statement>), Failure>> + Send;
 
     /// Returns the result of each commit, given the rows of the first statement.
-    fn positions(commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>>;
+    fn positions(&self, commits: &[Commit], rows: &[Row]) -> Vec<Vec<Appended>>;
 }
 
 pub(in crate::backend::postgres) struct SqlCommits<C> {
@@ -123,6 +123,6 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
             *last = if is_violation { VIOLATION_COST } else { FAILURE_COST };
         }
         self.record(statements.iter().copied().zip(times));
-        Ok(C::positions(commits, &result?))
+        Ok(self.commits.positions(commits, &result?))
     }
 }

@@ -4,6 +4,7 @@
 //! `COMMIT` is pipelined, so each statement has to fail by itself if a precondition does not hold.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use gristmill_core::transaction::Appended;
@@ -17,6 +18,7 @@ use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
 use crate::backend::postgres::batch::sql_commit::CommitStatements;
 use crate::backend::postgres::failure::{Failure, Fault};
+use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
 use crate::backend::postgres::user_sql::{Dialect, Transaction};
 use crate::commit::{Commit, NewState, Record, RowChange, StateChange};
@@ -29,8 +31,12 @@ const TIMEOUT_SECONDS: usize = 2;
 
 /// A commit of one phase does not flush the coordinator's WAL, and neither does a `nextval` that another session has
 /// logged in advance. The message does, so that the numbers are not drawn again after a crash.
-const NUMBERS: &str = "SELECT nextval('gristmill_appended')
-    FROM pg_logical_emit_message(TRUE, 'gristmill', ''), generate_series(1, $1) ORDER BY 1";
+const NUMBERS: &str = concat!(
+    "SELECT nextval('gristmill_appended')
+    FROM pg_logical_emit_message(TRUE, 'gristmill', ''), generate_series(1, $1)",
+    unless_behind!("$2"),
+    " ORDER BY 1"
+);
 
 const LOCK: &str = lock_with!("pg_advisory_xact_lock_shared");
 
@@ -65,7 +71,7 @@ const OVERWRITE: &str = " ON CONFLICT (key, part) DO UPDATE SET value = excluded
 const AWAIT_INSERT: &str = " ON CONFLICT DO NOTHING";
 
 /// Batches commits. It ignores their SQL statements.
-pub(super) struct Commits;
+pub(super) struct Commits(pub(super) Arc<Sequence>);
 
 /// What a batch changes in one part.
 #[derive(Default)]
@@ -103,7 +109,7 @@ impl Batching for Commits {
             schema_check: None,
             changes_session: false,
         };
-        Ok(Self::positions(commits, &transaction.run(session, &mut Vec::new()).await?))
+        Ok(self.positions(commits, &transaction.run(session, &mut Vec::new()).await?))
     }
 }
 
@@ -122,7 +128,7 @@ impl CommitStatements for Commits {
         let rows = commits.iter().flat_map(|commit| &commit.rows);
         let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
             0 => Vec::new(),
-            count => numbers(count, session).await?,
+            count => numbers(&self.0, count, session).await?,
         };
         let mut statements = encode(commits, numbers).into_iter();
         // A commit may be empty.
@@ -132,7 +138,7 @@ impl CommitStatements for Commits {
     }
 
     /// Returns no positions, so that a receiver always reads its inbox, under its lock.
-    fn positions(commits: &[Commit], _: &[Row]) -> Vec<Vec<Appended>> {
+    fn positions(&self, commits: &[Commit], _: &[Row]) -> Vec<Vec<Appended>> {
         vec![Vec::new(); commits.len()]
     }
 }
@@ -145,9 +151,13 @@ pub(super) fn only_part(Commit { state, rows, sql }: &Commit) -> Option<Part> {
     (sql.is_empty() && parts.all(|part| part == first)).then_some(first)
 }
 
-async fn numbers(count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
-    let drawn = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8)]).run(session).await;
-    Ok(drawn.map_err(before_commit)?.0.iter().map(|row| row.get(0)).collect())
+async fn numbers(sequence: &Sequence, count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {
+    let drawn = Statement::read(NUMBERS, vec![(Box::new(count as i64), Type::INT8), sequence.expected(count)])
+        .run(session)
+        .await;
+    let numbers: Vec<i64> = drawn.map_err(before_commit)?.0.iter().map(|row| row.get(0)).collect();
+    sequence.record(numbers.last().map_or(0, |last| last.unsigned_abs()));
+    Ok(numbers)
 }
 
 /// Reclassifies the failure of a statement that precedes the transaction.

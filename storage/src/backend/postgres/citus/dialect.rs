@@ -3,30 +3,22 @@
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
-use crate::backend::postgres::failure::{Failure, Fault, error_chain, is_remote};
-use crate::backend::postgres::user_sql::{self, Dialect};
+use crate::backend::postgres::failure::{Failure, Fault, ends_session, error_chain, is_remote};
+use crate::backend::postgres::user_sql::{Dialect, errors};
 use crate::error::StorageError;
 
 /// The timeouts are as for a single server, and also reach the workers. In the sequential mode, a transaction has one
 /// connection to each worker, so that its locks and its changes there are prepared together.
-macro_rules! begin_write {
-    ($begin:literal) => {
-        concat!(
-            $begin,
-            "; SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
-            SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
-            SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3"
-        )
-    };
-}
+const WRITE_SETTINGS: &str = "SET LOCAL citus.propagate_set_commands = 'local'; SET LOCAL lock_timeout = '200ms';
+    SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL citus.multi_shard_modify_mode = 'sequential';
+    SET LOCAL statement_timeout = '2s'; SET LOCAL extra_float_digits = 3";
 
 pub(super) const CITUS: Dialect =
-    Dialect { begin_write: begin_write!("BEGIN"), own_failure, user_failure, commit_failure };
+    Dialect { begin_write: "BEGIN", write_settings: WRITE_SETTINGS, own_failure, user_failure, commit_failure };
 
 /// For commits without statements of the application. They may have one phase, in which a serialization failure would
 /// leave the outcome unknown.
-pub(super) const WITHOUT_SQL: Dialect =
-    Dialect { begin_write: begin_write!("BEGIN ISOLATION LEVEL READ COMMITTED"), ..CITUS };
+pub(super) const WITHOUT_SQL: Dialect = Dialect { begin_write: "BEGIN ISOLATION LEVEL READ COMMITTED", ..CITUS };
 
 /// A statement reports a precondition that does not hold by an invalid cast, or by a duplicate key.
 fn own_failure(error: Error) -> Failure {
@@ -38,23 +30,23 @@ fn own_failure(error: Error) -> Failure {
 
 fn user_failure(error: Error) -> Failure {
     match error.as_db_error() {
-        Some(it) if is_remote(it) => Failure::without_changes(error),
-        // Citus reports this as an internal error, like some outages.
-        Some(it) if it.message().contains("requires repartitioning") => {
-            StorageError::Statement(it.message().into()).into()
+        Some(it) if is_remote(it) && !errors::is_raised(it) => Failure::without_changes(error),
+        // Citus also reports the loss of a connection to a worker like this, but not the failure to open the next one.
+        Some(it) if *it.code() == SqlState::INTERNAL_ERROR => {
+            Failure { fault: Fault::Suspect(it.message().into()), closes_connection: ends_session(it) }
         }
         // The coordinator relays only the code and the texts of a worker's error.
         Some(it) if is_violation(it) && it.table().is_none() && it.constraint().is_none() => {
             let problem = it.message().to_owned();
             StorageError::Constraint { name: violated(&problem).unwrap_or_else(|| problem.clone()), problem }.into()
         }
-        _ => user_sql::user_failure(error),
+        _ => errors::user_failure(error),
     }
 }
 
 /// Citus returns the same internal error for a commit that was stored and for one that was lost.
 fn commit_failure(error: Error) -> Failure {
-    if error.as_db_error().is_some_and(is_violation) {
+    if error.as_db_error().is_some_and(|it| is_violation(it) || errors::is_from_trigger(it)) {
         return user_failure(error);
     }
     // This is raised before the decision to commit.

@@ -12,11 +12,14 @@ use crate::backend::postgres::batch::load::{self, MAX_LOADS};
 use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
 use crate::backend::postgres::batch::{Batching, share};
 use crate::backend::postgres::failure::{Failure, with_timeout};
+use crate::backend::postgres::silence::{declare_locks, transaction_settings};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, TRANSFER_TIMEOUT};
 use crate::commit::{Order, Record};
 
 /// The read needs a snapshot from after the lock, so it is a statement of its own, at this isolation level.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL citus.propagate_set_commands = 'local';
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+
+const SETTINGS: &str = "SET LOCAL citus.propagate_set_commands = 'local';
     SET LOCAL citus.select_opens_transaction_block = on; SET LOCAL lock_timeout = '200ms'; SET LOCAL jit = off";
 
 const LOCK: &str = lock_with!("pg_advisory_xact_lock");
@@ -96,11 +99,14 @@ async fn read(
         return Ok(read.run(session).await?.0);
     }
     let lock = Statement::read(LOCK, vec![(Box::new(Vec::from_iter(locks)), Type::INT4_ARRAY), part.parameter()]);
+    let comment = &declare_locks(session.comment);
+    let session = Session { comment, ..session };
+    let begin = format!("{BEGIN}; {}; {SETTINGS}", transaction_settings(Statement::timeout(0)));
     let execute = async |text: &str| {
         let done = session.client.batch_execute(&format!("{}{text}", session.comment)).await;
         done.map_err(Failure::without_changes)
     };
     let end = async { with_timeout(TRANSFER_TIMEOUT, execute("COMMIT")).await? };
-    let ((), _, (rows, _), ()) = tokio::try_join!(biased; execute(BEGIN), lock.run(session), read.run(session), end)?;
+    let ((), _, (rows, _), ()) = tokio::try_join!(biased; execute(&begin), lock.run(session), read.run(session), end)?;
     Ok(rows)
 }

@@ -162,15 +162,10 @@ fn config(parameters: &Parameters, environment: &Environment, mode: TlsMode) -> 
         config.ssl_negotiation(SslNegotiation::Direct);
     }
     config.keepalives(parameters.integer("keepalives")? != Some(0));
-    if let Some(idle) = parameters.positive("keepalives_idle")? {
-        config.keepalives_idle(seconds(idle));
-    }
-    if let Some(interval) = parameters.positive("keepalives_interval")? {
-        config.keepalives_interval(seconds(interval));
-    }
-    if let Some(count) = parameters.positive("keepalives_count")? {
-        config.keepalives_retries(count);
-    }
+    // The system's defaults would take two hours to notice a server that vanishes during a response.
+    config.keepalives_idle(seconds(parameters.positive("keepalives_idle")?.unwrap_or(5)));
+    config.keepalives_interval(seconds(parameters.positive("keepalives_interval")?.unwrap_or(1)));
+    config.keepalives_retries(parameters.positive("keepalives_count")?.unwrap_or(5));
     if let Some(limit) = parameters.positive("tcp_user_timeout")? {
         config.tcp_user_timeout(Duration::from_millis(limit.into()));
     }

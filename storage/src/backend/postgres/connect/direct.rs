@@ -9,15 +9,24 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-/// Returns whether the process id from the login is that of the process that runs a statement.
-pub(in crate::backend::postgres) async fn is_direct(client: &Client, comment: &str) -> Result<bool, Error> {
-    let actual: i32 = client.query_typed_one(&format!("{comment}SELECT pg_backend_pid()"), &[]).await?.get(0);
+use crate::backend::postgres::silence::SESSION_SETTINGS;
+
+/// Returns whether the process id from the login is that of the process that runs a statement. If so, it applies those
+/// [`SESSION_SETTINGS`] that the server has and nobody has configured.
+pub(in crate::backend::postgres) async fn configure_if_direct(client: &Client, comment: &str) -> Result<bool, Error> {
     // The driver reveals the id only in a cancel request, so one is written to memory. It ends with the id and a key.
     let mut request = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut request), Unencrypted).await?;
-    Ok(request.last_chunk::<8>().is_some_and(|end| end.starts_with(&actual.to_be_bytes())))
+    let Some(id) = request.last_chunk::<8>().and_then(|end| end.first_chunk()) else { return Ok(false) };
+    let text = format!(
+        "{comment}SELECT pg_backend_pid() = $1, count(set_config(name, wanted, FALSE))
+        FROM pg_settings JOIN ({SESSION_SETTINGS}) AS settings (name, wanted) USING (name)
+        WHERE source = 'default' AND pg_backend_pid() = $1"
+    );
+    Ok(client.query_typed_one(&text, &[(&i32::from_be_bytes(*id), Type::INT4)]).await?.get(0))
 }
 
 /// A stream that keeps what is written to it, and accepts a request for TLS.

@@ -10,6 +10,7 @@ use futures_util::future::join;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
+use crate::backend::postgres::silence::{LINK_TIMEOUT, transaction_settings};
 use crate::backend::postgres::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::Sql;
@@ -31,6 +32,10 @@ const SETTINGS: &str = "SELECT format('SELECT pg_catalog.set_config(%L, %L, fals
 
 /// Serializes the scripts of members that start concurrently: PostgreSQL can fail if two sessions create one table.
 const SCRIPT_LOCK: &str = "SELECT pg_advisory_xact_lock(7263528712)";
+
+/// Others queue behind a script that waits for a lock, so it must not wait for longer than its client does.
+const LIMIT_LOCK_WAITS: &str =
+    "SELECT set_config('lock_timeout', '60s', TRUE) WHERE current_setting('lock_timeout') = '0'";
 
 /// Statements without parameters that run in one transaction.
 pub(in crate::backend::postgres) struct Script(String);
@@ -54,8 +59,10 @@ impl Job for Script {
 
     async fn run(&self, Session { client, comment, .. }: Session<'_>) -> Result<(), Failure> {
         let reset = reset(client, comment).await?;
+        let settings = transaction_settings(LINK_TIMEOUT);
         // One message, so that a pooler keeps it on one connection even if the script ends the transaction itself.
-        let script = format!("{comment}BEGIN; {SCRIPT_LOCK}; {}\n; COMMIT; {reset}", self.0);
+        let script =
+            format!("{comment}BEGIN; {settings}; {LIMIT_LOCK_WAITS}; {SCRIPT_LOCK}; {}\n; COMMIT; {reset}", self.0);
         // An error skips the rest of its message.
         let after_error = format!("{comment}ROLLBACK; {reset}");
         let (done, _) =

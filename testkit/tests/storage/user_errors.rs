@@ -1,0 +1,173 @@
+//! An error that the user's SQL causes counts against its call. An outage does not.
+
+use futures_util::future::join_all;
+use gristmill::durable::DurableCallStatus;
+use gristmill::{Commit, GrainError, GrainStorage, PostgresStorage, Sql, SqliteStorage, StorageError, Turn};
+use gristmill_testkit::TestCluster;
+
+use crate::folder::Folder;
+use crate::postgres::Server;
+use crate::standby::{count, until};
+use crate::target::Target;
+
+const INTERNAL_ERROR: &str = "SELECT setweight('a:1'::tsvector, 'E')";
+
+/// A statement that is inserted into `deferred` runs during the `COMMIT`.
+const OBJECTS: &str = "CREATE TABLE notes (text TEXT); CREATE TABLE deferred (text TEXT);
+    CREATE FUNCTION fail(code TEXT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN RAISE USING ERRCODE = code; END $$;
+    CREATE FUNCTION run() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN EXECUTE new.text; RETURN new; END $$;
+    CREATE CONSTRAINT TRIGGER run AFTER INSERT ON deferred INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run()";
+
+async fn execute(storage: &dyn GrainStorage, statements: &[Sql]) -> Result<(), StorageError> {
+    let mut commit = Commit::default();
+    commit.sql.extend_from_slice(statements);
+    storage.commit(&commit).await
+}
+
+async fn connect(server: &Server, name: &str) -> PostgresStorage {
+    let storage = PostgresStorage::connect(&server.create(name, "SET temp_file_limit = 0").await).await.unwrap();
+    storage.execute_batch(OBJECTS).await.unwrap();
+    storage
+}
+
+/// Runs the statement in a commit, a query and a deferred trigger. Returns the results that do not blame it.
+async fn misjudged(storage: &PostgresStorage, text: &str) -> Vec<String> {
+    let sql = [Sql::new(text.to_owned())];
+    let deferred = [Sql::new("INSERT INTO deferred VALUES ($1)").bind(text)];
+    let (commit, query, trigger) =
+        tokio::join!(execute(storage, &sql), storage.select(&sql[0]), execute(storage, &deferred));
+    [("commit", commit), ("query", query.map(drop)), ("trigger", trigger)]
+        .into_iter()
+        .filter(|(_, result)| !matches!(result, Err(StorageError::Statement(_) | StorageError::Constraint { .. })))
+        .map(|(place, result)| format!("{text} in a {place}: {result:?}"))
+        .collect()
+}
+
+#[tokio::test]
+async fn no_sqlstate_of_a_statement_is_an_outage() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server, "sqlstates").await;
+    let codes = "08006 25006 26000 40001 40003 40P01 53100 53300 55P03 57014 57P01 58030 GM001 XX000 XX001";
+    let mut texts = Vec::from_iter(codes.split(' ').map(|code| format!("SELECT fail('{code}')")));
+    texts.push(INTERNAL_ERROR.into());
+    texts.push("SELECT pg_read_file('missing')".into());
+    texts.push("SELECT count(*) FROM generate_series(1, 1000000)".into());
+    let found = join_all(texts.iter().map(|text| misjudged(&storage, text))).await.concat();
+    assert!(found.is_empty(), "{} results: {found:#?}", found.len());
+}
+
+#[tokio::test]
+async fn errors_of_a_statement_are_no_outage_on_citus() {
+    let Some(server) = Server::shared().await else { return };
+    let target = Target::own(server, "citus_errors", true).await;
+    let storage = target.connect().await;
+    storage.execute_batch(OBJECTS).await.unwrap();
+    for text in ["SELECT 1 / 0", "SELECT fail('XX000')", "SELECT fail('08006')"] {
+        assert_eq!(misjudged(&storage, text).await, [""; 0]);
+    }
+    let result = execute(&storage, &[Sql::new(INTERNAL_ERROR)]).await;
+    assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn statement_that_always_ends_its_session_fails() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server, "ends_session").await;
+    let sql = [Sql::new("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(1)")];
+    for result in [execute(&storage, &sql).await, storage.select(&sql[0]).await.map(drop)] {
+        assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn statements_within_their_timeouts_commit() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server, "slow_in_total").await;
+    assert_eq!(execute(&storage, &vec![Sql::new("SELECT pg_sleep(0.5)"); 9]).await, Ok(()));
+}
+
+#[tokio::test]
+async fn lock_and_shutdown_do_not_count_against_a_statement() {
+    let Some(mut server) = Server::start("shutdown").await else { return };
+    let storage = connect(&server, "shutdown").await;
+    let admin = server.session("shutdown").await;
+    admin.batch_execute("BEGIN; LOCK notes").await.unwrap();
+    let result = execute(&storage, &[Sql::new("DELETE FROM notes")]).await;
+    assert!(matches!(result, Err(StorageError::Unavailable(_))), "{result:?}");
+    admin.batch_execute("COMMIT").await.unwrap();
+
+    let slow = vec![Sql::new("SELECT pg_sleep(1)"); 30];
+    let (result, ()) = tokio::join!(execute(&storage, &slow), async {
+        until("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
+        server.stop();
+    });
+    assert!(matches!(result, Err(StorageError::Unavailable(_) | StorageError::Failed(_))), "{result:?}");
+}
+
+#[gristmill::grain]
+trait Clerk {
+    async fn delegate(&mut self, text: String, turn: &Turn) -> Result<(), GrainError>;
+    async fn execute(&mut self, text: String, turn: &Turn) -> Result<(), GrainError>;
+}
+
+struct SqlClerk;
+
+impl Clerk for SqlClerk {
+    async fn delegate(&mut self, text: String, turn: &Turn) -> Result<(), GrainError> {
+        turn.send(ClerkClient::new(turn.cluster(), "bob").execute(text));
+        Ok(())
+    }
+
+    async fn execute(&mut self, text: String, turn: &Turn) -> Result<(), GrainError> {
+        turn.execute(Sql::new(text));
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn durable_call_with_an_internal_error_is_failing() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server, "failing_call").await;
+    let cluster = TestCluster::builder().configure(move |config| config.storage(storage.clone()));
+    let cluster = cluster.kind(SqlClerk::kind(|| SqlClerk)).start().await;
+    let context = cluster.member(0).context();
+    for text in [INTERNAL_ERROR, "INSERT INTO notes VALUES ('behind it')"] {
+        ClerkClient::new(context, "alice").delegate(text.into()).await.unwrap();
+    }
+    let admin = server.session("failing_call").await;
+    until("the next call has run", async || count(&admin, "notes").await == 1).await;
+    let failing = context.durable_calls(DurableCallStatus::Failing).page(10).await.unwrap().calls;
+    assert!(matches!(&*failing, [call] if call.last_error().unwrap().contains("weight")), "{failing:?}");
+}
+
+#[tokio::test]
+async fn misused_virtual_table_of_sqlite_is_no_outage() {
+    let folder = Folder::new("misused");
+    let storage = SqliteStorage::open(folder.0.join("state")).unwrap();
+    let tables = "CREATE TABLE notes (text TEXT); CREATE VIRTUAL TABLE search USING fts5(text, content = notes)";
+    storage.execute_batch(tables).await.unwrap();
+    let delete = Sql::new("INSERT INTO search (search, rowid, text) VALUES ('delete', 1, 'never indexed')");
+    let result = execute(&storage, &[delete]).await;
+    assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn sqlite_reads_table_valued_functions() {
+    let folder = Folder::new("table-valued");
+    let storage = SqliteStorage::open(folder.0.join("state")).unwrap();
+    let tables = "CREATE TABLE notes (text TEXT); CREATE INDEX by_text ON notes (text);
+        CREATE VIRTUAL TABLE search USING fts5(text); CREATE VIRTUAL TABLE old_search USING fts4(text);
+        CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)";
+    storage.execute_batch(tables).await.unwrap();
+    let sources = "pragma_table_info('notes') PRAGMA_TABLE_XINFO('notes','main') pragma_table_list('notes')
+        pragma_index_list('notes') pragma_index_info('by_text') pragma_index_xinfo('by_text')
+        pragma_foreign_key_list('notes') pragma_foreign_key_check('notes') pragma_integrity_check('notes')
+        pragma_quick_check(1) pragma_user_version json_each('[1]') search('word') old_search boxes dbstat";
+    for source in sources.split_whitespace() {
+        let sql = Sql::new(format!("SELECT * FROM {source}"));
+        assert_eq!(storage.select(&sql).await.map(drop), Ok(()), "{source}");
+        assert_eq!(execute(&storage, &[sql]).await, Ok(()), "{source}");
+    }
+    let columns = Sql::new("SELECT name FROM pragma_table_info($1)").bind("notes");
+    assert_eq!(storage.select(&columns).await.unwrap()[0].get::<String>("name").unwrap(), "text");
+}
