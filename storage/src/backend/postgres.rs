@@ -197,7 +197,7 @@ impl PostgresStorage {
         let schema = schema::in_use(&database).await?.unwrap_or_default().into();
         // A locked table or a failed worker does not prevent the start.
         if let Err(error) = sequence.repair(&database).await {
-            logging::warn!(%error, "failed to compare the sequence gristmill_appended with the stored calls; will retry");
+            logging::warn!(%error, "failed to check the sequence gristmill_appended; will retry");
         }
         sequence.check()?;
         Ok(Self {

@@ -108,10 +108,13 @@ pub(super) fn select(connection: &Connection, sql: &Sql, limit: Duration) -> Res
 }
 
 /// Classifies an error caused by the statement. Returns `None` for an error caused by the database file.
+/// Unlike `DatabaseBusy`, `DatabaseLocked` is a conflict within the connection.
 pub(super) fn statement_error(error: &Error) -> Option<StorageError> {
     let problem = error.to_string();
     match error.sqlite_error_code() {
-        _ if matches!(file::extended_code(error), Some(WRONG_TYPE | INCONSISTENT_VIRTUAL_TABLE)) => Some(StorageError::Statement(problem)),
+        _ if matches!(file::extended_code(error), Some(WRONG_TYPE | INCONSISTENT_VIRTUAL_TABLE)) => {
+            Some(StorageError::Statement(problem))
+        }
         Some(ErrorCode::ConstraintViolation) => {
             let name = match problem.split_once(" constraint failed") {
                 Some((sort, "")) => sort,
@@ -132,7 +135,6 @@ pub(super) fn statement_error(error: &Error) -> Option<StorageError> {
             | ErrorCode::ParameterOutOfRange
             | ErrorCode::ApiMisuse
             | ErrorCode::OperationAborted
-            // Unlike `DatabaseBusy`, this is a conflict within the connection.
             | ErrorCode::DatabaseLocked
             | ErrorCode::AuthorizationForStatementDenied,
         ) => Some(StorageError::Statement(problem)),
