@@ -29,6 +29,8 @@ pub struct Caller {
     pub is_last_attempt: bool,
     /// Set for background work, which yields to operations that callers are waiting for.
     pub background: Option<Arc<Priority>>,
+    /// Set for the roster and the storage ownership record of a member, which no other work may delay.
+    pub is_control_plane: bool,
 }
 
 impl Caller {

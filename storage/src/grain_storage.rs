@@ -230,6 +230,13 @@ pub trait GrainStorage: Debug + Send + Sync + 'static {
         let _ = members;
     }
 
+    /// Returns whether `load` and `replace` use a reserved connection for the control plane. They may then be called
+    /// from another runtime, and complete while the application's runtime is blocked.
+    #[doc(hidden)]
+    fn has_control_connection(&self) -> bool {
+        false
+    }
+
     /// Returns the number of connections that are in use, and their limit, if the backend has a pool.
     #[doc(hidden)]
     fn connection_usage(&self) -> Option<(usize, usize)> {

@@ -163,7 +163,12 @@ impl Running {
     /// The context of a storage operation of the running grain.
     pub(crate) fn storage_caller() -> Caller {
         let background = RUNNING.with_borrow(|running| running.as_ref()?.background.clone());
-        Caller { deadline: Self::deadline(), is_last_attempt: Self::has_activated(), background }
+        Caller {
+            deadline: Self::deadline(),
+            is_last_attempt: Self::has_activated(),
+            background,
+            is_control_plane: false,
+        }
     }
 
     /// Commits that must finish before the running grain sends anything.

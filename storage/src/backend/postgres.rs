@@ -4,6 +4,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | [`control`] | serves the control plane on a reserved connection |
 //! | [`single`], [`citus`] | keep states and rows in ordinary or in distributed tables |
 //! | [`recovery`] | terminates silent sessions and repairs the sequence, in the background |
 //! | [`engine`] | recognises servers that are not PostgreSQL |
@@ -24,6 +25,7 @@
 mod batch;
 mod citus;
 mod connect;
+mod control;
 mod database;
 mod engine;
 mod failure;
@@ -45,7 +47,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use deadpool_postgres::Pool;
-use futures_util::TryFutureExt as _;
 use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::{ClusterIdentity, logging};
 use tokio_postgres::Row;
@@ -53,6 +54,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use self::citus::Citus;
 use self::connect::Connector;
+use self::control::Control;
 use self::database::Database;
 use self::engine::Engine;
 use self::pool::ConnectionPool;
@@ -64,6 +66,7 @@ use self::statement::{Statement, Values};
 use self::user_sql::POSTGRES;
 use self::user_sql::session::Script;
 use crate::backend::listing;
+use crate::caller::Caller;
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
 use crate::grain_storage::{GrainStorage, StorageFuture};
@@ -78,6 +81,7 @@ use crate::sql::{Sql, SqlRow};
 pub struct PostgresStorage {
     database: Arc<Database>,
     tables: Arc<Tables>,
+    control: Option<Arc<Control>>,
     sequence: Arc<Sequence>,
     _recovery: Arc<Recovery>,
     engine: Engine,
@@ -129,7 +133,8 @@ impl PostgresStorage {
         PostgresBuilder { address: url.into(), connections: None, distributes: false }
     }
 
-    /// Creates a backend on an existing connection pool, whose limits and TLS settings apply.
+    /// Creates a backend on an existing connection pool, whose limits and TLS settings apply. If it has 4 connections
+    /// or more, a running member keeps one of them for the witness and the storage ownership.
     ///
     /// # Errors
     /// Fails if the database is unreachable or the tables cannot be created.
@@ -200,11 +205,13 @@ impl PostgresStorage {
             logging::warn!(%error, "failed to check the sequence gristmill_appended; will retry");
         }
         sequence.check()?;
+        let tables = Arc::new(tables);
         Ok(Self {
+            control: Control::new(&database, &tables).map(Arc::new),
             _recovery: Arc::new(Recovery::start(Arc::clone(&database), Arc::clone(&sequence))),
             sequence,
             database,
-            tables: Arc::new(tables),
+            tables,
             engine,
             has_citus,
             schema,
@@ -217,6 +224,11 @@ impl PostgresStorage {
     /// False if the database predates `gristmill_rows` and this role may not create the table.
     fn has_rows(&self) -> bool {
         !matches!(&*self.tables, Tables::Single(single) if !single.has_rows)
+    }
+
+    /// Returns the reserved connection if the current caller may use it.
+    fn control(&self) -> Option<&Control> {
+        self.control.as_deref().filter(|_| self.has_control_connection() && Caller::current().is_control_plane)
     }
 
     /// Reads the states of any number of grains, with a statement that suits both kinds of tables.
@@ -263,7 +275,7 @@ impl PostgresBuilder {
     /// server's `max_connections`.
     ///
     /// Writes leave one connection free for reads. With a limit of 1, a second connection is opened while a commit is
-    /// stalled.
+    /// stalled. With 3 or more, one is reserved for the witness and the storage ownership.
     #[must_use]
     pub fn connections(mut self, at_most: usize) -> Self {
         self.connections = Some(at_most);
@@ -328,10 +340,14 @@ fn reminder(row: &Row) -> Reminder {
 
 impl GrainStorage for PostgresStorage {
     fn load<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Option<Record>> {
-        match &*self.tables {
-            Tables::Single(single) => single.load(grain),
-            Tables::Citus(citus) => Box::pin(citus.load(grain)),
-        }
+        // The caller is known only once the future is polled.
+        Box::pin(async move {
+            match (self.control(), &*self.tables) {
+                (Some(control), _) => Box::pin(control.load(grain)).await,
+                (None, Tables::Single(single)) => single.load(grain).await,
+                (None, Tables::Citus(citus)) => Box::pin(citus.load(grain)).await,
+            }
+        })
     }
 
     fn replace<'a>(
@@ -340,10 +356,15 @@ impl GrainStorage for PostgresStorage {
         old: Option<u64>,
         new: Option<Record>,
     ) -> StorageFuture<'a, ()> {
-        match &*self.tables {
-            Tables::Single(single) => single.replace(grain, old, new),
-            Tables::Citus(citus) => Box::pin(citus.commit(Commit::replace(grain, old, new), false).map_ok(drop)),
-        }
+        Box::pin(async move {
+            match (self.control(), &*self.tables) {
+                (Some(control), _) => Box::pin(control.commit(Commit::replace(grain, old, new))).await,
+                (None, Tables::Single(single)) => single.replace(grain, old, new).await,
+                (None, Tables::Citus(citus)) => {
+                    Box::pin(citus.commit(Commit::replace(grain, old, new), false)).await.map(drop)
+                }
+            }
+        })
     }
 
     fn reminders<'a>(&'a self, grain: &'a ClusterIdentity) -> StorageFuture<'a, Vec<Reminder>> {
@@ -450,8 +471,12 @@ impl GrainStorage for PostgresStorage {
         self.database.connections.set_cluster_size(members);
     }
 
+    fn has_control_connection(&self) -> bool {
+        self.control.is_some() && self.has_rows()
+    }
+
     fn connection_usage(&self) -> Option<(usize, usize)> {
-        Some((self.database.connections.in_use(), self.database.connections.max_size()))
+        Some((self.database.connections.in_use(), self.database.connections.limit()))
     }
 
     fn names<'a>(

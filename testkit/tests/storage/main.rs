@@ -4,6 +4,7 @@
 mod batching;
 mod citus;
 mod contract;
+mod control;
 mod copy_target;
 mod databases;
 mod engines;

@@ -64,6 +64,7 @@ impl Driver {
                         deadline: None,
                         is_last_attempt: true,
                         background: Some(Arc::clone(self.priority())),
+                        is_control_plane: false,
                     },
                 };
                 let rows = self.storage.on_behalf_of(caller).first_rows_of_each(ranges, limit).await;
@@ -150,6 +151,6 @@ impl Driver {
         // The next activation waits while this one removes its attempt marker.
         let is_release = !inner.machine.is_open() && callers().next().is_none();
         let activates = is_release || callers().any(|caller| matches!(caller.kind, WaiterKind::Save(_, true)));
-        StorageCaller { deadline: end, is_last_attempt: !activates, background }
+        StorageCaller { deadline: end, is_last_attempt: !activates, background, is_control_plane: false }
     }
 }

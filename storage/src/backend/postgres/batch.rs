@@ -51,7 +51,7 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
 }
 
 pub(super) struct Batcher<B: Batching> {
-    batching: Arc<B>,
+    pub(super) batching: Arc<B>,
     database: Arc<Database>,
     queue: Mutex<BatchQueue<Waiting<B>>>,
 }

@@ -36,13 +36,15 @@ use self::barrier::Barrier;
 use self::commit::Commits;
 use self::dialect::CITUS;
 use self::layout::{Part, PerPart, Place};
+pub(super) use self::read::load_without_lock;
 use self::read::{Loads, Scans};
-use super::batch::Batcher;
 use super::batch::scan;
 use super::batch::sql_commit::SqlCommits;
+use super::batch::{Batcher, Batching as _};
 use super::database::Database;
+use super::failure::Failure;
 use super::sequence::Sequence;
-use super::statement::Statement;
+use super::statement::{Session, Statement};
 use super::{index, user_sql};
 use crate::backend::listing::{COUNT_ROWS, counted};
 use crate::commit::{Commit, Order, Record};
@@ -99,6 +101,11 @@ impl Citus {
             None if shares_transactions => self.sql_commits.run(commit).await,
             None => self.sql_commits.run_alone(commit).await,
         }
+    }
+
+    /// Runs a commit without SQL statements on a given connection.
+    pub(super) async fn commit_on(&self, commit: &Commit, session: Session<'_>) -> Result<(), Failure> {
+        self.commits.batching.run(std::slice::from_ref(commit), session).await.map(drop)
     }
 
     pub(super) async fn scan(&self, keys: Range<&[u8]>, order: Order, limit: usize) -> Result<Rows, StorageError> {

@@ -118,19 +118,15 @@ impl Database {
             lease.session().configure().await?;
             job.run(lease.session()).await
         };
-        let mut response = response.await;
-        if lease.is_unreplicated() {
-            let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
-            logging::error!("{text}");
-            response = Err(Failure { fault: Fault::UnknownOutcome(text.into()), closes_connection: true });
-        }
+        let response = response.await;
+        let response = check_replicated(&lease).and(response);
         match &response {
             Err(failure) if failure.closes_connection => {
                 if abandoned.add(lease.fail()) {
                     tokio::spawn(monitor(Arc::downgrade(self)));
                 }
             }
-            _ if job.changes_session() => lease.close(),
+            _ if job.changes_session() || self.connections.is_over_limit() => lease.close(),
             _ => lease.release(),
         }
         if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
@@ -138,6 +134,16 @@ impl Database {
         }
         response.map_err(|failure| failure.fault)
     }
+}
+
+/// Fails if the server has acknowledged a commit on this connection without waiting for its synchronous standbys.
+pub(super) fn check_replicated(lease: &Lease) -> Result<(), Failure> {
+    if !lease.is_unreplicated() {
+        return Ok(());
+    }
+    let text = "the wait for a synchronous standby was cancelled: a failover may lose this commit";
+    logging::error!("{text}");
+    Err(Failure { fault: Fault::UnknownOutcome(text.into()), closes_connection: true })
 }
 
 /// Checks abandoned transactions when no other statement does. Exits when none is left or the backend is dropped.

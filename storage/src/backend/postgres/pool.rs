@@ -9,10 +9,11 @@
 
 pub(super) mod abandoned;
 mod permits;
+pub(super) mod reserved;
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::abandoned::{AbandonedTransactions, CHECK_INTERVAL, Tag};
 use self::permits::{Limit, Permits};
+use self::reserved::MIN_UNRESERVED;
 use super::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
 use super::failure::error_chain;
 use super::statement::{Access, Session, StatementCache};
@@ -38,7 +40,7 @@ const EXTERNAL_VALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
 const EXTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time after which an idle connection is closed.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The backoff before reconnecting to an unreachable database.
 pub(super) const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
@@ -56,8 +58,10 @@ const DEFAULT_SIZE: RangeInclusive<usize> = 4..=10;
 
 pub(super) struct ConnectionPool {
     source: PoolSource,
-    /// The size follows the number of members.
-    is_default_size: bool,
+    /// Without one, the limit follows the number of members.
+    configured_limit: Option<usize>,
+    /// The part of the limit that the control plane uses.
+    reserved: AtomicUsize,
     /// The number of members that share the database.
     members: AtomicUsize,
     slots: Limit,
@@ -81,12 +85,17 @@ struct BuiltInPool {
     idle: Mutex<Vec<(Box<BuiltInConnection>, Instant)>>,
     /// The last failure to connect.
     last_error: Mutex<Option<(Instant, ConnectError)>>,
+    /// Each connection has a weak reference, so that they can be counted.
+    connections: Arc<()>,
+    /// The server has refused a connection while only the reserved one was open.
+    is_starved: AtomicBool,
 }
 
 struct BuiltInConnection {
     open: OpenConnection,
     tag: Tag,
     statements: StatementCache,
+    _counted: Weak<()>,
 }
 
 /// A connection that is checked out of the pool.
@@ -102,7 +111,13 @@ enum PooledConnection {
 
 impl ConnectionPool {
     pub(super) fn new(connector: Connector, max_size: Option<usize>) -> Self {
-        let pool = Arc::new(BuiltInPool { connector, idle: Mutex::default(), last_error: Mutex::default() });
+        let pool = Arc::new(BuiltInPool {
+            connector,
+            idle: Mutex::default(),
+            last_error: Mutex::default(),
+            connections: Arc::default(),
+            is_starved: AtomicBool::new(false),
+        });
         tokio::spawn(close_idle(Arc::downgrade(&pool)));
         Self::with(PoolSource::BuiltIn(pool), max_size)
     }
@@ -117,7 +132,8 @@ impl ConnectionPool {
         let [slots, writers, background, queries] = limits(size).map(Limit::new);
         Self {
             source,
-            is_default_size: max_size.is_none(),
+            configured_limit: max_size.map(|_| size),
+            reserved: AtomicUsize::new(0),
             members: AtomicUsize::new(1),
             slots,
             writers,
@@ -127,14 +143,24 @@ impl ConnectionPool {
         }
     }
 
-    /// Adapts the default size to the number of members. It may take several calls to shrink a busy pool.
+    /// Adapts the default size to the number of members.
     pub(super) fn set_cluster_size(&self, members: usize) {
         self.members.store(members, Ordering::Relaxed);
-        if !self.is_default_size {
-            return;
-        }
-        let size = (CLUSTER_CONNECTIONS / members.max(1)).clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end());
-        let ([slots, writers, background, queries], before) = (limits(size), self.max_size());
+        self.resize();
+    }
+
+    /// Leaves a part of the limit to the control plane.
+    pub(super) fn set_reserved(&self, connections: usize) {
+        self.reserved.store(connections, Ordering::Relaxed);
+        self.resize();
+    }
+
+    /// It may take several calls to shrink a busy pool.
+    fn resize(&self) {
+        let limit = self.limit();
+        let reserved = self.reserved.load(Ordering::Relaxed).min(limit.saturating_sub(MIN_UNRESERVED));
+        let [slots, writers, background, queries] = limits(limit - reserved);
+        let before = self.max_size();
         // The parts shrink first, so that none of them is left with all connections.
         if self.writers.resize(writers) & self.background.resize(background) & self.queries.resize(queries) {
             self.slots.resize(slots);
@@ -142,7 +168,7 @@ impl ConnectionPool {
         if let PoolSource::BuiltIn(pool) = &self.source
             && slots < before
         {
-            pool.close_idle(Duration::ZERO);
+            lock(&pool.idle).truncate(slots.saturating_sub(self.slots.in_use()));
         }
     }
 
@@ -150,14 +176,30 @@ impl ConnectionPool {
         self.members.load(Ordering::Relaxed)
     }
 
-    /// Returns the maximum number of connections.
+    /// Returns the maximum number of connections, including the reserved one.
+    pub(super) fn limit(&self) -> usize {
+        let share = CLUSTER_CONNECTIONS / self.members().max(1);
+        self.configured_limit.unwrap_or_else(|| share.clamp(*DEFAULT_SIZE.start(), *DEFAULT_SIZE.end()))
+    }
+
+    /// Returns whether the pool has shrunk below the number of connections in use.
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.slots.in_use() > self.slots.size()
+    }
+
+    /// Returns, once, whether the pool needs the place of the reserved connection on a full server.
+    pub(super) fn take_starvation(&self) -> bool {
+        matches!(&self.source, PoolSource::BuiltIn(pool) if pool.is_starved.swap(false, Ordering::Relaxed))
+    }
+
+    /// Returns the maximum number of connections, without the reserved one.
     pub(super) fn max_size(&self) -> usize {
         self.slots.size()
     }
 
     /// Returns the number of connections that are checked out or being opened, and of abandoned transactions.
     pub(super) fn in_use(&self) -> usize {
-        self.slots.in_use()
+        self.slots.in_use() + self.reserved.load(Ordering::Relaxed)
     }
 
     /// Returns the maximum number of connections that may write concurrently.
@@ -288,7 +330,12 @@ impl BuiltInPool {
             self.close_idle(Duration::ZERO);
         }
         let open = Box::pin(self.open(requested_at)).await?;
-        Ok(Box::new(BuiltInConnection { open, tag: tags.tag(), statements: StatementCache::default() }))
+        Ok(self.wrap(open, tags.tag()))
+    }
+
+    fn wrap(&self, open: OpenConnection, tag: Tag) -> Box<BuiltInConnection> {
+        let statements = StatementCache::default();
+        Box::new(BuiltInConnection { open, tag, statements, _counted: Arc::downgrade(&self.connections) })
     }
 
     async fn open(&self, requested_at: Instant) -> Result<OpenConnection, ConnectError> {
@@ -302,6 +349,8 @@ impl BuiltInPool {
         {
             *lock(&self.last_error) = Some((Instant::now(), error.clone()));
         }
+        let is_refused = opened.as_ref().is_err_and(|error| error.kind == ConnectErrorKind::TooManyConnections);
+        self.is_starved.store(is_refused && Arc::weak_count(&self.connections) == 1, Ordering::Relaxed);
         opened
     }
 

@@ -8,16 +8,17 @@ use gristmill_core::transaction::{Appended, IndexScan, Rows};
 use gristmill_messages::ClusterIdentity;
 use tokio_postgres::types::Type;
 
-use super::batch::Batcher;
 use super::batch::commit::Commits;
 use super::batch::load::{Loads, record};
 use super::batch::scan::{self, Scans};
 use super::batch::sql_commit::SqlCommits;
+use super::batch::{Batcher, Batching as _};
 use super::database::Database;
+use super::failure::{Failure, Fault};
 use super::schema::optional::OptionalObjects;
 use super::sequence::Sequence;
 use super::snapshots::SnapshotMonitor;
-use super::statement::Statement;
+use super::statement::{Job as _, Session, Statement};
 use super::{index, number, schema, text};
 use crate::commit::{Commit, Order, Record};
 use crate::error::StorageError;
@@ -132,6 +133,11 @@ impl Single {
         }
     }
 
+    /// Runs a commit without SQL statements on a given connection.
+    pub(super) async fn commit_on(&self, commit: &Commit, session: Session<'_>) -> Result<(), Failure> {
+        self.commits.batching.run(std::slice::from_ref(commit), session).await.map(drop)
+    }
+
     pub(super) fn scan<'a>(&'a self, keys: Range<&'a [u8]>, order: Order, limit: usize) -> StorageFuture<'a, Rows> {
         match order {
             _ if !self.has_rows => Box::pin(ready(Err(StorageError::NoTurns))),
@@ -153,4 +159,19 @@ impl Single {
     pub(super) async fn check(&self) -> Result<Vec<String>, StorageError> {
         if self.has_rows { self.objects.check(&self.database).await } else { Ok(Vec::new()) }
     }
+}
+
+/// Loads a record on a connection that rarely writes, and so would not notice that its server has been demoted.
+pub(super) async fn load_from_primary(
+    grain: &ClusterIdentity,
+    session: Session<'_>,
+) -> Result<Option<Record>, Failure> {
+    const LOAD: &str = "SELECT version, schema, data, read_only::boolean
+        FROM current_setting('transaction_read_only') AS read_only
+        LEFT JOIN gristmill_state ON kind = $1 AND identity = $2";
+    let (rows, _) = Statement::read(LOAD, vec![text(&grain.kind), text(&grain.identity)]).run(session).await?;
+    if rows.iter().any(|row| row.get("read_only")) {
+        return Err(Failure { fault: Fault::Retryable("the server is read-only".into()), closes_connection: true });
+    }
+    Ok(rows.first().and_then(record))
 }

@@ -86,6 +86,17 @@ impl Batching for Scans {
     }
 }
 
+/// Loads a record that only commits of one phase change. Those are never hidden, so it need not wait for the commits
+/// of the grains that share its lock.
+pub(in crate::backend::postgres) async fn load_without_lock(
+    grain: &ClusterIdentity,
+    session: Session<'_>,
+) -> Result<Option<Record>, Failure> {
+    let statement = Statement::read(LOAD, load::values(std::slice::from_ref(grain)));
+    let rows = read(Place::of_grain(grain).part, BTreeSet::new(), statement, session).await?;
+    Ok(rows.first().and_then(load::record))
+}
+
 /// Runs a statement whose last value is the part. The whole transaction is pipelined, so that no lock is held while
 /// this process stalls.
 async fn read(

@@ -93,6 +93,11 @@ impl AbandonedTransactions {
         lock(&self.state).entries.iter().filter(|entry| entry.permits.writes()).count()
     }
 
+    /// Returns the number of the others.
+    pub(in crate::backend::postgres) fn readers(&self) -> usize {
+        lock(&self.state).entries.iter().filter(|entry| !entry.permits.writes()).count()
+    }
+
     /// Frees a connection slot for a check when all are held, for example after the network has silently dropped every
     /// connection. A transaction that is known to be running keeps its slot, and reads lose theirs before writes.
     pub(in crate::backend::postgres) fn free_slot(&self) {

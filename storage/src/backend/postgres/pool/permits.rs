@@ -1,5 +1,6 @@
 use std::sync::{Arc, Mutex};
 
+use futures_util::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::sync::lock;
@@ -17,6 +18,7 @@ struct LimitSize {
 }
 
 /// The permits that one transaction holds against the pool's limits.
+#[derive(Default)]
 pub(in crate::backend::postgres) struct Permits {
     pub(super) slot: Option<OwnedSemaphorePermit>,
     pub(super) writer: Option<OwnedSemaphorePermit>,
@@ -52,6 +54,10 @@ impl Limit {
         }
     }
 
+    pub(super) fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+        self.acquire().now_or_never().flatten()
+    }
+
     /// Changes the size. Returns false if too many permits are still in use; they are removed as they come back.
     pub(super) fn resize(&self, wanted: usize) -> bool {
         let mut size = lock(&self.size);
@@ -78,8 +84,6 @@ impl Permits {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
 
     #[test]

@@ -1,0 +1,155 @@
+//! The task that owns the reserved connection, and runs one operation at a time on it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill_messages::ClusterIdentity;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use crate::backend::postgres::connect::{ConnectError, ConnectErrorKind};
+use crate::backend::postgres::database::{Database, check_replicated};
+use crate::backend::postgres::failure::{Failure, Fault, with_timeout};
+use crate::backend::postgres::pool::IDLE_TIMEOUT;
+use crate::backend::postgres::pool::reserved::{Reservation, ReservedConnection};
+use crate::backend::postgres::statement::Session;
+use crate::backend::postgres::{Tables, citus, single};
+use crate::commit::{Commit, Record};
+
+/// Shorter than the timeout in the pool, where the hedged read still succeeds if the database is merely slow.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the pool stands in after the server has refused a connection.
+const REFUSED_BACKOFF: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) enum Operation {
+    Load(ClusterIdentity),
+    Commit(Commit),
+}
+
+pub(super) struct Request {
+    pub(super) operation: Operation,
+    pub(super) caller: oneshot::Sender<Reply>,
+}
+
+pub(super) enum Reply {
+    Done(Option<Record>),
+    Failed(Fault),
+    /// Nothing was sent, and the caller has to use the pool.
+    NoConnection,
+}
+
+pub(super) struct ControlTask {
+    database: Arc<Database>,
+    tables: Arc<Tables>,
+    reservation: Arc<Reservation>,
+    connection: Option<ReservedConnection>,
+    refused_until: Instant,
+}
+
+impl Operation {
+    pub(super) const fn writes(&self) -> bool {
+        matches!(self, Self::Commit(_))
+    }
+}
+
+impl ControlTask {
+    pub(super) fn new(database: &Arc<Database>, tables: &Arc<Tables>, reservation: &Arc<Reservation>) -> Self {
+        Self {
+            database: Arc::clone(database),
+            tables: Arc::clone(tables),
+            reservation: Arc::clone(reservation),
+            connection: None,
+            refused_until: Instant::now(),
+        }
+    }
+
+    /// Runs until the backend is dropped.
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+        loop {
+            match timeout(IDLE_TIMEOUT, requests.recv()).await {
+                Ok(Some(request)) if request.caller.is_closed() => {}
+                Ok(Some(request)) => drop(request.caller.send(self.serve(&request.operation).await)),
+                Ok(None) => return,
+                Err(_) => self.release(),
+            }
+        }
+    }
+
+    async fn serve(&mut self, operation: &Operation) -> Reply {
+        let connection = match self.connect().await {
+            Ok(connection) => connection,
+            Err(reply) => return reply,
+        };
+        let response = self.perform(operation, connection.lease.session()).await;
+        let response = check_replicated(&connection.lease).and(response);
+        if response.as_ref().is_err_and(|failure| failure.closes_connection) {
+            self.reservation.abandon(connection, operation.writes());
+        } else {
+            self.connection = Some(connection);
+        }
+        if let Err(Failure { fault: Fault::Retryable(_) | Fault::UnknownOutcome(_), .. }) = &response {
+            self.database.check_requested.notify_one();
+        }
+        response.map_or_else(|failure| Reply::Failed(failure.fault), Reply::Done)
+    }
+
+    async fn connect(&mut self) -> Result<ReservedConnection, Reply> {
+        if self.database.connections.take_starvation() {
+            self.refused_until = Instant::now() + REFUSED_BACKOFF;
+            self.connection = None;
+        }
+        if Instant::now() < self.refused_until {
+            return Err(Reply::NoConnection);
+        }
+        let pool = &self.database.connections;
+        pool.set_reserved(1 + self.reservation.abandoned.writers());
+        if let Some(connection) = self.connection.take().filter(ReservedConnection::is_reusable) {
+            return Ok(connection);
+        }
+        match self.reservation.open(pool).await {
+            Ok(connection) => Ok(connection),
+            Err(ConnectError { kind: ConnectErrorKind::Unreachable, text }) => {
+                Err(Reply::Failed(Fault::Retryable(text)))
+            }
+            Err(_) => {
+                self.refused_until = Instant::now() + REFUSED_BACKOFF;
+                Err(Reply::NoConnection)
+            }
+        }
+    }
+
+    async fn perform(&self, operation: &Operation, session: Session<'_>) -> Result<Option<Record>, Failure> {
+        let abandoned = &self.reservation.abandoned;
+        abandoned.check(session).await.map_err(Failure::before_changes)?;
+        // Otherwise each attempt would leave another process on the server.
+        let still_running = if operation.writes() { abandoned.writers() } else { abandoned.readers() };
+        if still_running > 0 {
+            let text = "an earlier statement got no response: it waits for a lock, a worker or a synchronous standby";
+            return Err(Failure { fault: Fault::Retryable(text.into()), closes_connection: false });
+        }
+        match (&*self.tables, operation) {
+            (Tables::Single(_), Operation::Load(key)) => {
+                with_timeout(READ_TIMEOUT, single::load_from_primary(key, session)).await?
+            }
+            (Tables::Citus(_), Operation::Load(key)) => {
+                with_timeout(READ_TIMEOUT, citus::load_without_lock(key, session)).await?
+            }
+            (Tables::Single(single), Operation::Commit(it)) => single.commit_on(it, session).await.map(|()| None),
+            (Tables::Citus(citus), Operation::Commit(it)) => citus.commit_on(it, session).await.map(|()| None),
+        }
+    }
+
+    fn release(&mut self) {
+        self.connection = None;
+        self.database.connections.set_reserved(0);
+    }
+}
+
+/// The task may also end with its runtime.
+impl Drop for ControlTask {
+    fn drop(&mut self) {
+        self.release();
+    }
+}

@@ -1,0 +1,96 @@
+//! Opens the connection of the [control plane](crate::backend::postgres::control), which needs no permit of the pool.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use deadpool_postgres::{Object, Pool};
+
+use super::abandoned::AbandonedTransactions;
+use super::permits::{Limit, Permits};
+use super::{ConnectionPool, Lease, PoolSource, PooledConnection, take_from};
+use crate::backend::postgres::connect::ConnectError;
+use crate::sync::lock;
+
+/// The pool keeps one connection for writes and one for reads.
+pub(super) const MIN_UNRESERVED: usize = 2;
+
+/// Backends may share a pool of the application. Together they reserve at most one in this many of its connections.
+const EXTERNAL_SHARE: usize = 4;
+
+static EXTERNAL_RESERVATIONS: Mutex<Vec<Weak<Reservation>>> = Mutex::new(Vec::new());
+
+/// The right to reserve a connection.
+pub(in crate::backend::postgres) struct Reservation {
+    external: Option<Pool>,
+    /// The transactions of earlier reserved connections.
+    pub(in crate::backend::postgres) abandoned: AbandonedTransactions,
+    /// Held by an abandoned write, of which there is at most one.
+    writer: Limit,
+}
+
+pub(in crate::backend::postgres) struct ReservedConnection {
+    pub(in crate::backend::postgres) lease: Lease,
+}
+
+impl Reservation {
+    /// Returns `None` if the pool is too small.
+    pub(in crate::backend::postgres) fn new(pool: &ConnectionPool) -> Option<Arc<Self>> {
+        let new =
+            |external| Arc::new(Self { external, abandoned: AbandonedTransactions::new(), writer: Limit::new(1) });
+        let PoolSource::External(external) = &pool.source else {
+            return (pool.limit() > MIN_UNRESERVED).then(|| new(None));
+        };
+        let mut all = lock(&EXTERNAL_RESERVATIONS);
+        all.retain(|other| other.strong_count() > 0);
+        let pools = all.iter().filter_map(|other| other.upgrade()?.external.clone());
+        let others = pools.filter(|other| std::ptr::eq(other.manager(), external.manager())).count();
+        if others >= pool.limit() / EXTERNAL_SHARE {
+            return None;
+        }
+        let reservation = new(Some(external.clone()));
+        all.push(Arc::downgrade(&reservation));
+        Some(reservation)
+    }
+
+    /// Opens a connection that the current runtime drives. An exhausted pool of the application can only pass on one of
+    /// its own, which [is replaced](ReservedConnection::is_reusable) later.
+    pub(in crate::backend::postgres) async fn open(
+        &self,
+        pool: &ConnectionPool,
+    ) -> Result<ReservedConnection, ConnectError> {
+        let tag = self.abandoned.tag();
+        let connection = match &pool.source {
+            PoolSource::BuiltIn(pool) => {
+                PooledConnection::BuiltIn(pool.wrap(pool.connector.open().await?, tag), Arc::clone(pool))
+            }
+            PoolSource::External(pool) => {
+                // Only a pool without idle connections opens a new one. Its manager would skip its hooks.
+                pool.retain(|_, _| false);
+                PooledConnection::External(Box::new((take_from(pool).await?, tag)), pool.clone())
+            }
+        };
+        Ok(ReservedConnection { lease: Lease { connection, permits: Permits::default() } })
+    }
+
+    /// Closes a connection whose transaction may still be running.
+    pub(in crate::backend::postgres) fn abandon(&self, connection: ReservedConnection, writes: bool) {
+        let (tag, mut permits) = connection.lease.fail();
+        if writes {
+            permits.writer = self.writer.try_acquire();
+        }
+        self.abandoned.add((tag, permits));
+    }
+}
+
+impl ReservedConnection {
+    /// Returns false if the connection is closed, or another runtime drives it and its pool now has room for a new one.
+    pub(in crate::backend::postgres) fn is_reusable(&self) -> bool {
+        if let PooledConnection::External(connection, pool) = &self.lease.connection {
+            let status = pool.status();
+            let has_room = status.available > 0 || status.size < status.max_size;
+            if pool.is_closed() || has_room && Object::metrics(&connection.0).recycle_count > 0 {
+                return false;
+            }
+        }
+        !self.lease.session().client.is_closed()
+    }
+}
