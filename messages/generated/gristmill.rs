@@ -282,6 +282,35 @@ impl ::prost::Name for JoinResponse {
         "/gristmill.JoinResponse".into()
     }
 }
+/// Sent by a member that cannot read the storage backend. Versions before 0.1.3 reject it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StorageAccessRequest {}
+impl ::prost::Name for StorageAccessRequest {
+    const NAME: &'static str = "StorageAccessRequest";
+    const PACKAGE: &'static str = "gristmill";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.StorageAccessRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.StorageAccessRequest".into()
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StorageAccessResponse {
+    /// The responder has read the backend without interruption for several seconds, and is not leaving.
+    #[prost(bool, tag = "1")]
+    pub is_stable: bool,
+}
+impl ::prost::Name for StorageAccessResponse {
+    const NAME: &'static str = "StorageAccessResponse";
+    const PACKAGE: &'static str = "gristmill";
+    fn full_name() -> ::prost::alloc::string::String {
+        "gristmill.StorageAccessResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/gristmill.StorageAccessResponse".into()
+    }
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum MemberStatus {

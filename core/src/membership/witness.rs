@@ -19,6 +19,7 @@
 //! - SWIM detects failures, but an eviction takes a *motion* and then a *verdict* in the roster (`motion`).
 //! - A joining node forms the cluster if it is the only entry. If it cannot join the listed members, it *challenges*
 //!   them with a motion against all, which any live member clears.
+//! - A member that alone cannot read the backend leaves gracefully (`access`).
 //! - A client finds the members through the roster too (`query`).
 //! - While some members lack the witness, the rules of `partition` apply in addition.
 //!
@@ -32,6 +33,7 @@
 //!
 //! This module is shared by the crates of Gristmill, and is not a stable API. The encoding of the roster is stable.
 
+mod access;
 mod lease;
 mod motion;
 mod query;
@@ -43,6 +45,7 @@ use core::time::Duration;
 
 use gristmill_messages::MemberId;
 
+pub use self::access::{AccessCheck, StorageAccess};
 use self::lease::WitnessLease;
 use self::motion::{MotionInputs, Motions};
 pub use self::query::{Query, QueryStep};

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | W1 | of two members that hold leases, each knows the other as a live member; and a member is declared dead only after its lease has expired. Except for a member that reached neither the database nor the challenger that replaced it, and after a failover that lost writes | after every step |
 //! | W2 | a process on a copy of the database and one on the original never know each other | after every step |
-//! | W3 | an outage alone, graceful leaves and joins never interrupt a lease | after every step, in [`Family::Routine`] |
+//! | W3 | an outage alone, graceful leaves and joins never interrupt a lease, and make no member withdraw | after every step, in [`Family::Routine`] |
 //! | W4 | during a lasting partition, the members on some side that reaches the database all hold leases | within a bound |
 //! | W5 | after the last fault, all processes on a database form one cluster, hold leases, and are exactly those in the roster | within a bound |
 

@@ -83,3 +83,15 @@ fn smaller_side_continues_if_only_it_has_the_database() {
         assert_eq!(plan.time_to_recover(&[Host(3)]).err(), None, "seed {seed}");
     }
 }
+
+#[test]
+fn members_without_the_database_withdraw_within_the_bound() {
+    let cut = |host| Action::Fault(Fault::new(Kind::Cut, [Host(host), Plan::DATABASE], LASTING));
+    for (members, failed) in [(2, 1), (3, 1), (3, 2), (5, 4)] {
+        let survivors: Vec<_> = (failed..members).map(Host).collect();
+        for seed in 0..10 {
+            let time = Plan::of(seed, members, (0..failed).map(cut)).time_to_recover(&survivors).unwrap();
+            assert!(time < Duration::from_secs(10), "{failed} of {members}, seed {seed}: {time:?}");
+        }
+    }
+}

@@ -14,11 +14,19 @@ use crate::simulation::model::host::Host;
 
 /// W3. A lease is renewed only in a step, so a gap is visible just before one.
 pub(super) fn check_before_step(world: &World) -> Result<(), Violation> {
-    let is_paused = |it: &&Process| world.family == Family::Routine && it.runs_grains() && !it.holds_lease(world);
-    match world.running().find(is_paused) {
-        Some(paused) => Err(Violation { at: world.now, rule: "W3", what: format!("{} has no lease", paused.name()) }),
-        None => Ok(()),
+    if world.family != Family::Routine {
+        return Ok(());
     }
+    for process in world.running() {
+        let broken = |how| Err(Violation { at: world.now, rule: "W3", what: format!("{} {how}", process.name()) });
+        if process.runs_grains() && !process.holds_lease(world) {
+            return broken("has no lease");
+        }
+        if process.has_withdrawn {
+            return broken("has withdrawn");
+        }
+    }
+    Ok(())
 }
 
 /// W1 and W2.

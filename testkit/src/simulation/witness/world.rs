@@ -1,12 +1,13 @@
 //! The event loop, the processes and their supervisor.
 
+mod access;
 mod database;
 mod network;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gristmill_core::membership::witness::{KIND, Operation, Outcome};
+use gristmill_core::membership::witness::{KIND, Operation, Outcome, StorageAccess, uses_witness};
 use gristmill_core::membership::{Config, Effect, Event, Input, JoinError, Membership, Phase, SendFailure};
 use gristmill_core::{Address, Member, MemberStatus, Outbox, RequestId, Timestamp};
 use gristmill_messages::MemberId;
@@ -70,6 +71,9 @@ pub(super) struct Process {
     pub(super) machine: Membership,
     /// A challenger has replaced it unnoticed, so rule W1 does not apply.
     pub(super) is_excused: bool,
+    /// It is leaving because it cannot reach the database.
+    pub(super) has_withdrawn: bool,
+    access: StorageAccess,
     /// When it first received a join request from each node.
     heard_of: BTreeMap<MemberId, Timestamp>,
     /// When it first read each motion, by mover and number.
@@ -84,6 +88,13 @@ enum Step {
     Act(Action),
     EndFault(usize),
     Start(Host),
+    StartWithAccess(Host),
+    BeginAccessCheck(usize),
+    EndAccessCheck {
+        process: usize,
+        began: Timestamp,
+        has_succeeded: bool,
+    },
     Feed(usize, Input),
     /// A message or join request reaches a host, where another process may run by now.
     Arrive(network::Packet),
@@ -162,7 +173,7 @@ impl World {
     }
 
     pub(super) fn is_starting(&self) -> bool {
-        self.queue.values().any(|step| matches!(step, Step::Start(_)))
+        self.queue.values().any(|step| matches!(step, Step::Start(_) | Step::StartWithAccess(_)))
     }
 
     pub(super) fn into_log(self) -> Vec<String> {
@@ -171,12 +182,14 @@ impl World {
 
     fn step(&mut self, step: Step) {
         let host = match &step {
-            Step::Feed(process, _) | Step::AnswerJoin(process, ..) | Step::Complete(process, ..) => {
-                Some(self.processes[*process].host)
-            }
+            Step::Feed(process, _)
+            | Step::AnswerJoin(process, ..)
+            | Step::Complete(process, ..)
+            | Step::BeginAccessCheck(process)
+            | Step::EndAccessCheck { process, .. } => Some(self.processes[*process].host),
             Step::Arrive(packet) => Some(packet.to),
             Step::Apply(..) => Some(Plan::DATABASE),
-            Step::Act(_) | Step::EndFault(_) | Step::Start(_) => None,
+            Step::Act(_) | Step::EndFault(_) | Step::Start(_) | Step::StartWithAccess(_) => None,
         };
         if let Some(until) = host.map(|host| self.hosts[host.0].stalled_until).filter(|until| *until > self.now) {
             return self.after(until.since(self.now), step);
@@ -185,6 +198,11 @@ impl World {
             Step::Act(action) => self.act(action),
             Step::EndFault(number) => _ = self.network.faults.remove(&number),
             Step::Start(host) => self.start(host),
+            Step::StartWithAccess(host) => self.start_with_access(host),
+            Step::BeginAccessCheck(process) => self.begin_access_check(process),
+            Step::EndAccessCheck { process, began, has_succeeded } => {
+                self.end_access_check(process, began, has_succeeded)
+            }
             Step::Feed(process, input) => self.feed(process, input),
             Step::Arrive(packet) => self.arrive(packet),
             Step::AnswerJoin(process, request, answer) => {
@@ -271,6 +289,8 @@ impl World {
             database,
             machine: Membership::new(Config::lan(), me, self.rng.random()),
             is_excused: false,
+            has_withdrawn: false,
+            access: StorageAccess::new(&Config::lan()),
             heard_of: BTreeMap::new(),
             read_of: BTreeMap::new(),
             operation: None,
@@ -343,7 +363,12 @@ impl World {
             Event::JoinFailed(_) => (None, Some(RESTART_DELAY)),
             Event::Joined if is_second_cluster() => (None, Some(RESTART_DELAY)),
             Event::Left => (None, None),
-            Event::Joined => return self.log(|_| format!("{host}.{number} has joined")),
+            Event::Joined => {
+                if uses_witness(machine.me().member()) {
+                    self.after(Duration::ZERO, Step::BeginAccessCheck(number));
+                }
+                return self.log(|_| format!("{host}.{number} has joined"));
+            }
             Event::StatusChanged { member, to: to @ (MemberStatus::Dead | MemberStatus::Suspect), .. } => {
                 return self.log(|_| format!("{host}.{number} sees {} as {to}", member.id.bits()));
             }
@@ -352,7 +377,9 @@ impl World {
         self.log(|_| format!("{host}.{number} stops: {event:?}"));
         self.kill(host);
         self.hosts[host.0].rejoin = rejoin;
-        if let Some(delay) = delay {
+        if self.processes[number].has_withdrawn {
+            self.after(Duration::ZERO, Step::StartWithAccess(host));
+        } else if let Some(delay) = delay {
             self.after(delay, Step::Start(host));
         }
     }
