@@ -95,6 +95,8 @@ enum NodeSignal {
     Fenced,
     /// An operator command requires a new node instance.
     Change(Change),
+    /// This member alone cannot read the storage backend.
+    Withdraw,
     /// The rejoin task has finished.
     Rejoined,
     /// The shutdown task has finished.

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use dashmap::DashMap;
+use gristmill_core::membership::witness::StorageAccess;
 use gristmill_core::placement::{Location, Rendezvous, Unresolved};
 use gristmill_core::request::{NotDeliveredReason, RetryBudget};
 use gristmill_core::{Member, RequestId, Timestamp};
@@ -32,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::inbox::{Inbox, MAX_PEER_MESSAGES, PeerRequest, not_delivered};
 pub use self::message::MemberInfo;
 pub(crate) use self::message::{
-    Applied, DeliveryMessage, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage, PlacementMessage,
-    Published, TopologyAnswer, TopologyRequestError, Update, Values,
+    Applied, DeliveryMessage, GossipExport, GossipMessage, MemberListMessage, NotJoined, PidCacheMessage,
+    PlacementMessage, Published, TopicStream, TopologyAnswer, TopologyRequestError, Update, Values,
 };
 pub(crate) use self::tables::backlog::{Backlog, BacklogEntry};
 pub(crate) use self::tables::in_flight::Entered;
@@ -50,6 +51,7 @@ use crate::call::reserved::DRAINED;
 use crate::call::{ActivationHandle, Ended};
 use crate::node::peers::Peers;
 use crate::node::settings::Settings;
+use crate::node::store::{ControlStore, Store};
 use crate::runtime::counts::Counts;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
@@ -127,6 +129,10 @@ pub(crate) struct Node {
     pub(crate) is_witness_in_charge: AtomicBool,
     /// Why the witness is unavailable, if it is. Written only by the member list.
     pub(crate) witness_outage: ArcSwapOption<String>,
+    /// Written only by the access check, which only members with the witness run.
+    pub(crate) storage_access: Mutex<StorageAccess>,
+    /// The storage error for which this member has withdrawn, if it has.
+    pub(crate) withdrawal: ArcSwapOption<String>,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
     /// The live members of another cluster that use this node's storage backend. If set, this node stops.
@@ -136,7 +142,7 @@ pub(crate) struct Node {
     stopping: AtomicBool,
     /// Set if the node hands over its grains before stopping, as in a graceful shutdown.
     pub(crate) is_draining: AtomicBool,
-    /// Set if a new instance will follow this one, because the member is draining or resuming hosting.
+    /// Set if a new instance will follow this one, because the member is draining, resuming hosting or withdrawing.
     pub(crate) is_restarting: AtomicBool,
     /// The next instance of this node, with another id.
     successor: OnceLock<Arc<Node>>,
@@ -146,6 +152,8 @@ pub(crate) struct Node {
 pub(crate) struct Parts {
     /// Notifies the root actor that this node was fenced.
     pub(crate) fenced: Box<dyn Fn() + Send + Sync>,
+    /// Notifies the root actor that this member withdraws.
+    pub(crate) withdraw: Box<dyn Fn() + Send + Sync>,
     /// Asks the root actor to start a new instance.
     pub(crate) change: Box<dyn Fn(Change) + Send + Sync>,
     pub(crate) member_list: Inbox<MemberListMessage>,
@@ -217,6 +225,8 @@ impl Node {
             pids: PidCache::new(config.pid_cache.get()),
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
+            storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
+            withdrawal: ArcSwapOption::empty(),
             me,
             role,
             config,
@@ -316,6 +326,22 @@ impl Node {
     pub(crate) fn halt_for_storage_conflict(self: &Arc<Self>, others: String) {
         self.storage_used_by.get_or_init(|| others);
         self.halt();
+    }
+
+    /// Hands over the grains, because this member alone cannot read the storage backend.
+    pub(crate) fn withdraw(&self, reason: String) {
+        self.withdrawal.store(Some(Arc::new(reason)));
+        if let Some(parts) = self.parts() {
+            (parts.withdraw)();
+        }
+    }
+
+    /// The backend as the control plane of this node uses it.
+    pub(crate) fn control_store(&self, store: &Store) -> ControlStore {
+        match self.role {
+            Role::Member => ControlStore::of_member(store, &self.config.control, &self.runtime),
+            Role::Client => ControlStore::of_client(store),
+        }
     }
 
     /// The members of another cluster that forced this node to stop, if any.

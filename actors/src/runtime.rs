@@ -1,12 +1,14 @@
 //! Layer 1: adapters for Tokio and ractor, independent of clusters and grains.
 
+pub(crate) mod blocking;
 pub(crate) mod clock;
+pub(crate) mod control;
 pub(crate) mod counts;
-pub(crate) mod keep_awake;
 pub(crate) mod ractor_features;
 pub(crate) mod sharded;
 pub(crate) mod sync;
 pub(crate) mod tasks;
 pub(crate) mod timer;
+pub(crate) mod watchdog;
 #[cfg(feature = "serde")]
 pub(crate) mod work_queue;

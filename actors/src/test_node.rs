@@ -48,7 +48,7 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
     let cluster = config.settings.name.clone();
     let peer = LocalPeer { cluster, member: me.id, address: Some(me.address.clone()), secret: Default::default() };
     let local = Local::new(peer, config.transport.clone()).unwrap();
-    let peers = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()));
+    let peers = Peers::new(Arc::clone(&config.network), local, Arc::new(Router::default()), Default::default());
     let (settings, events) = (config.settings.clone(), config.events.clone());
     Arc::new(Node::new(me, Role::Member, settings, peers, events, Arc::default()))
 }
@@ -57,6 +57,7 @@ pub(crate) fn of(me: Member, config: &ClusterConfig) -> Arc<Node> {
 pub(crate) async fn parts(directory: Arc<dyn Activator>) -> Parts {
     Parts {
         fenced: Box::new(|| {}),
+        withdraw: Box::new(|| {}),
         change: Box::new(|_| {}),
         member_list: sink().await.0,
         gossip: sink().await.0,

@@ -7,6 +7,8 @@ use std::time::Duration;
 use gristmill_core::Address;
 use gristmill_core::session::{Opening, Refusal, RefusalKind};
 use gristmill_messages::logging;
+use gristmill_messages::remote::Lane;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -39,10 +41,23 @@ impl Acceptor {
     /// Starts accepting connections. Each admitted peer gets a connection that uses `handler`.
     #[must_use]
     pub fn start(listener: Box<dyn Listener>, local: Local, handler: Arc<dyn Handler>) -> Self {
+        Self::with_data_runtime(listener, local, handler, Handle::current())
+    }
+
+    /// Like [`start`](Self::start), but serves the data lane on the given runtime. For the `gristmill` crate only.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_data_runtime(
+        listener: Box<dyn Listener>,
+        local: Local,
+        handler: Arc<dyn Handler>,
+        data_runtime: Handle,
+    ) -> Self {
         let address = listener.local_address();
         let (stop, stopped) = watch::channel(None);
         let connections = Arc::new(Semaphore::new(local.config().max_connections));
-        let node = Node { local, handler, connections, stopped, logged: Arc::new(Mutex::new((Instant::now(), 0))) };
+        let logged = Arc::new(Mutex::new((Instant::now(), 0)));
+        let node = Node { local, handler, data_runtime, connections, stopped, logged };
         Self { address, stop, task: tokio::spawn(accept(listener, node)) }
     }
 
@@ -71,6 +86,7 @@ impl fmt::Debug for Acceptor {
 struct Node {
     local: Local,
     handler: Arc<dyn Handler>,
+    data_runtime: Handle,
     /// A permit for each connection that may still be accepted.
     connections: Arc<Semaphore>,
     stopped: watch::Receiver<Option<String>>,
@@ -163,7 +179,10 @@ async fn receive(stream: Stream, mut node: Node, handshake: Arc<HandshakeSlot>) 
                 return node.handler.refused(&remote, &reason);
             }
         };
-    let connection = Connection::start(peer, &node.local, stream, decoder, Arc::clone(&node.handler));
+    let connection = {
+        let _runtime = (peer.lane == Lane::Data).then(|| node.data_runtime.enter());
+        Connection::start(peer, &node.local, stream, decoder, Arc::clone(&node.handler))
+    };
     tokio::select! {
         reason = node.stopped() => {
             connection.close(reason);

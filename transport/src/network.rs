@@ -10,6 +10,7 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use gristmill_core::Address;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,6 +39,13 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     /// The name cannot be resolved. A later attempt may succeed.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<Address>>> {
         Box::pin(async move { Ok(vec![address.into()]) })
+    }
+
+    /// Returns a variant of this network for a node with two runtimes, if it has one. Either runtime may call it, and
+    /// a stream that one has accepted may move to the other. For the `gristmill` crate only.
+    #[doc(hidden)]
+    fn across_runtimes(&self) -> Option<Arc<dyn Network>> {
+        None
     }
 }
 

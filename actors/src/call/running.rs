@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::metadata::Values;
 use super::trace::CallSpan;
+use crate::runtime::blocking;
 
 /// The deadline and context of a message. Calls that the grain makes while handling the message inherit them.
 #[derive(Debug, Clone, Default)]
@@ -115,12 +116,16 @@ impl Running {
         }
     }
 
-    /// Runs grain code with this context. `code` must catch its own panics.
+    /// Runs grain code with this context. `code` must catch its own panics. The log names `method` if it blocks.
     #[inline]
-    pub(crate) fn run<T>(this: &mut Option<Box<Self>>, code: impl FnOnce() -> T) -> T {
+    pub(crate) fn run<T>(this: &mut Option<Box<Self>>, method: &str, code: impl FnOnce() -> T) -> T {
         let entered = this.as_ref().and_then(|this| this.span.as_deref()).map(CallSpan::enter);
+        if let Some(this) = this {
+            blocking::begin_poll(&this.grain, method);
+        }
         let outer = RUNNING.replace(this.take());
         let result = code();
+        blocking::end_poll();
         *this = RUNNING.replace(outer);
         if let Some(entered) = entered {
             entered.exit();
@@ -129,10 +134,10 @@ impl Running {
     }
 
     /// Runs work that is concurrent with the grain's turns in this context. `work` must catch its own panics.
-    pub(crate) async fn scope<F: Future>(mut self: Box<Self>, mut work: Pin<&mut F>) -> F::Output {
+    pub(crate) async fn scope<F: Future>(mut self: Box<Self>, method: &str, mut work: Pin<&mut F>) -> F::Output {
         self.is_read = true;
         let mut running = Some(self);
-        poll_fn(|cx| Self::run(&mut running, || work.as_mut().poll(cx))).await
+        poll_fn(|cx| Self::run(&mut running, method, || work.as_mut().poll(cx))).await
     }
 
     #[inline]

@@ -9,7 +9,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::instance::{Instance, check_forced_stops};
-use crate::cluster::rejoin::{Rejoin, RejoinResult};
+use crate::cluster::rejoin::{Rejoin, RejoinCause, RejoinResult};
 use crate::cluster::{
     ClusterActor, ClusterArguments, ClusterMessage, ExitStatus, Internal, NodeSignal, Shutdown, ShutdownError,
     StartError,
@@ -17,9 +17,14 @@ use crate::cluster::{
 use crate::node::context::ClusterContext;
 use crate::node::settings::OnEviction;
 use crate::node::{Change, Role};
+use crate::runtime::control::ControlThread;
 use crate::runtime::tasks::Tasks;
 use crate::system::admin::health::{Health, HealthPhase};
 use crate::telemetry::event::{ClusterEvent, Events};
+
+/// The number of probe intervals for which a member keeps its grains while its runtime is blocked. Blocking code would
+/// otherwise move with its grain, and get one member after another evicted.
+const HANG_INTERVALS: u32 = 10;
 
 /// The opaque state of a [`ClusterActor`].
 #[derive(Debug)]
@@ -32,6 +37,7 @@ pub struct ClusterState {
     health: Health,
     /// The health check server.
     checks: Tasks,
+    _control: ControlThread,
     end: ExitStatus,
     /// Shutdown requests, which are answered when the node has stopped.
     waiting: Vec<RpcReplyPort<Result<(), ShutdownError>>>,
@@ -64,7 +70,7 @@ impl Actor for ClusterActor {
         ClusterArguments { config, role, end }: ClusterArguments,
     ) -> Result<ClusterState, ActorProcessingErr> {
         let events = config.events.for_new_node();
-        let config = ClusterConfig { events: events.clone(), ..config };
+        let mut config = ClusterConfig { events: events.clone(), ..config };
         let health = config.health();
         health.set(HealthPhase::Starting);
         let failed = |error: StartError| {
@@ -72,11 +78,19 @@ impl Actor for ClusterActor {
             events.publish_last(ClusterEvent::StartupFailed { reason: error.to_string() });
             Err(error.into())
         };
+        let control = match start_control_thread(&mut config, role).await {
+            Ok(control) => control,
+            Err(error) => return failed(StartError::Part { part: "control thread", reason: error.to_string() }),
+        };
         let mut checks = Tasks::default();
         if let Some(address) = &config.health_checks {
             let report = |panic| ClusterMessage::Internal(Internal(NodeSignal::Panicked(panic)));
-            match config.network.listen(address.as_str()).await {
-                Ok(listener) => checks.spawn("health check server", health.clone().serve(listener), &myself, report),
+            match control.runtime.scope(config.network.listen(address.as_str())).await {
+                Ok(listener) => {
+                    let _runtime = control.runtime.enter();
+                    let server = health.clone().serve(listener, control.heartbeat.clone());
+                    checks.spawn("health check server", server, &myself, report);
+                }
                 Err(source) => return failed(StartError::Listen { address: address.to_string(), source }),
             }
         }
@@ -100,6 +114,7 @@ impl Actor for ClusterActor {
             events,
             health,
             checks,
+            _control: control,
             end,
             waiting: Vec::new(),
         })
@@ -120,9 +135,10 @@ impl Actor for ClusterActor {
                 state.shut_down(&myself, how, Ok(()));
             }
             ClusterMessage::Internal(Internal(signal)) => match signal {
-                NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, None),
+                NodeSignal::Fenced if state.rejoins() => state.rejoin(myself, RejoinCause::Eviction),
                 NodeSignal::Fenced => state.shut_down(&myself, Shutdown::immediate(), Ok(())),
                 NodeSignal::Change(change) => state.change(myself, change),
+                NodeSignal::Withdraw => state.withdraw(myself),
                 NodeSignal::Rejoined => state.rejoined(myself).await,
                 NodeSignal::Stopped => myself.stop(None),
                 NodeSignal::Panicked(panic) => state.part_failed(&myself, "health checks", panic.to_string()),
@@ -182,7 +198,7 @@ impl ClusterState {
                 if instance.node.hosts() != change.hosts && instance.node.fenced().is_none() =>
             {
                 instance.node.is_restarting.store(true, Ordering::SeqCst);
-                self.rejoin(myself, Some(change));
+                self.rejoin(myself, RejoinCause::Command(change));
             }
             // Other nodes learn of the next instance before this actor does.
             NodePhase::Rejoining { .. } => self.next_change = Some(change),
@@ -191,18 +207,31 @@ impl ClusterState {
         }
     }
 
-    /// Rejoins after an eviction, or to apply a change. Runs in a task, so that a shutdown can cancel it.
-    fn rejoin(&mut self, root: ActorRef<ClusterMessage>, change: Option<Change>) {
+    fn withdraw(&mut self, myself: ActorRef<ClusterMessage>) {
+        if let NodePhase::Running(instance) = &self.phase
+            && instance.node.withdrawal.load().is_some()
+            && instance.node.fenced().is_none()
+        {
+            instance.node.is_restarting.store(true, Ordering::SeqCst);
+            self.rejoin(myself, RejoinCause::Withdrawal);
+        }
+    }
+
+    /// Runs in a task, so that a shutdown can cancel it.
+    fn rejoin(&mut self, root: ActorRef<ClusterMessage>, cause: RejoinCause) {
         self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
-            NodePhase::Running(instance) if change.is_some() || instance.node.fenced().is_some() => {
+            NodePhase::Running(instance)
+                if !matches!(cause, RejoinCause::Eviction) || instance.node.fenced().is_some() =>
+            {
                 let (notifier, old) = (NotifyOnDrop(root.clone(), NodeSignal::Rejoined), instance.node.me.id);
                 let rejoin = Rejoin { root, end: CancellationToken::new(), grace_expired: CancellationToken::new() };
                 let (end, grace_expired) = (rejoin.end.clone().drop_guard(), rejoin.grace_expired.clone().drop_guard());
                 let next = tokio::spawn(async move {
                     let _notifier = notifier;
-                    match change {
-                        Some(change) => rejoin.after_drain(instance, change).await,
-                        None => rejoin.after_eviction(instance).await,
+                    match cause {
+                        RejoinCause::Command(change) => rejoin.after_drain(instance, change).await,
+                        RejoinCause::Withdrawal => rejoin.after_withdrawal(instance).await,
+                        RejoinCause::Eviction => rejoin.after_eviction(instance).await,
                     }
                 });
                 NodePhase::Rejoining { next, old, end, grace_expired }
@@ -230,6 +259,8 @@ impl ClusterState {
                 } else if instance.node.fenced().is_some() {
                     // The instance was fenced before this actor received it.
                     drop(myself.cast(ClusterMessage::FENCED));
+                } else if instance.node.withdrawal.load().is_some() {
+                    self.withdraw(myself);
                 } else if let Some(change) = self.next_change.take() {
                     self.change(myself, change);
                 }
@@ -303,6 +334,19 @@ impl ClusterState {
     }
 }
 
+/// Starts the control thread, and makes the configuration use it. A client has no lease to protect, and a custom
+/// network may depend on the application's runtime.
+async fn start_control_thread(config: &mut ClusterConfig, role: Role) -> std::io::Result<ControlThread> {
+    let Some(network) = config.network.across_runtimes().filter(|_| role == Role::Member) else {
+        return ControlThread::for_watchdog().await;
+    };
+    let hang_timeout = config.settings.timing.membership.probe_interval * HANG_INTERVALS;
+    let thread = ControlThread::for_control_plane(hang_timeout).await?;
+    config.network = network;
+    config.settings.control = thread.runtime.clone();
+    Ok(thread)
+}
+
 /// Notifies the root actor when a task finishes, even if it panics.
 struct NotifyOnDrop(ActorRef<ClusterMessage>, NodeSignal);
 
@@ -315,7 +359,7 @@ impl Drop for NotifyOnDrop {
 impl Drop for ClusterState {
     /// Reports that there was no shutdown, after a kill, a panic or a dropped runtime. A client needs no shutdown.
     fn drop(&mut self) {
-        self.finish(match self.context.node().role {
+        self.finish(match self.context.instance().role {
             Role::Member => Err(ShutdownError::Aborted),
             Role::Client => Ok(()),
         });

@@ -23,6 +23,7 @@ use crate::grain::intercept::{IncomingCall, Interceptor};
 use crate::node::index::AnyIndex;
 use crate::node::settings::{OnEviction, Settings, Timing};
 use crate::node::store::Store;
+use crate::runtime::control::ControlRuntime;
 use crate::system::admin::health::Health;
 use crate::system::provider::address::{HOST_AND_PORT, is_connectable, is_host_and_port, is_loopback, normalize};
 use crate::system::provider::{ClusterProvider, SeedNodes};
@@ -75,6 +76,7 @@ impl ClusterConfig {
                     idempotency_retention: Duration::from_secs(24 * 60 * 60),
                     indexes: Vec::new(),
                     intercepted: Vec::new(),
+                    control: ControlRuntime::default(),
                 },
                 listen: "127.0.0.1:0".into(),
                 advertise: None,

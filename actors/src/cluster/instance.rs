@@ -21,7 +21,6 @@ use crate::node::{
     self, DeliveryMessage, GossipMessage, Inbox, JobPhase, MemberListMessage, Node, NotJoined, PlacementMessage, Role,
 };
 use crate::request::flush_connections;
-use crate::runtime::keep_awake::keep_awake;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::deadline_in;
 use crate::system::gossip::GossipActor;
@@ -101,15 +100,13 @@ impl Instance {
         statistics: Arc<Statistics>,
     ) -> Result<Self, StartError> {
         let mut config = config;
+        let control = config.settings.control.clone();
         let id = new_id();
         let listener = match role {
-            Role::Member => Some(
-                config
-                    .network
-                    .listen(&config.listen)
-                    .await
-                    .map_err(|source| StartError::Listen { address: config.listen.clone(), source })?,
-            ),
+            Role::Member => {
+                let bound = control.scope(config.network.listen(&config.listen)).await;
+                Some(bound.map_err(|source| StartError::Listen { address: config.listen.clone(), source })?)
+            }
             Role::Client => None,
         };
         if let Some(listener) = &listener {
@@ -135,12 +132,11 @@ impl Instance {
         let mut router = Arc::default();
         let node = Arc::new_cyclic(|node| {
             router = Arc::new(Router::new(Weak::clone(node)));
-            let peers = Peers::new(Arc::clone(&config.network), local, Arc::<Router>::clone(&router));
+            let peers = Peers::new(Arc::clone(&config.network), local, Arc::<Router>::clone(&router), control.clone());
             Node::new(me, role, config.settings.clone(), peers, config.events.clone(), statistics)
         });
         let arguments = RemotingArguments { node: Arc::clone(&node), router, listener };
-        let remoting = spawn_part(REMOTING, RemotingActor, arguments, root).await?;
-        keep_awake(&node);
+        let remoting = control.scope(spawn_part(REMOTING, RemotingActor, arguments, root)).await?;
         Ok(Self {
             node,
             config,
@@ -167,7 +163,9 @@ impl Instance {
         self.tasks.spawn("telemetry", run_telemetry(Arc::clone(&node)), &monitor, TaskFailure);
         let gossip = self.spawn("gossip", GossipActor, Arc::clone(&node), root).await?;
         let member_list = match node.role {
-            Role::Member => self.spawn("member list", MemberListActor, Arc::clone(&node), root).await?,
+            Role::Member => {
+                node.config.control.scope(self.spawn("member list", MemberListActor, Arc::clone(&node), root)).await?
+            }
             Role::Client => self.spawn("member list", FollowerActor, Arc::clone(&node), root).await?,
         };
         let (directory, announcements) = Directory::new(&node, self.config.kinds.clone());
@@ -177,9 +175,12 @@ impl Instance {
         let placement = self.spawn("placement", PlacementActor, arguments, root).await?;
         let pid_cache = self.spawn("PID cache", PidCacheActor, Arc::clone(&node), root).await?;
         let delivery = self.spawn("delivery", DeliveryActor, Arc::clone(&node), root).await?;
-        let (fenced, changed) = (root.clone(), root.clone());
+        let fenced = root.clone();
+        let withdrawn = root.clone();
+        let changed = root.clone();
         node.connect(node::Parts {
             fenced: Box::new(move || drop(fenced.cast(ClusterMessage::FENCED))),
+            withdraw: Box::new(move || drop(withdrawn.cast(ClusterMessage::Internal(Internal(NodeSignal::Withdraw))))),
             change: Box::new(move |to| drop(changed.cast(ClusterMessage::Internal(Internal(NodeSignal::Change(to)))))),
             member_list: Inbox::new(member_list),
             gossip: Inbox::new(gossip),
@@ -198,7 +199,8 @@ impl Instance {
         match node.config.storage.as_ref().filter(|_| node.config.witness && node.role == Role::Member) {
             // The roster lists the members that use the witness. Any others are found through the ownership record.
             Some(storage) => {
-                seeds = live_owners(&node, storage).await.map_err(|reason| JoinError::WitnessUnavailable { reason })?;
+                let owners = live_owners(&node, &node.control_store(storage)).await;
+                seeds = owners.map_err(|reason| JoinError::WitnessUnavailable { reason })?;
             }
             None => seeds.extend_from_slice(known),
         }
@@ -308,7 +310,10 @@ impl Instance {
         }
         let (reply, released) = oneshot::channel();
         self.send_to_storage(StorageMessage::Release(reply));
-        drop(timeout(STOP_TIMEOUT, released).await);
+        // A member that withdraws cannot reach the backend. The others remove it from the owners.
+        if node.withdrawal.load().is_none() {
+            drop(timeout(STOP_TIMEOUT, released).await);
+        }
         drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);
         // Not earlier: a new member that did not find this one in the registry might form a second cluster.
         let provider = self.stop_part("provider", ProviderMessage::Shutdown).await;

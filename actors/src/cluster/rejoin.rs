@@ -1,5 +1,8 @@
 //! Replaces a member's node instance with one that has a new id and the same address. This happens after an eviction,
-//! for a drain, and to resume hosting. The kinds of an id never change, so members of any version understand all three.
+//! after a [`withdrawal`], for a drain, and to resume hosting. The kinds of an id never change, so members of any
+//! version understand all four.
+
+mod withdrawal;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::config::ClusterConfig;
 use crate::cluster::instance::{Instance, check_forced_stops};
 use crate::cluster::{ClusterMessage, ShutdownError, StartError};
-use crate::node::{Change, Node};
+use crate::node::{Change, Node, Role};
 use crate::runtime::timer::deadline_in;
 use crate::system::admin::request::command::may_drain;
 use crate::telemetry::event::FenceReason;
@@ -22,6 +25,13 @@ use crate::telemetry::statistics::{Level, Note, Subject};
 
 /// The next instance. None after a shutdown, or an error if that shutdown was not clean.
 pub(super) type RejoinResult = Result<Option<Box<Instance>>, ShutdownError>;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RejoinCause {
+    Eviction,
+    Withdrawal,
+    Command(Change),
+}
 
 pub(super) struct Rejoin {
     pub(super) root: ActorRef<ClusterMessage>,
@@ -36,7 +46,9 @@ impl Rejoin {
         let (old, config) = (Arc::clone(&instance.node), instance.config.clone());
         drop(instance.stop().await);
         drop(instance);
-        Ok(self.join(&old, &config, old.hosts(), &addresses(&old)).await)
+        let Some(next) = self.join(&old, &config, old.hosts(), &addresses(&old)).await else { return Ok(None) };
+        old.succeeded_by(&next.node);
+        Ok(Some(next))
     }
 
     /// Leaves as in a graceful shutdown, but keeps the outbound connections. This process sends its calls over them
@@ -48,22 +60,17 @@ impl Rejoin {
     ) -> RejoinResult {
         let old = Arc::clone(&instance.node);
         let (before, grains) = (addresses(&old), old.activations.len());
-        let drained = self
-            .grace_expired
-            .run_until_cancelled(instance.drain(grace))
-            .await
-            .unwrap_or_else(|| check_forced_stops(old.activations.len()));
-        let ended = drained.and(instance.stop_actors().await).and(instance.free_port().await);
+        let ended = self.leave(&mut instance, grace).await;
         if !hosts {
             record_drain(&old, grains, &ended);
         }
         // If no other member remains, its own address is among the seeds, so that it can form a new cluster.
         let known = Some(addresses(&old)).filter(|others| !others.is_empty()).unwrap_or(before);
         let Some(mut next) = self.join(&old, &instance.config, hosts, &known).await else {
-            old.in_flight.close();
-            self.grace_expired.run_until_cancelled(instance.await_calls(deadline_in(Duration::MAX))).await;
+            self.finish_calls(&mut instance).await;
             return ended.map(|()| None);
         };
+        old.succeeded_by(&next.node);
         next.retain_previous(instance);
         // The other hosts may have been drained concurrently.
         if !hosts
@@ -79,6 +86,20 @@ impl Rejoin {
             (parts.change)(Change { hosts: true, grace });
         }
         Ok(Some(next))
+    }
+
+    /// Hands over the grains, and stops everything but the outbound connections.
+    async fn leave(&self, instance: &mut Instance, grace: Duration) -> Result<(), ShutdownError> {
+        let drained = self.grace_expired.run_until_cancelled(instance.drain(grace)).await;
+        let drained = drained.unwrap_or_else(|| check_forced_stops(instance.node.activations.len()));
+        drained.and(instance.stop_actors().await).and(instance.free_port().await)
+    }
+
+    /// Gives the calls in flight the grace period of a shutdown that has cancelled the rejoin.
+    async fn finish_calls(&self, instance: &mut Instance) {
+        instance.node.end_of_streams.cancel();
+        instance.node.in_flight.close();
+        self.grace_expired.run_until_cancelled(instance.await_calls(deadline_in(Duration::MAX))).await;
     }
 
     /// Retries until the node has joined or a shutdown begins.
@@ -102,7 +123,7 @@ impl Rejoin {
             let mut next = match Instance::listen(
                 &self.root,
                 config.clone(),
-                old.role,
+                Role::Member,
                 hosts,
                 Arc::clone(&old.telemetry.statistics),
             )
@@ -115,10 +136,7 @@ impl Rejoin {
                 }
             };
             match self.end.run_until_cancelled(next.join(&self.root, known, cut_off.clone())).await {
-                Some(Ok(())) => {
-                    old.succeeded_by(&next.node);
-                    return Some(Box::new(next));
-                }
+                Some(Ok(())) => return Some(Box::new(next)),
                 Some(Err(error)) => report_failed_attempt(old, &error),
                 None => {}
             }

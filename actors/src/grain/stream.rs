@@ -19,6 +19,7 @@ use crate::call::reserved::{CLOSE, PULL, STREAM};
 use crate::call::{Envelope, ErrorCode, GrainError, Origin, Reply, ReplyTo, Running};
 use crate::grain::{GrainContext, panic_message};
 use crate::node::Node;
+use crate::runtime::blocking;
 use crate::runtime::counts::Counted;
 use crate::runtime::sync::lock;
 use crate::telemetry::warn_throttled;
@@ -197,7 +198,8 @@ impl Opening {
         let earlier = Running::earlier();
         let running = Running { origin, earlier, ..Running::new(Arc::clone(&context.identity), context.cluster.id()) };
         let running = Box::new(running);
-        context.spawn(async move { drop(running.scope(pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
+        let method = blocking::current_method();
+        context.spawn(async move { drop(running.scope(&method, pin!(AssertUnwindSafe(serve).catch_unwind())).await) });
         Reply { message: SmolStr::new_static(STREAM), data: Payload::encode(&Pull { stream: self.id, number: 0 }) }
     }
 }

@@ -54,6 +54,10 @@ pub enum Unhealthy {
     /// continue.
     #[error("this member is rejoining because of an operator command")]
     Returning,
+    /// The member cannot read the storage backend, for this reason, and has handed its grains to members that can. Its
+    /// outgoing calls continue, and it rejoins when it can read again.
+    #[error("this member has withdrawn because it cannot read the storage backend: {0}")]
+    Withdrawn(String),
 }
 
 impl ClusterContext {
@@ -119,14 +123,15 @@ impl ClusterContext {
     /// # Errors
     /// Returns the reason why the node is not ready. Restart the process for [`NotRunning`](Unhealthy::NotRunning), and
     /// for [`Fenced`](Unhealthy::Fenced) with [`OnEviction::Stop`](crate::OnEviction::Stop). Do not restart it for
-    /// [`Isolated`](Unhealthy::Isolated) or [`Returning`](Unhealthy::Returning).
+    /// [`Isolated`](Unhealthy::Isolated), [`Returning`](Unhealthy::Returning) or [`Withdrawn`](Unhealthy::Withdrawn).
     pub fn health(&self) -> Result<(), Unhealthy> {
         let node = self.node();
         if let Some(reason) = node.fenced() {
             return Err(Unhealthy::Fenced(reason.clone()));
         }
         if node.is_restarting.load(Ordering::SeqCst) {
-            return Err(Unhealthy::Returning);
+            let withdrawal = node.withdrawal.load_full();
+            return Err(withdrawal.map_or(Unhealthy::Returning, |reason| Unhealthy::Withdrawn(String::clone(&reason))));
         }
         if node.is_stopping() {
             return Err(Unhealthy::NotRunning);

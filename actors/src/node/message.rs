@@ -133,9 +133,20 @@ pub(crate) enum GossipMessage {
         key: GossipKey,
         reply: oneshot::Sender<watch::Receiver<Option<GossipValue>>>,
     },
+    /// Give up what the next node instance continues.
+    Export(oneshot::Sender<GossipExport>),
+    Import(GossipExport),
 }
 
 local_message!(GossipMessage);
+
+/// The application's shared values, subscriptions and consensus handles, between two node instances.
+#[derive(Default)]
+pub(crate) struct GossipExport {
+    pub(crate) values: BTreeMap<GossipKey, GossipValue>,
+    pub(crate) subscribers: Vec<(GossipKey, broadcast::Sender<Update>)>,
+    pub(crate) agreed: Vec<(GossipKey, watch::Sender<Option<GossipValue>>)>,
+}
 
 /// The values of one key, by member.
 pub(crate) type Values = Vec<(MemberId, GossipValue)>;
@@ -207,9 +218,18 @@ pub(crate) enum DeliveryMessage {
     Unsubscribed(String),
     /// Close all subscriptions.
     Close(oneshot::Sender<()>),
+    /// Give up the streams, for the next node instance to continue.
+    Export(oneshot::Sender<Vec<TopicStream>>),
+    Import(Vec<TopicStream>),
 }
 
 local_message!(DeliveryMessage);
+
+/// The sending end of a subscription.
+pub(crate) struct TopicStream {
+    pub(crate) topic: String,
+    pub(crate) sender: mpsc::Sender<Published>,
+}
 
 /// One message of a topic, for the subscribers of this node.
 #[derive(Debug, Clone)]

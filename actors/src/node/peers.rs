@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use self::endpoint::Dialer;
 pub(crate) use self::endpoint::{ContactError, Endpoint};
+use crate::runtime::control::ControlRuntime;
 
 /// The table of peers.
 pub(crate) struct Peers {
@@ -40,11 +41,16 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// Must be called on the node's runtime.
-    pub(crate) fn new(network: Arc<dyn Network>, local: Local, handler: Arc<dyn Handler>) -> Self {
+    pub(crate) fn new(
+        network: Arc<dyn Network>,
+        local: Local,
+        handler: Arc<dyn Handler>,
+        control: ControlRuntime,
+    ) -> Self {
         Self {
             endpoints: DashMap::default(),
             open: DashMap::default(),
-            dialer: Arc::new(Dialer { network, local, handler, runtime: Handle::current() }),
+            dialer: Arc::new(Dialer { network, local, handler, runtime: Handle::current(), control }),
             closed: AtomicBool::new(false),
         }
     }

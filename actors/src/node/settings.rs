@@ -11,6 +11,7 @@ use gristmill_core::{KindName, gossip, membership};
 use crate::call::trace::Propagator;
 use crate::node::index::AnyIndex;
 use crate::node::store::Store;
+use crate::runtime::control::ControlRuntime;
 
 /// The part of a [`ClusterConfig`](crate::ClusterConfig) that is needed after startup.
 #[derive(Debug, Clone)]
@@ -34,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) indexes: Vec<AnyIndex>,
     /// The kinds that have interceptors.
     pub(crate) intercepted: Vec<KindName>,
+    /// Set when the node starts.
+    pub(crate) control: ControlRuntime,
 }
 
 /// The action that a member takes after its eviction.

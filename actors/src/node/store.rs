@@ -1,5 +1,7 @@
 //! The wrapper through which a node accesses its storage backend.
 
+mod control;
+
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use gristmill_messages::ClusterIdentity;
 use gristmill_storage::internal::Caller;
 use gristmill_storage::{Commit, GrainStorage, Order, Record, Reminder, Sql, SqlRow, StorageError, StorageFuture};
 
+pub(crate) use self::control::ControlStore;
 use crate::call::Running;
 use crate::telemetry::statistics::{Operations, StorageMonitor, StorageReport};
 
@@ -50,6 +53,10 @@ impl Store {
 
     pub(crate) fn runs_sql(&self) -> bool {
         self.shared.backend.runs_sql()
+    }
+
+    fn has_control_connection(&self) -> bool {
+        self.shared.backend.has_control_connection()
     }
 
     pub(crate) fn append_horizon(&self) -> Option<u64> {
@@ -127,7 +134,9 @@ impl Store {
         counted_as: fn(&Self) -> Option<&Operations>,
         begin: impl FnOnce() -> StorageFuture<'a, T>,
     ) -> Result<T, StorageError> {
-        let measured = counted_as(self).map(Operations::begin);
+        // Successes on the reserved connection would hide a failure of all others.
+        let is_reserved = self.caller.as_ref().is_some_and(|it| it.is_control_plane && self.has_control_connection());
+        let measured = counted_as(self).filter(|_| !is_reserved).map(Operations::begin);
         let operation = AssertUnwindSafe(async { begin().await }).catch_unwind();
         let result = match self.caller.as_deref() {
             Some(caller) => caller.clone().scope(operation).await,

@@ -1,8 +1,10 @@
 //! The background work of a member on its storage backend.
 //!
-//! The [`StorageActor`] renews the cluster's [`ownership`] of the backend and checks its [`configuration`]. While the
-//! member hosts grains, it also runs the [`sweeper`] and the [`indexer`]. Reminders have their own actor.
+//! The [`StorageActor`] renews the cluster's [`ownership`] of the backend and checks its [`configuration`] and the
+//! member's [`access`] to it. While the member hosts grains, it also runs the [`sweeper`] and the [`indexer`].
+//! Reminders have their own actor.
 
+mod access;
 mod actor;
 mod comparison;
 mod configuration;
@@ -13,6 +15,7 @@ mod ownership;
 mod reminders;
 mod sweeper;
 
+pub(crate) use self::access::access_restored;
 pub(crate) use self::actor::{StorageActor, StorageMessage};
 pub(crate) use self::configuration::check as check_configuration;
 pub(crate) use self::owners::live_owners;

@@ -23,7 +23,6 @@ mod typed;
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -53,7 +52,7 @@ use crate::call::request_error::RequestError;
 use crate::call::reserved::TOPIC_KIND;
 use crate::call::{DecodeError, NamedMessage};
 use crate::node::context::ClusterContext;
-use crate::node::{DeliveryMessage, Node, Published};
+use crate::node::{DeliveryMessage, Published};
 use crate::telemetry::warn_throttled;
 
 /// How long to wait for a member where an unresponsive one must not delay the outcome.
@@ -79,7 +78,7 @@ pub(crate) const SUBSCRIBER_BUFFER: usize = 1_024;
 pub struct Subscription<M> {
     messages: mpsc::Receiver<Published>,
     topic: String,
-    node: Arc<Node>,
+    cluster: ClusterContext,
     decode: Decode<M>,
 }
 
@@ -105,7 +104,7 @@ impl<M> Stream for Subscription<M> {
 impl<M> Drop for Subscription<M> {
     fn drop(&mut self) {
         self.messages.close();
-        if let Some(parts) = self.node.parts() {
+        if let Some(parts) = self.cluster.node().parts() {
             parts.delivery.send(DeliveryMessage::Unsubscribe(std::mem::take(&mut self.topic)));
         }
     }
@@ -146,7 +145,7 @@ impl ClusterContext {
         let node = self.node();
         let delivery = node.parts().map(|parts| &parts.delivery).ok_or(RequestError::NotRunning)?;
         // If an error follows, dropping this unsubscribes.
-        let subscription = Subscription { messages, topic, node: Arc::clone(node), decode };
+        let subscription = Subscription { messages, topic, cluster: self.clone(), decode };
         let topic = subscription.topic.clone();
         let added = delivery.ask(|added| DeliveryMessage::Subscribe { topic, sender, added });
         added.await.ok_or(RequestError::NotRunning)?;

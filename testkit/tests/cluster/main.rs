@@ -8,6 +8,7 @@ mod clients;
 mod connections;
 #[cfg(feature = "contract")]
 mod contract;
+mod control_thread;
 mod downing;
 mod gossip;
 mod grains;

@@ -1,5 +1,7 @@
 //! Whole nodes that use their storage backend as the witness, with the default timing and no seeds.
 
+mod withdrawal;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
+mod accepted;
+
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::Address;
@@ -23,14 +26,15 @@ const BACKLOG: u32 = 4096;
 /// packet loss fails connections to healthy peers within these 5 s.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpNetwork {
-    _private: (),
+    /// Accepted sockets can move to another runtime.
+    is_movable: bool,
 }
 
 impl TcpNetwork {
     /// The network of this machine.
     #[must_use]
     pub const fn new() -> Self {
-        Self { _private: () }
+        Self { is_movable: false }
     }
 }
 
@@ -39,7 +43,7 @@ impl Network for TcpNetwork {
         Box::pin(async move {
             let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name resolves to no address");
             for address in lookup_host(address).await? {
-                match bind(address) {
+                match bind(address, self.is_movable) {
                     Ok(listener) => return Ok(Box::new(listener) as Box<dyn Listener>),
                     Err(error) => failure = error,
                 }
@@ -61,12 +65,28 @@ impl Network for TcpNetwork {
             }
         })
     }
+
+    fn across_runtimes(&self) -> Option<Arc<dyn Network>> {
+        Some(Arc::new(Self { is_movable: true }))
+    }
 }
 
 #[derive(Debug)]
 struct Tcp {
     listener: TcpListener,
     address: Address,
+    is_movable: bool,
+}
+
+impl Tcp {
+    fn split(&self, stream: TcpStream) -> io::Result<Stream> {
+        if !self.is_movable {
+            return split(stream);
+        }
+        let remote = configure(&stream)?;
+        let (reader, writer) = accepted::split(stream);
+        Ok(Stream { reader: Box::new(reader), writer: Box::new(writer), remote })
+    }
 }
 
 impl Listener for Tcp {
@@ -75,7 +95,7 @@ impl Listener for Tcp {
             loop {
                 match self.listener.accept().await {
                     // A peer that has already disconnected is not a listener error.
-                    Ok((stream, _)) => match split(stream) {
+                    Ok((stream, _)) => match self.split(stream) {
                         Ok(stream) => return Ok(stream),
                         Err(error) => logging::debug!(%error, "the accepted peer has already disconnected"),
                     },
@@ -96,7 +116,7 @@ fn is_connection_error(error: &io::Error) -> bool {
     matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
 }
 
-fn bind(address: std::net::SocketAddr) -> io::Result<Tcp> {
+fn bind(address: std::net::SocketAddr, is_movable: bool) -> io::Result<Tcp> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // Lets a restarted process listen immediately. On Windows it would let two processes share the port.
     #[cfg(not(windows))]
@@ -109,19 +129,24 @@ fn bind(address: std::net::SocketAddr) -> io::Result<Tcp> {
     socket.bind(address)?;
     let listener = socket.listen(BACKLOG)?;
     let address = listener.local_addr()?.to_string().into();
-    Ok(Tcp { listener, address })
+    Ok(Tcp { listener, address, is_movable })
 }
 
 fn split(stream: TcpStream) -> io::Result<Stream> {
+    let remote = configure(&stream)?;
+    let (reader, writer) = stream.into_split();
+    Ok(Stream { reader: Box::new(reader), writer: Box::new(writer), remote })
+}
+
+/// Sets the socket options, and returns the address of the peer.
+fn configure(stream: &TcpStream) -> io::Result<String> {
     stream.set_nodelay(true)?;
-    let socket = SockRef::from(&stream);
+    let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(DEAD_PEER_TIMEOUT).with_interval(DEAD_PEER_TIMEOUT))?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
     {
         socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))?;
         socket.set_tcp_thin_linear_timeouts(true)?;
     }
-    let remote = stream.peer_addr()?.to_string();
-    let (reader, writer) = stream.into_split();
-    Ok(Stream { reader: Box::new(reader), writer: Box::new(writer), remote })
+    Ok(stream.peer_addr()?.to_string())
 }

@@ -19,7 +19,9 @@ impl<G: Grain> Cell<G> {
         message: &Envelope,
     ) -> Result<InternalStep, GrainError> {
         let published: Published = Call::new(message).decode_unnamed()?;
-        let position = self.run(None, &mut self.running(false), || driver.position_in(&published.topic)).await;
+        let position = self
+            .run("read a subscription", None, &mut self.running(false), || driver.position_in(&published.topic))
+            .await;
         let position = position.map_err(GrainError::internal)?.map_err(changed_nothing)?;
         if !self.may_resume(message).await {
             return Ok(InternalStep::Done);

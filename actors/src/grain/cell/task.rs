@@ -163,7 +163,9 @@ impl<G: Grain> Cell<G> {
             // The block keeps the reply out of the task's future.
             let slow_path = {
                 let (limit, begun) = (self.settings.turn_timeout, self.context.begin_call(turn.begun));
-                let handled = self.run(limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
+                let name = &message.message;
+                let handled =
+                    self.run(name, limit, &mut running, || grain.receive(Call::new(message), &self.context)).await;
                 match &handled {
                     Ok(answer) => self.context.count_call(&message.message, begun, answer.as_ref().err()),
                     Err(interruption) => self.count_interrupted(message, begun, *interruption),
@@ -293,7 +295,7 @@ impl<G: Grain> Cell<G> {
             let mut grain = Box::new((self.make)());
             grain.on_activate(&self.context).await.map(|()| grain)
         };
-        self.run(self.settings.activation_timeout, &mut self.running(true), || activation).await
+        self.run("on_activate", self.settings.activation_timeout, &mut self.running(true), || activation).await
     }
 
     async fn activate(&self) -> Result<Box<G>, Unresolved> {
@@ -325,7 +327,7 @@ impl<G: Grain> Cell<G> {
         self.await_lease().await;
         let reason = self.lock().drain.unwrap_or(DeactivationReason::Stopped);
         let mut running = self.running(false);
-        let ended = self.run(None, &mut running, || grain.on_deactivate(reason, &self.context));
+        let ended = self.run("on_deactivate", None, &mut running, || grain.on_deactivate(reason, &self.context));
         if reason != DeactivationReason::Discarded && ended.await.is_err() {
             warn_throttled!(
                 self.context.cluster.instance(),
@@ -375,6 +377,7 @@ impl<G: Grain> Cell<G> {
     /// Runs user code with an optional timeout, and catches its panics.
     pub(super) async fn run<F: Future>(
         &self,
+        method: &str,
         limit: Option<Duration>,
         running: &mut Option<Box<Running>>,
         code: impl FnOnce() -> F,
@@ -387,7 +390,7 @@ impl<G: Grain> Cell<G> {
             {
                 running.forget_callers();
             }
-            if let Poll::Ready(done) = Running::run(running, || code.as_mut().poll(cx)) {
+            if let Poll::Ready(done) = Running::run(running, method, || code.as_mut().poll(cx)) {
                 if let (Err(panic), Some(running)) = (&done, &mut *running) {
                     running.panic = panic_message(&**panic).into();
                 }

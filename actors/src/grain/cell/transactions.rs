@@ -74,14 +74,14 @@ impl<G: Grain> Cell<G> {
             driver.restore_reminders(reminders).await;
         };
         // Run like a turn, so that callers time out if their deadline passes in the meantime.
-        if let Err(interruption) = self.run(None, &mut self.running(false), ended).await {
+        if let Err(interruption) = self.run("end a turn", None, &mut self.running(false), ended).await {
             self.end_turn(Err(GrainError::internal(format!("the storage backend {interruption}"))));
         }
     }
 
     /// Waits until no commit is pending. Callers time out if their deadline passes in the meantime.
     pub(super) async fn await_commits(&self, driver: &Driver) {
-        let _ = self.run(None, &mut self.running(false), || driver.settled()).await;
+        let _ = self.run("await commits", None, &mut self.running(false), || driver.settled()).await;
     }
 
     /// Recreates the grain if it holds changes in memory that were rolled back.
@@ -107,7 +107,7 @@ impl<G: Grain> Cell<G> {
 
     async fn handle_change(&self, driver: &Driver, message: &Envelope) -> InternalStep {
         let change = || async { driver.change(&message.data.decode().map_err(GrainError::internal)?).await };
-        let changed = self.run(None, &mut self.running(false), change).await;
+        let changed = self.run("change calls", None, &mut self.running(false), change).await;
         self.take_caller().0.answer(changed.map_err(GrainError::internal).flatten());
         InternalStep::Done
     }
@@ -179,7 +179,7 @@ impl<G: Grain> Cell<G> {
         };
         let mut running = self.running(false);
         running.iter_mut().for_each(|running| running.origin.clone_from(&message.origin));
-        Ok(self.run(None, &mut running, in_time).await.map_err(GrainError::internal)??)
+        Ok(self.run("look up a reply", None, &mut running, in_time).await.map_err(GrainError::internal)??)
     }
 
     fn refuse(&self, error: GrainError) -> InternalStep {

@@ -183,7 +183,7 @@ impl<G: GrainState> Reads<G> {
         let mut running =
             Some(Box::new(Running { origin, span, is_read: true, ..Running::new(Arc::clone(identity), cluster.id()) }));
         let mut code = pin!(AssertUnwindSafe(code).catch_unwind());
-        let ended = poll_fn(|cx| Running::run(&mut running, || code.as_mut().poll(cx))).await;
+        let ended = poll_fn(|cx| Running::run(&mut running, method.name, || code.as_mut().poll(cx))).await;
         let span = running.and_then(|running| running.span);
         let answer = match ended {
             Ok(answer) => {

@@ -75,7 +75,7 @@ pub(super) async fn attempt<G: GrainState>(
     });
     let requests = pin!(send_requests(&reads, &run, queue));
     // Only a destructor of the user can panic here.
-    if running.scope(pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
+    if running.scope(&call.method, pin!(AssertUnwindSafe(select(function, requests)).catch_unwind())).await.is_err() {
         sleep(RETRY_DELAY).await;
     }
 }

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::runtime::control::ControlRuntime;
 use crate::runtime::sync::lock;
 
 /// How long a refused connection is reported as refused, which is evidence for the membership.
@@ -64,12 +65,18 @@ pub(super) struct Dialer {
     pub(super) handler: Arc<dyn Handler>,
     /// The node's runtime, because connections outlive the runtime of a caller.
     pub(super) runtime: Handle,
+    pub(super) control: ControlRuntime,
 }
 
 impl Dialer {
     /// Whether this node is a member, which must be able to reach all others.
     pub(super) fn is_member(&self) -> bool {
         self.local.peer().address.is_some()
+    }
+
+    /// The runtime that serves the connections of a lane.
+    fn runtime_of(&self, lane: Lane) -> &Handle {
+        self.control.handle().filter(|_| lane == Lane::Control).unwrap_or(&self.runtime)
     }
 
     pub(super) async fn dial(
@@ -265,7 +272,7 @@ impl Endpoint {
         }
         let (endpoint, peer, address) = (Arc::downgrade(self), self.peer, address.clone());
         let dialer = Arc::clone(dialer);
-        dialer.runtime.clone().spawn(async move {
+        dialer.runtime_of(lane).clone().spawn(async move {
             let dial = AssertUnwindSafe(dialer.dial(&address, lane, Some(peer))).catch_unwind();
             let dialed = dial.await.map_or_else(
                 |_| Err(ContactError::unreachable("the network panicked")),

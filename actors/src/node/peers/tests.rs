@@ -66,7 +66,7 @@ impl Network for FailingNetwork {
 fn peers(network: Arc<dyn Network>) -> Peers {
     let local = LocalPeer { cluster: "test".into(), member: MemberId::new(1), address: None, secret: <_>::default() };
     let local = Local::new(local, TransportConfig::lan()).unwrap();
-    Peers::new(network, local, Arc::new(Router::default()))
+    Peers::new(network, local, Arc::new(Router::default()), Default::default())
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use gristmill_transport::Listener;
 use crate::node::Node;
 use crate::node::context::{ClusterContext, Unhealthy};
 use crate::node::settings::OnEviction;
+use crate::runtime::watchdog::Heartbeat;
 
 /// Reports the liveness and readiness of a node, even during startup. Returned by
 /// [`ClusterConfig::health`](crate::ClusterConfig::health).
@@ -62,7 +63,8 @@ impl Health {
     /// - A member has different settings.
     /// - The certificate has expired, is in the last tenth of its validity period, or was replaced with unusable files.
     /// - The database can lose commits, or the member lacks privileges on it.
-    /// - The [witness](crate::ClusterConfigBuilder::witness) is unavailable.
+    /// - The [witness](crate::ClusterConfigBuilder::witness) is unavailable, or the member has
+    ///   [withdrawn](Unhealthy::Withdrawn).
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         self.context().map(|context| warnings(context.node())).unwrap_or_default()
@@ -79,8 +81,8 @@ impl Health {
     }
 
     /// Serves health checks over HTTP until the future is dropped.
-    pub(crate) async fn serve(self, listener: Box<dyn Listener>) {
-        http::serve(listener, self).await;
+    pub(crate) async fn serve(self, listener: Box<dyn Listener>, heartbeat: Heartbeat) {
+        http::serve(listener, self, heartbeat).await;
     }
 }
 
@@ -92,5 +94,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let outage = node.witness_outage.load_full();
     let outage =
         outage.map(|reason| format!("the witness is unavailable, so a failure would pause all members: {reason}"));
-    storage.iter().cloned().chain(outage).chain(settings).chain(node.peers.local().certificate_problem()).collect()
+    let withdrawal = node.withdrawal.load_full().map(|reason| Unhealthy::Withdrawn(String::clone(&reason)).to_string());
+    let certificate = node.peers.local().certificate_problem();
+    storage.iter().cloned().chain(withdrawal.or(outage)).chain(settings).chain(certificate).collect()
 }

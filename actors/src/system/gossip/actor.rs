@@ -1,9 +1,9 @@
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use fnv::FnvBuildHasher;
 use gristmill_core::gossip::{
-    Delta, DeltaAck, Effect, Event, Gossip, GossipValue, HEARTBEAT, Input, SetRefusal, TOPOLOGY,
+    Delta, DeltaAck, Effect, Event, Gossip, GossipKey, GossipValue, HEARTBEAT, Input, SetRefusal, TOPOLOGY,
 };
 use gristmill_core::{Outbox, RequestId, Timestamp};
 use gristmill_messages::cluster::{GossipRequest, GossipResponse};
@@ -15,7 +15,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
 use crate::node::peers::ContactError;
-use crate::node::{GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
+use crate::node::{GossipExport, GossipMessage, Node, PeerRequest, PlacementMessage, Role, Values, refuse_unknown};
 use crate::system::gossip::keys::{heartbeat, topology_hash, topology_value};
 use crate::system::gossip::watchers::Watchers;
 use crate::telemetry::event::{ClusterEvent, TopologyApplyError};
@@ -29,6 +29,8 @@ pub(crate) struct GossipState {
     out: Outbox<Effect, Event>,
     pending_requests: HashMap<RequestId, PeerRequest, FnvBuildHasher>,
     watchers: Watchers,
+    /// The values that the application has written.
+    own_values: BTreeMap<GossipKey, GossipValue>,
     /// The topology hash, if all active members have the same one.
     agreed: Option<GossipValue>,
     /// The hash that this member last published.
@@ -59,6 +61,7 @@ impl Actor for GossipActor {
             out: Outbox::new(),
             pending_requests: HashMap::default(),
             watchers: Watchers::default(),
+            own_values: BTreeMap::new(),
             agreed: None,
             published_hash: None,
             diverged_at: None,
@@ -85,11 +88,19 @@ impl Actor for GossipActor {
             GossipMessage::Counted(value) => state.step(&myself, Input::Set { key: HEARTBEAT.into(), value }),
             GossipMessage::FromPeer(request) => state.receive(&myself, request),
             GossipMessage::Write { key, value, reply } => {
-                let input = match value {
-                    Some(value) => Input::Set { key, value },
-                    None => Input::Remove { key },
-                };
-                let _ = reply.send(state.write(&myself, input));
+                let _ = reply.send(state.write(&myself, key, value));
+            }
+            GossipMessage::Export(reply) => {
+                let values = std::mem::take(&mut state.own_values);
+                drop(reply.send(GossipExport { values, ..state.watchers.export(&state.gossip) }));
+            }
+            GossipMessage::Import(mut export) => {
+                for (key, value) in std::mem::take(&mut export.values) {
+                    if let Err(refusal) = state.write(&myself, key, Some(value)) {
+                        logging::warn!(%refusal, "failed to restore a shared value");
+                    }
+                }
+                state.watchers.import(export, &state.gossip);
             }
             GossipMessage::Read { key, reply } => drop(reply.send(state.values(key.as_str()))),
             GossipMessage::Subscribe { key, reply } => {
@@ -152,10 +163,25 @@ impl GossipState {
         }
     }
 
-    fn write(&mut self, myself: &ActorRef<GossipMessage>, input: Input) -> Result<(), SetRefusal> {
+    fn write(
+        &mut self,
+        myself: &ActorRef<GossipMessage>,
+        key: GossipKey,
+        value: Option<GossipValue>,
+    ) -> Result<(), SetRefusal> {
+        let input = match value.clone() {
+            Some(value) => Input::Set { key: key.clone(), value },
+            None => Input::Remove { key: key.clone() },
+        };
         let (refusal, changed) = self.feed(myself, input);
         if changed {
             self.check_consensus();
+        }
+        if refusal.is_none() && !key.is_reserved() {
+            match value {
+                Some(value) => self.own_values.insert(key, value),
+                None => self.own_values.remove(&key),
+            };
         }
         refusal.map_or(Ok(()), Err)
     }

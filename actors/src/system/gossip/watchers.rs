@@ -4,7 +4,7 @@ use fnv::FnvBuildHasher;
 use gristmill_core::gossip::{Event, Gossip, GossipKey, GossipValue};
 use tokio::sync::{broadcast, watch};
 
-use crate::node::Update;
+use crate::node::{GossipExport, Update};
 
 /// The number of updates of one key by which a subscriber may lag.
 pub(crate) const UPDATE_BUFFER: usize = 256;
@@ -39,6 +39,33 @@ impl Watchers {
     pub(super) fn subscribe(&mut self, key: GossipKey) -> broadcast::Receiver<Update> {
         self.subscribers.retain(|_, sender| sender.receiver_count() > 0);
         self.subscribers.entry(key).or_insert_with(|| broadcast::Sender::new(UPDATE_BUFFER)).subscribe()
+    }
+
+    /// Gives up the watchers of the application. Until they are imported, they see no values and no consensus.
+    pub(super) fn export(&mut self, gossip: &Gossip) -> GossipExport {
+        let subscribers: Vec<_> = self.subscribers.extract_if(|key, _| !key.is_reserved()).collect();
+        for (key, sender) in &subscribers {
+            for (member, _) in gossip.get(key.as_str()) {
+                drop(sender.send((member, None)));
+            }
+        }
+        let agreed = std::mem::take(&mut self.agreed);
+        for (_, sender) in &agreed {
+            sender.send_if_modified(|value| value.take().is_some());
+        }
+        GossipExport { subscribers, agreed, ..GossipExport::default() }
+    }
+
+    /// Continues the watchers of the previous node instance. The application cannot have added any yet.
+    pub(super) fn import(&mut self, export: GossipExport, gossip: &Gossip) {
+        for (key, sender) in export.subscribers {
+            for (member, value) in gossip.get(key.as_str()) {
+                drop(sender.send((member, Some(value.clone()))));
+            }
+            self.subscribers.insert(key, sender);
+        }
+        self.agreed.extend(export.agreed);
+        self.check_consensus(gossip);
     }
 
     /// Sends a change to the subscribers of its key.

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::node::peers::ContactError;
 use crate::node::{Block, MemberInfo, MemberListMessage, Node, NotJoined, PeerRequest, refuse_unknown};
+use crate::runtime::sync::lock;
 use crate::runtime::tasks::Tasks;
 use crate::runtime::timer::Timer;
 use crate::system::member_list::publish::publish;
@@ -65,7 +66,7 @@ impl Actor for MemberListActor {
             joined: None,
             departed: None,
             timer: Timer::default(),
-            witness: RosterStore::of(&node.config).map(Arc::new),
+            witness: RosterStore::of(&node).map(Arc::new),
             operation: Tasks::default(),
             node,
         })
@@ -135,6 +136,11 @@ impl MemberListState {
         }
         if request.is_client {
             return refuse_unknown(&self.node, request);
+        }
+        if request.is::<wire::StorageAccessRequest>() {
+            let has_access = lock(&self.node.storage_access).is_stable(self.node.clock.now());
+            let is_stable = has_access && self.membership.phase() == Phase::Up && !self.node.is_stopping();
+            return request.answer(&wire::StorageAccessResponse { is_stable });
         }
         if request.is::<wire::JoinRequest>() {
             let joiner = request.decode::<wire::JoinRequest>().ok().and_then(|join| Record::try_from(join).ok());

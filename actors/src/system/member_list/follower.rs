@@ -54,7 +54,7 @@ impl Actor for FollowerActor {
     ) -> Result<FollowerState, ActorProcessingErr> {
         Ok(FollowerState {
             addresses: Vec::new(),
-            witness: RosterStore::of(&node.config).map(Arc::new),
+            witness: RosterStore::of(&node).map(Arc::new),
             followed: None,
             failures: 0,
             asked_at: Instant::now(),

@@ -4,18 +4,18 @@ use std::sync::Mutex;
 
 use gristmill_core::Address;
 use gristmill_core::membership::witness::{Operation, Outcome, Query, QueryStep, Roster, record};
-use gristmill_storage::internal::{Caller, version};
+use gristmill_storage::internal::version;
 use gristmill_storage::{Record, StorageError};
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
-use crate::node::settings::Settings;
-use crate::node::store::Store;
+use crate::node::Node;
+use crate::node::store::ControlStore;
 use crate::runtime::sync::lock;
 
 /// The storage backend of a node that uses it as the witness.
 #[derive(Debug)]
 pub(super) struct RosterStore {
-    storage: Store,
+    storage: ControlStore,
     interval: Duration,
     timeout: Duration,
     /// Used only by a client.
@@ -24,15 +24,20 @@ pub(super) struct RosterStore {
 
 impl RosterStore {
     /// `None` if the node does not use the witness.
-    pub(super) fn of(settings: &Settings) -> Option<Self> {
-        let (storage, timing) = (settings.storage.clone().filter(|_| settings.witness)?, &settings.timing.membership);
-        let (interval, timeout) = (timing.witness_interval(), timing.witness_timeout());
-        Some(Self { storage, interval, timeout, query: Mutex::default() })
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        let storage = node.config.storage.as_ref().filter(|_| node.config.witness)?;
+        let timing = &node.config.timing.membership;
+        Some(Self {
+            storage: node.control_store(storage),
+            interval: timing.witness_interval(),
+            timeout: timing.witness_timeout(),
+            query: Mutex::default(),
+        })
     }
 
     pub(super) async fn perform(&self, operation: Operation) -> Outcome {
         let deadline = Instant::now() + self.timeout;
-        let storage = self.storage.on_behalf_of(Caller { deadline: Some(deadline), ..Caller::default() });
+        let storage = self.storage.until(deadline);
         let performed = async {
             match operation {
                 Operation::Load => load(&storage).await,
@@ -68,16 +73,16 @@ impl RosterStore {
     }
 }
 
-async fn load(storage: &Store) -> Result<Outcome, StorageError> {
-    let Some(Record { version, data, .. }) = storage.load(&record()).await? else {
+async fn load(storage: &ControlStore) -> Result<Outcome, StorageError> {
+    let Some(Record { version, data, .. }) = storage.load(record()).await? else {
         return Ok(Outcome::Stored { version: None, roster: Roster::default() });
     };
     let malformed = || Outcome::Failed(format!("the record {} is malformed: stop all nodes and delete it", record()));
     Ok(Roster::decode(&data).map_or_else(malformed, |roster| Outcome::Stored { version: Some(version), roster }))
 }
 
-async fn replace(storage: &Store, expected: Option<u64>, roster: Roster) -> Result<Outcome, StorageError> {
+async fn replace(storage: &ControlStore, expected: Option<u64>, roster: Roster) -> Result<Outcome, StorageError> {
     let version = version();
-    storage.replace(&record(), expected, Some(Record { version, schema: 0, data: roster.encode().into() })).await?;
+    storage.replace(record(), expected, Record { version, schema: 0, data: roster.encode().into() }).await?;
     Ok(Outcome::Stored { version: Some(version), roster })
 }

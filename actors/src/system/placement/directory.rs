@@ -261,6 +261,8 @@ impl Activator for Directory {
     }
 
     fn discard(&self, node: &Arc<Node>, merge: Option<TopologyVersion>) {
+        // The caller may be on the control thread, where no task of a grain must run.
+        let _runtime = node.runtime.enter();
         let mut activations = 0;
         self.with(node, |inner| {
             inner.apply(node, |directory, now, out| {
@@ -275,6 +277,8 @@ impl Activator for Directory {
     }
 
     fn halt(&self, node: &Arc<Node>) {
+        // As in `discard`.
+        let _runtime = node.runtime.enter();
         self.step(node, Input::Halt);
     }
 

@@ -45,7 +45,7 @@ impl Actor for RemotingActor {
         sweeps.repeat(&myself, node.config.timing.rediscovery, || RemotingMessage::Sweep);
         let acceptor = listener.map(|listener| {
             let listener = Box::new(SupervisedListener { listener, owner: myself });
-            Acceptor::start(listener, node.peers.local().clone(), router)
+            Acceptor::with_data_runtime(listener, node.peers.local().clone(), router, node.runtime.clone())
         });
         Ok(RemotingState { node, acceptor, _sweeps: sweeps })
     }

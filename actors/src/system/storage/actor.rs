@@ -4,9 +4,11 @@ use std::sync::atomic::Ordering;
 use gristmill_core::ownership::STORAGE_TIMEOUT;
 use gristmill_messages::logging;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::access::watch_access;
 use super::comparison::compare_storages;
 use super::configuration;
 use super::indexer::maintain_indexes;
@@ -15,7 +17,7 @@ use super::ownership::{OwnershipDriver, StorageRefusal};
 use super::sweeper::sweep;
 use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::node::store::Store;
+use crate::node::store::{ControlStore, Store};
 use crate::runtime::ractor_features::local_message;
 use crate::runtime::tasks::{TaskPanic, Tasks};
 use crate::telemetry::event::FenceReason;
@@ -54,22 +56,26 @@ impl Actor for StorageActor {
         (node, storage): Self::Arguments,
     ) -> Result<StorageState, ActorProcessingErr> {
         let mut tasks = Tasks::default();
-        let acquire = async {
-            let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage.clone());
-            ownership.acquire().await?;
-            // Without waiting for the check, since a pause between two polls would count as a stall.
-            let renewal = renew_ownership(Arc::clone(&node), ownership);
-            tasks.spawn("storage ownership renewal", renewal, &myself, StorageMessage::Panicked);
-            Ok::<_, StorageRefusal>(())
-        };
-        let (acquired, checked) = tokio::join!(acquire, configuration::check(&node, &storage));
+        let (report, acquired) = oneshot::channel();
+        {
+            // The ownership detects stalls, so it must stall whenever its storage operations do.
+            let control = node.control_store(&storage);
+            let _runtime = control.runtime().map(Handle::enter);
+            let ownership = hold_ownership(Arc::clone(&node), control.clone(), report);
+            tasks.spawn("storage ownership renewal", ownership, &myself, StorageMessage::Panicked);
+        }
+        let (acquired, checked) = tokio::join!(acquired, configuration::check(&node, &storage));
         checked.map_err(StorageRefusal::Misconfigured)?;
-        acquired?;
+        acquired.map_err(|_| "the storage ownership panicked: see the log")??;
         node.may_activate.store(true, Ordering::Release);
         let checks = configuration::keep_checking(Arc::clone(&node), storage.clone());
         tasks.spawn("storage configuration check", checks, &myself, StorageMessage::Panicked);
         let sizes = configuration::report_cluster_size(Arc::clone(&node), storage.clone());
         tasks.spawn("cluster size report", sizes, &myself, StorageMessage::Panicked);
+        if node.config.witness {
+            let access = watch_access(Arc::clone(&node), storage.clone());
+            tasks.spawn("storage access check", access, &myself, StorageMessage::Panicked);
+        }
         Ok(StorageState { node, storage, tasks, hosting_tasks: Tasks::default() })
     }
 
@@ -83,7 +89,7 @@ impl Actor for StorageActor {
         match message {
             StorageMessage::StartHosting => {
                 let (cluster, report) = (ClusterContext::new(Arc::clone(node)), StorageMessage::Panicked);
-                let comparison = compare_storages(cluster.clone(), storage.clone());
+                let comparison = compare_storages(cluster.clone(), node.control_store(storage));
                 hosting_tasks.spawn("storage comparison", comparison, &myself, report);
                 hosting_tasks.spawn(
                     "index builder",
@@ -97,7 +103,8 @@ impl Actor for StorageActor {
             StorageMessage::Release(released) => {
                 tasks.shutdown().await;
                 // In a task, so that a backend that hangs does not keep this actor from stopping.
-                let (storage, member) = (storage.clone(), node.me.id);
+                let storage = node.control_store(storage);
+                let member = node.me.id;
                 let release = async move {
                     // If this fails, the next member to start detects with a challenge that this one is gone.
                     drop(owners::release(&storage, member).await);
@@ -115,7 +122,8 @@ impl Actor for StorageActor {
         tokio::join!(state.hosting_tasks.shutdown(), state.tasks.shutdown());
         // The witness stops a replaced member before its ownership has noticed the other cluster.
         if state.node.config.witness && matches!(state.node.fenced(), Some(FenceReason::DeclaredDead { .. })) {
-            let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &state.storage)).await;
+            let storage = state.node.control_store(&state.storage);
+            let reported = timeout(STORAGE_TIMEOUT, owners::report_replacement(&state.node, &storage)).await;
             if !matches!(reported, Ok(Ok(()))) {
                 logging::warn!(?reported, "failed to check whether another cluster has replaced this member's");
             }
@@ -124,8 +132,13 @@ impl Actor for StorageActor {
     }
 }
 
-/// Stops the node if another cluster turns out to own the backend.
-async fn renew_ownership(node: Arc<Node>, ownership: OwnershipDriver) {
+/// Acquires the ownership and reports the result. Stops the node if another cluster later turns out to own the backend.
+async fn hold_ownership(node: Arc<Node>, storage: ControlStore, report: oneshot::Sender<Result<(), StorageRefusal>>) {
+    let mut ownership = OwnershipDriver::new(Arc::clone(&node), storage);
+    if let Err(refusal) = ownership.acquire().await {
+        return drop(report.send(Err(refusal)));
+    }
+    drop(report.send(Ok(())));
     let others = ownership.renew().await;
     node.halt_for_storage_conflict(others);
     if let Some(parts) = node.parts() {

@@ -18,7 +18,7 @@ use gristmill_storage::internal::version;
 use crate::call::reserved::{SWEEPER_KIND, is_reserved};
 use crate::node::Node;
 use crate::node::context::ClusterContext;
-use crate::node::store::Store;
+use crate::node::store::ControlStore;
 use crate::system::gossip::GossipUpdate;
 use crate::telemetry::event::ClusterEvent;
 
@@ -31,7 +31,11 @@ pub(super) enum BackendComparison {
 }
 
 /// Compares the backend with that of older members that host the same kinds, if there are any.
-pub(super) async fn compare(node: &Arc<Node>, storage: &Store, topology: &Topology) -> Option<BackendComparison> {
+pub(super) async fn compare(
+    node: &Arc<Node>,
+    storage: &ControlStore,
+    topology: &Topology,
+) -> Option<BackendComparison> {
     let (me, members) = (node.me.id, topology.members());
     let own = &members.iter().find(|member| member.id == me)?.kinds;
     let shares_kinds = |other: &&Member| {
@@ -53,7 +57,7 @@ pub(super) async fn compare(node: &Arc<Node>, storage: &Store, topology: &Topolo
 }
 
 /// Reports members that use a different backend, for as long as the node runs.
-pub(super) async fn compare_storages(cluster: ClusterContext, storage: Store) {
+pub(super) async fn compare_storages(cluster: ClusterContext, storage: ControlStore) {
     let own = loop {
         match storage_id(&storage).await {
             Some(own) => break own,
@@ -75,11 +79,11 @@ pub(super) async fn compare_storages(cluster: ClusterContext, storage: Store) {
 }
 
 /// The id of a backend: the version of a record that is created once and never changed.
-async fn storage_id(storage: &Store) -> Option<u64> {
+async fn storage_id(storage: &ControlStore) -> Option<u64> {
     let key = ClusterIdentity::new("gristmill", "storage");
-    if storage.load(&key).await.ok()?.is_none() {
+    if storage.load(key.clone()).await.ok()?.is_none() {
         // Fails if another member creates it first.
-        drop(storage.replace(&key, None, Some(Record { version: version(), schema: 0, data: Bytes::new() })).await);
+        drop(storage.replace(key.clone(), None, Record { version: version(), schema: 0, data: Bytes::new() }).await);
     }
-    Some(storage.load(&key).await.ok()??.version)
+    Some(storage.load(key).await.ok()??.version)
 }

@@ -14,14 +14,14 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::Node;
-use crate::node::store::Store;
+use crate::node::store::ControlStore;
 
 /// The addresses of the owners, if they answer a challenge. If they do not, they are removed from the record. Owners
 /// that use the witness are neither challenged nor returned.
 ///
 /// # Errors
 /// Returns the reason if the backend is unavailable for the join timeout.
-pub(crate) async fn live_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, String> {
+pub(crate) async fn live_owners(node: &Node, storage: &ControlStore) -> Result<Vec<Address>, String> {
     let mut reason = "it does not respond".to_owned();
     let answered = async {
         loop {
@@ -37,7 +37,7 @@ pub(crate) async fn live_owners(node: &Node, storage: &Store) -> Result<Vec<Addr
     addresses.map_err(|_| reason)
 }
 
-async fn challenge_owners(node: &Node, storage: &Store) -> Result<Vec<Address>, StorageError> {
+async fn challenge_owners(node: &Node, storage: &ControlStore) -> Result<Vec<Address>, StorageError> {
     let interval = poll_interval(node);
     let wait_until = Instant::now() + node.config.timing.membership.join_timeout * 3 / 4;
     let mut check = LivenessCheck::new(node.me.id, interval);
@@ -74,8 +74,8 @@ pub(super) fn poll_interval(node: &Node) -> Duration {
     node.config.timing.membership.probe_interval / 2
 }
 
-pub(super) async fn read(storage: &Store) -> Result<Reading, StorageError> {
-    let record = storage.load(&ownership::record()).await?;
+pub(super) async fn read(storage: &ControlStore) -> Result<Reading, StorageError> {
+    let record = storage.load(ownership::record()).await?;
     let (version, data) = record.map(|record| (record.version, record.data)).unzip();
     let mut owners = data.and_then(|data| Owners::decode(data).ok()).unwrap_or_default();
     if owners.process.as_ref().is_some_and(has_exited) {
@@ -84,13 +84,13 @@ pub(super) async fn read(storage: &Store) -> Result<Reading, StorageError> {
     Ok(Reading { version, owners, is_shared: false })
 }
 
-pub(super) async fn write(storage: &Store, old: Option<u64>, owners: &Owners) -> Result<(), StorageError> {
+pub(super) async fn write(storage: &ControlStore, old: Option<u64>, owners: &Owners) -> Result<(), StorageError> {
     let record = Record { version: version(), schema: 0, data: owners.encode_to_vec().into() };
-    storage.replace(&ownership::record(), old, Some(record)).await
+    storage.replace(ownership::record(), old, record).await
 }
 
 /// Removes a member from the owners, so that the next member to start need not challenge it.
-pub(super) async fn release(storage: &Store, member: MemberId) -> Result<(), StorageError> {
+pub(super) async fn release(storage: &ControlStore, member: MemberId) -> Result<(), StorageError> {
     let id = member.to_string();
     loop {
         let Reading { version, mut owners, .. } = read(storage).await?;
@@ -108,7 +108,7 @@ pub(super) async fn release(storage: &Store, member: MemberId) -> Result<(), Sto
 }
 
 /// Counts a conflict if another cluster has replaced that of this evicted member, which may have saved state since.
-pub(super) async fn report_replacement(node: &Node, storage: &Store) -> Result<(), StorageError> {
+pub(super) async fn report_replacement(node: &Node, storage: &ControlStore) -> Result<(), StorageError> {
     loop {
         let Reading { version, mut owners, .. } = read(storage).await?;
         if owners.members.is_empty() || owners.is_joined(node.view.load().topology()) {

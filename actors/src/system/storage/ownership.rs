@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use super::comparison::{BackendComparison, compare};
 use super::owners::{self, poll_interval, this_process};
 use crate::node::Node;
-use crate::node::store::Store;
+use crate::node::store::ControlStore;
 
 /// The reason that a member must not use its storage backend.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub(crate) enum StorageRefusal {
 /// Performs the effects of an [`Ownership`].
 pub(super) struct OwnershipDriver {
     node: Arc<Node>,
-    storage: Store,
+    storage: ControlStore,
     machine: Ownership,
     next_tick: Instant,
     /// The read or write in progress. Pending if there is none.
@@ -45,7 +45,7 @@ pub(super) struct OwnershipDriver {
 }
 
 impl OwnershipDriver {
-    pub(super) fn new(node: Arc<Node>, storage: Store) -> Self {
+    pub(super) fn new(node: Arc<Node>, storage: ControlStore) -> Self {
         let config = Config {
             cluster: node.config.name.clone(),
             me: node.me.id,
@@ -147,7 +147,7 @@ impl OwnershipDriver {
 }
 
 /// Reads the record. A starting member that has not joined the owners also compares its backend with that of its peers.
-async fn read(node: Arc<Node>, storage: Store, compare_until: Option<Instant>) -> Result<Input, StorageRefusal> {
+async fn read(node: Arc<Node>, storage: ControlStore, compare_until: Option<Instant>) -> Result<Input, StorageRefusal> {
     let Ok(mut reading) = owners::read(&storage).await else { return Ok(Input::Failed) };
     let topology = Arc::clone(node.view.load().topology());
     if let Some(until) = compare_until.filter(|_| !reading.owners.is_joined(&topology)) {

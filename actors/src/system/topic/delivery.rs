@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::call::request_error::RequestError;
 use crate::node::context::ClusterContext;
-use crate::node::{DeliveryMessage, Node, Published, refuse_unknown};
+use crate::node::{DeliveryMessage, Node, Published, TopicStream, refuse_unknown};
 use crate::runtime::timer::Timer;
 use crate::system::topic::batch::DecodedPublications;
 use crate::system::topic::{RENEWAL_INTERVAL, stream_subscriber};
@@ -66,8 +66,7 @@ impl Actor for DeliveryActor {
                     Some(waiting) => waiting.push(added),
                     None => drop(added.send(())),
                 }
-                let stream = SubscriberStream { messages: sender, is_stuck: AtomicBool::new(false) };
-                state.subscribers.entry(topic).or_default().push(Arc::new(stream));
+                state.add(TopicStream { topic, sender });
             }
             DeliveryMessage::Unsubscribe(topic) => state.unsubscribe(&myself, topic),
             DeliveryMessage::Unsubscribed(topic) => {
@@ -97,6 +96,13 @@ impl Actor for DeliveryActor {
                     state.renew_topic(&topic);
                 }
             }
+            DeliveryMessage::Export(reply) => drop(reply.send(state.export())),
+            DeliveryMessage::Import(streams) => {
+                for stream in streams.into_iter().filter(|stream| !stream.sender.is_closed()) {
+                    state.add(stream);
+                }
+                state.renew();
+            }
             DeliveryMessage::Close(closed) => {
                 let closed = Arc::new(closed);
                 for topic in std::mem::take(&mut state.subscribers).into_keys() {
@@ -111,6 +117,20 @@ impl Actor for DeliveryActor {
 }
 
 impl DeliveryState {
+    fn add(&mut self, TopicStream { topic, sender }: TopicStream) {
+        let stream = SubscriberStream { messages: sender, is_stuck: AtomicBool::new(false) };
+        self.subscribers.entry(topic).or_default().push(Arc::new(stream));
+    }
+
+    /// A topic drops this node when it next delivers to it.
+    fn export(&mut self) -> Vec<TopicStream> {
+        let mut exported = Vec::new();
+        for (topic, streams) in std::mem::take(&mut self.subscribers) {
+            exported.extend(streams.iter().map(|it| TopicStream { topic: topic.clone(), sender: it.messages.clone() }));
+        }
+        exported
+    }
+
     fn renew(&self) {
         self.subscribers.keys().for_each(|topic| self.renew_topic(topic));
     }

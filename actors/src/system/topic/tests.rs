@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::task::Waker;
 
 use gristmill_messages::cluster::{DeliverBatchRequestTransport, PubSubBatchTransport, PubSubEnvelope};

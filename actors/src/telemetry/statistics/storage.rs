@@ -144,6 +144,11 @@ impl Operations {
         Operation { operations: self, begun: Instant::now(), outcome: Some(Outcome::Cancelled) }
     }
 
+    /// The number of operations that have succeeded so far.
+    pub(crate) fn successes(&self) -> u64 {
+        self.counts.of(Outcome::Ok)
+    }
+
     fn tick(&self, now: Instant) {
         let (mut condition, counts) = (lock(&self.condition), &self.counts);
         let (succeeded, failed) = (counts.of(Outcome::Ok), counts.of(Outcome::Failed));

@@ -10,6 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Health;
+use crate::runtime::watchdog::Heartbeat;
 
 /// The backoff after a failed accept, for example when the process has too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -26,7 +27,7 @@ const EVICTION_GRACE: Duration = Duration::from_millis(50);
 /// A request with a longer head is answered without waiting for the rest.
 const MAX_HEAD_BYTES: u64 = 8 * 1024;
 
-pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health) {
+pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health, heartbeat: Heartbeat) {
     let (mut open, mut by_age) = (JoinSet::new(), Vec::<(Instant, AbortHandle)>::new());
     loop {
         match listener.accept().await {
@@ -40,7 +41,8 @@ pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health) {
                     open.join_next().await;
                 }
                 by_age.retain(|(_, task)| !task.is_finished());
-                by_age.push((Instant::now(), open.spawn(timeout(CHECK_TIMEOUT, answer(stream, health.clone())))));
+                let answered = timeout(CHECK_TIMEOUT, answer(stream, health.clone(), heartbeat.clone()));
+                by_age.push((Instant::now(), open.spawn(answered)));
             }
             Err(error) => {
                 logging::warn!(%error, "cannot accept health checks");
@@ -50,9 +52,9 @@ pub(super) async fn serve(mut listener: Box<dyn Listener>, health: Health) {
     }
 }
 
-async fn answer(mut stream: Stream, health: Health) -> io::Result<()> {
+async fn answer(mut stream: Stream, health: Health, heartbeat: Heartbeat) -> io::Result<()> {
     let request_line = read_head(&mut stream.reader).await?;
-    stream.writer.write_all(response(&health, &request_line).as_bytes()).await?;
+    stream.writer.write_all(response(&health, &heartbeat, &request_line).as_bytes()).await?;
     stream.writer.shutdown().await?;
     // Closing a socket with unread data resets the connection, and the client may lose the response.
     tokio::io::copy(&mut stream.reader, &mut tokio::io::sink()).await.map(drop)
@@ -72,12 +74,15 @@ async fn read_head(reader: impl AsyncRead + Unpin) -> io::Result<String> {
     Ok(request_line.unwrap_or_default())
 }
 
-fn response(health: &Health, request_line: &str) -> String {
+fn response(health: &Health, heartbeat: &Heartbeat, request_line: &str) -> String {
     let mut words = request_line.split_ascii_whitespace();
     let (method, target) = (words.next(), words.next());
     let check = match target.map(path) {
         None => Err(("400 Bad Request", "this is not an HTTP request")),
         Some("/livez" | "/alive") => Ok(health.alive()),
+        Some("/readyz" | "/ready") if heartbeat.is_overdue() => {
+            Err(("503 Service Unavailable", "all worker threads of the runtime are blocked"))
+        }
         Some("/readyz" | "/ready") => Ok(health.ready()),
         Some(_) => Err(("404 Not Found", "use /livez or /readyz")),
     };
@@ -117,7 +122,7 @@ mod tests {
     /// Queries a starting node, which is alive but not ready. The client leaves its side of the connection open.
     async fn ask(request: &str) -> String {
         let network = MemoryNetwork::new().host("a");
-        tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default()));
+        tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default(), Heartbeat::default()));
         let (mut stream, mut response) = (network.connect("a:7").await.unwrap(), String::new());
         stream.writer.write_all(request.as_bytes()).await.unwrap();
         stream.reader.read_to_string(&mut response).await.unwrap();
@@ -157,7 +162,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_connections_do_not_evict_a_newer_check() {
         let network = MemoryNetwork::new().host("a");
-        tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default()));
+        tokio::spawn(serve(network.listen("a:7").await.unwrap(), Health::default(), Heartbeat::default()));
         let mut streams = Vec::new();
         for _ in 0..MAX_CONNECTIONS * 3 / 2 {
             streams.push(network.connect("a:7").await.unwrap());

@@ -1,0 +1,142 @@
+//! The control thread: a second runtime, on which the application cannot delay a member's control plane.
+//!
+//! The *control plane* is what keeps a member in its cluster: the listener, the control lane, the member list, the
+//! witness, the storage ownership and the health checks. Code of the user never runs there, except for the subscriber
+//! of `tracing`. Decision record 0035 has the reasons.
+//!
+//! The thread also runs the [`Watchdog`]. It ends with the node, or with the application's runtime: dropping that
+//! still closes the node's ports and releases its storage backend before it returns.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, EnterGuard, Handle, RuntimeFlavor};
+use tokio::sync::oneshot;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::watchdog::{Heartbeat, Watchdog};
+
+/// How long the thread outlives its node, so that closing connections can flush.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Where the control plane of a node runs. By default, that is the application's runtime.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ControlRuntime(Option<Handle>);
+
+/// Keeps the control thread running, if the node has one.
+#[derive(Debug, Default)]
+pub(crate) struct ControlThread {
+    pub(crate) runtime: ControlRuntime,
+    pub(crate) heartbeat: Heartbeat,
+    _node: Option<DropGuard>,
+}
+
+/// Stops the thread when it is dropped, and waits until its tasks have been dropped too.
+struct JoinOnDrop {
+    stop: CancellationToken,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl ControlThread {
+    /// Starts a thread for the control plane. It stalls while the application's runtime has been blocked for more than
+    /// `hang_timeout`.
+    pub(crate) async fn for_control_plane(hang_timeout: Duration) -> io::Result<Self> {
+        // Both runtimes must have the same time, and only a single-threaded one can pause its clock.
+        if !is_multi_threaded() && has_test_util() {
+            return Ok(Self::default());
+        }
+        Self::start(Some(hang_timeout)).await
+    }
+
+    /// Starts a thread for the watchdog alone, if the application's runtime has workers for it to wake.
+    pub(crate) async fn for_watchdog() -> io::Result<Self> {
+        if !is_multi_threaded() {
+            return Ok(Self::default());
+        }
+        Ok(Self { runtime: ControlRuntime::default(), ..Self::start(None).await? })
+    }
+
+    async fn start(hang_timeout: Option<Duration>) -> io::Result<Self> {
+        let stop = CancellationToken::new();
+        let heartbeat = Heartbeat::default();
+        let watchdog =
+            Watchdog { application: Handle::current(), heartbeat: heartbeat.clone(), hang_timeout, stop: stop.clone() };
+        let (started, handle) = oneshot::channel();
+        let thread = thread::Builder::new().name("gristmill-control".into()).spawn(|| run(watchdog, started))?;
+        let thread = JoinOnDrop { stop, thread: Some(thread) };
+        let handle = handle.await.map_err(io::Error::other)??;
+
+        // A task owns the thread, so that dropping the application's runtime stops it.
+        let node = CancellationToken::new();
+        let node_ended = node.clone().cancelled_owned();
+        tokio::spawn(async move {
+            node_ended.await;
+            tokio::time::sleep(LINGER).await;
+            drop(thread);
+        });
+        Ok(Self { runtime: ControlRuntime(Some(handle)), heartbeat, _node: Some(node.drop_guard()) })
+    }
+}
+
+impl ControlRuntime {
+    /// The runtime of the control thread; `None` if the control plane runs on that of the application.
+    pub(crate) const fn handle(&self) -> Option<&Handle> {
+        self.0.as_ref()
+    }
+
+    /// While the guard lives, new tasks, timers and sockets belong to the control plane.
+    pub(crate) fn enter(&self) -> Option<EnterGuard<'_>> {
+        self.handle().map(Handle::enter)
+    }
+
+    /// Polls a future in the calling task. The tasks, timers and sockets that it creates belong to the control plane.
+    pub(crate) async fn scope<F: Future>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let _entered = self.enter();
+            future.as_mut().poll(cx)
+        })
+        .await
+    }
+}
+
+impl Drop for JoinOnDrop {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        if let Some(thread) = self.thread.take() {
+            // The panic hook has reported any panic.
+            drop(thread.join());
+        }
+    }
+}
+
+fn run(watchdog: Watchdog, started: oneshot::Sender<io::Result<Handle>>) {
+    match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            drop(started.send(Ok(runtime.handle().clone())));
+            runtime.block_on(watchdog.run());
+            // This drops all tasks, but does not wait for DNS lookups.
+            runtime.shutdown_background();
+        }
+        Err(error) => drop(started.send(Err(error))),
+    }
+}
+
+fn is_multi_threaded() -> bool {
+    Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+}
+
+/// Whether any crate of the program enables Tokio's feature `test-util`. Only then does the glob import have a `pause`,
+/// which shadows the outer one.
+#[allow(dead_code, unused_imports, reason = "one of the two is unused, depending on the feature")]
+fn has_test_util() -> bool {
+    const fn pause() {}
+    let outer = std::any::Any::type_id(&pause);
+    {
+        use tokio::time::*;
+        std::any::Any::type_id(&pause) != outer
+    }
+}

@@ -1,0 +1,82 @@
+//! Watches the application's runtime from the control thread.
+//!
+//! The watchdog spawns an empty task, the *heartbeat*, and counts its own ticks until that has run. It does not measure
+//! time, so a pause of the whole process does not count. The heartbeat also wakes an idle worker: if a grain blocks the
+//! worker that polls the sockets, no other one would take over (tokio-rs/tokio#4730).
+//!
+//! A runtime that stays blocked is *hung*. The watchdog then blocks the control thread too. To the protocols that is an
+//! ordinary stall: the lease expires, and the other members take over the grains. A lone member continues afterwards.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use gristmill_messages::logging;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::blocking::BlockingDetector;
+
+/// A fifth of the default probe timeout.
+const TICK: Duration = Duration::from_millis(100);
+
+/// How long the runtime may run no task before it counts as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(3);
+
+pub(super) struct Watchdog {
+    pub(super) application: Handle,
+    pub(super) heartbeat: Heartbeat,
+    /// `None` if the thread runs no control plane.
+    pub(super) hang_timeout: Option<Duration>,
+    pub(super) stop: CancellationToken,
+}
+
+/// The number of ticks since the heartbeat was spawned, including that one; 0 once it has run.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Heartbeat(Arc<AtomicU32>);
+
+impl Heartbeat {
+    /// Whether the application's runtime has run no new task for some seconds.
+    pub(crate) fn is_overdue(&self) -> bool {
+        TICK * self.ticks() > BLOCKED_AFTER
+    }
+
+    fn ticks(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl Watchdog {
+    /// Runs until it is stopped.
+    pub(super) async fn run(self) {
+        let mut detector = BlockingDetector::default();
+        while self.stop.run_until_cancelled(sleep(TICK)).await.is_some() {
+            detector.tick(TICK);
+            let delay = TICK * self.heartbeat.0.fetch_add(1, Ordering::Relaxed);
+            if delay.is_zero() {
+                let heartbeat = self.heartbeat.clone();
+                self.application.spawn(async move { heartbeat.0.store(0, Ordering::Relaxed) });
+            }
+            if delay == BLOCKED_AFTER {
+                logging::warn!(
+                    "all worker threads of the runtime have been blocked for {delay:?}: move blocking code to \
+                     spawn_blocking"
+                );
+            }
+            if self.hang_timeout.is_some_and(|timeout| delay >= timeout.max(BLOCKED_AFTER)) {
+                logging::error!(
+                    "the runtime has been blocked for {delay:?}: this member stops responding, so that others take \
+                     over its grains"
+                );
+                self.stall();
+            }
+        }
+    }
+
+    fn stall(&self) {
+        while self.heartbeat.ticks() > 0 && !self.stop.is_cancelled() {
+            std::thread::sleep(TICK);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! A member that alone cannot read the storage backend.
+
+use std::future::pending;
+
+use gristmill::GossipUpdate;
+use tokio::time::Instant;
+
+use super::*;
+
+/// Two members, each with its own connection to the backend.
+struct Pair {
+    cluster: TestCluster,
+    probe: Probe,
+    storages: [FaultyStorage; 2],
+}
+
+async fn pair() -> Pair {
+    let probe = Probe::new();
+    let database = MemoryStorage::new();
+    let storages = [database.clone(), database].map(FaultyStorage::new);
+    let mut cluster = builder(1, &probe, &storages[0]).start().await;
+    cluster.add_member_with(|builder| builder.storage(storages[1].clone())).await;
+    Pair { cluster, probe, storages }
+}
+
+fn hang(storage: &FaultyStorage) {
+    storage.before(async |_| pending().await);
+}
+
+async fn until_withdrawn(cluster: &TestCluster) {
+    let has_left = |cluster: &TestCluster| cluster.member(1).context().address().as_str().is_empty();
+    cluster.eventually("the second member runs as a client", has_left).await;
+}
+
+async fn until_rejoined(cluster: &TestCluster) {
+    cluster.eventually("it has rejoined", |it| it.member(1).context().health().is_ok() && it.all_agree()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_grains_move_and_it_rejoins_afterwards() {
+    let Pair { cluster, probe, storages } = pair().await;
+    for fault in [fail, hang] {
+        let grain = cluster.owned_by(1, "test").next().unwrap();
+        let began = Instant::now();
+        fault(&storages[1]);
+        // Every call through the member succeeds, during all of its changes of role.
+        while began.elapsed() < Duration::from_secs(90) {
+            let has_moved = call(cluster.member(1), &grain).await == cluster.member(0).id().to_string();
+            assert!(has_moved || began.elapsed() < Duration::from_secs(10));
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert!(matches!(cluster.member(1).context().health(), Err(Unhealthy::Withdrawn(_))));
+        assert_eq!(roster(&storages[0]).await.members.len(), 1);
+        assert_eq!(probe.most_alive(grain), 1);
+
+        storages[1].heal();
+        until_rejoined(&cluster).await;
+    }
+    assert!(!cluster.running().any(is_fenced));
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_keeps_its_subscriptions_and_shared_values() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let healthy = cluster.member(0).context();
+    let context = cluster.member(1).context();
+    let mut news = context.subscribe::<String>("news").await.unwrap();
+    context.gossip().set("build", &7_u32).await.unwrap();
+    let consensus = context.gossip().consensus::<u32>("build").await.unwrap();
+    let mut flags = context.gossip().subscribe::<u32>("flag").await.unwrap();
+    let mut assert_receives = async |text: &str| {
+        sleep(Duration::from_secs(1)).await;
+        healthy.publish("news", text.to_owned()).await.unwrap();
+        assert_eq!(timeout(Duration::from_secs(5), news.next()).await.unwrap().unwrap().unwrap(), text);
+    };
+
+    fail(&storages[1]);
+    until_withdrawn(&cluster).await;
+    assert_receives("as a client").await;
+    healthy.gossip().set("flag", &1_u32).await.unwrap();
+    healthy.gossip().set("build", &7_u32).await.unwrap();
+
+    storages[1].heal();
+    until_rejoined(&cluster).await;
+    assert_receives("as a member").await;
+    assert_eq!(consensus.wait(Duration::from_secs(5)).await, Ok(7));
+    assert_eq!(flags.next().await, Some(GossipUpdate::Set { member: healthy.id(), value: 1 }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_lets_others_join_and_can_shut_down() {
+    let Pair { mut cluster, storages, .. } = pair().await;
+    hang(&storages[1]);
+    until_withdrawn(&cluster).await;
+    let _third = ClusterActor::start_member(outsider(&cluster, "third", &storages[0]).build().unwrap()).await.unwrap();
+    assert_eq!(cluster.shutdown(1).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_forms_the_cluster_if_the_others_fail_meanwhile() {
+    let Pair { mut cluster, storages, .. } = pair().await;
+    fail(&storages[1]);
+    until_withdrawn(&cluster).await;
+    cluster.crash(0).await;
+    storages[1].heal();
+    until_rejoined(&cluster).await;
+    call(cluster.member(1), &ClusterIdentity::new("test", "any")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_host_of_a_kind_stays() {
+    let Pair { mut cluster, probe, storages } = pair().await;
+    cluster.shutdown(1).await.unwrap();
+    let sole = cluster.add_member_with(|builder| builder.storage(storages[1].clone()).kind(probe.kind("own"))).await;
+    fail(&storages[1]);
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(
+        call(cluster.member(0), &ClusterIdentity::new("own", "any")).await,
+        cluster.member(sole).id().to_string()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_that_ends_unevenly_moves_nothing() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let before = cluster.member(0).context().topology().hash();
+    for fault in [fail, hang] {
+        fail(&storages[1]);
+        fault(&storages[0]);
+        sleep(Duration::from_secs(30)).await;
+        storages[0].heal();
+        sleep(Duration::from_secs(2)).await;
+        storages[1].heal();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(cluster.member(0).context().topology().hash(), before);
+    }
+}
