@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use deadpool_postgres::tokio_postgres::Client;
 use gristmill::{ClusterIdentity, GrainStorage as _, PostgresStorage};
 use prost::Message as _;
 use tokio::runtime::{Builder, Runtime};
@@ -11,6 +12,7 @@ use super::history::Operation;
 use super::lab::{self, Lab};
 use super::postgres::Server;
 use super::standby::{promote, require_standby};
+use super::stress;
 
 const NAME: &str = "postgres";
 
@@ -25,6 +27,7 @@ impl Database {
     pub(crate) fn start(lab: &Lab, host: usize) -> Option<Self> {
         let runtime = runtime();
         let server = runtime.block_on(Server::start_in(Some(lab.host(host)), "witness", "fsync=off"))?;
+        runtime.block_on(async { server.session(NAME).await.batch_execute(stress::SCHEMA).await.unwrap() });
         Some(Self { host, server, runtime })
     }
 
@@ -50,6 +53,19 @@ impl Database {
 
     pub(crate) fn restart(&mut self) {
         self.runtime.block_on(self.server.restart());
+    }
+
+    /// Runs a statement in a transaction that stays open.
+    pub(crate) fn begin(&self, statement: &str) -> Client {
+        let session = self.runtime.block_on(self.server.session(NAME));
+        self.runtime.block_on(session.batch_execute(&format!("BEGIN; {statement}"))).unwrap();
+        session
+    }
+
+    /// The number of rows in a table.
+    pub(crate) fn count(&self, table: &str) -> i64 {
+        let session = self.runtime.block_on(self.server.session(NAME));
+        self.runtime.block_on(session.query_one(&format!("SELECT count(*) FROM {table}"), &[])).unwrap().get(0)
     }
 
     /// The stored entries of each journal, read without the help of a node.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::harness::deployment::{Deployment, Discovery, agree};
 use crate::harness::grains::GRAINS;
 use crate::harness::history::Operation;
+use crate::harness::lab::skip;
 use crate::harness::program::DEADLINE;
 use crate::harness::replica::{Replica, until};
 use crate::scenario::{assert_none_failed, on_hosts, serve, step, verify};
@@ -91,6 +92,30 @@ fn a_crash_during_an_outage_pauses_all_until_it_ends() {
         step("the database restarts");
         database.restart();
         serve(&[&third, &deployment.member(1)], &client);
+        verify(&deployment, database);
+    });
+}
+
+#[test]
+fn a_member_without_the_database_hands_over_and_returns() {
+    on_hosts(2, |lab, database| {
+        let deployment = Deployment::new(lab, &[database], Discovery::Witness);
+        let [first, second] = deployment.members([1, 2]);
+        first.serves();
+
+        step("the database receives no packets from one member");
+        if let Err(why) = lab.filter(database.host, &[first.host], "drop") {
+            return skip(&why);
+        }
+        serve(&[&second], &first);
+        assert!(first.ask("ready").unwrap_err().contains("storage backend"));
+
+        step("it receives them again");
+        lab.remove_filters(database.host);
+        until("the member is ready", || first.ask("ready").is_ok());
+        second.eventually("topology", |members| members.contains(&first.address()));
+        first.serves();
+        assert_none_failed(&deployment, |call| call.operation == Operation::Ping);
         verify(&deployment, database);
     });
 }

@@ -8,7 +8,7 @@ use super::database::{self, Database};
 use super::history::History;
 use super::lab::Lab;
 use super::process::{self, Node};
-use super::program::{DATABASE, DEADLINE, LISTEN, SEEDS};
+use super::program::{DATABASE, DEADLINE, LISTEN, SEEDS, STRESS, WORKERS};
 use super::replica::Replica;
 
 pub(crate) struct Deployment<'a> {
@@ -16,6 +16,10 @@ pub(crate) struct Deployment<'a> {
     url: String,
     /// How the nodes that start from now on find their cluster.
     pub(crate) discovery: Discovery,
+    /// The number of worker threads of those nodes. With one, `pause` cannot stop a turn that has been admitted but has
+    /// not read the clock yet, which the oracle would take for a turn that began after the pause.
+    pub(crate) workers: usize,
+    is_stressed: bool,
     /// All processes, including those that have ended.
     replicas: RefCell<Vec<Arc<Replica>>>,
 }
@@ -29,7 +33,20 @@ pub(crate) enum Discovery {
 
 impl<'a> Deployment<'a> {
     pub(crate) fn new(lab: &'a Lab, servers: &[&Database], discovery: Discovery) -> Self {
-        Self { lab, url: database::url(servers), discovery, replicas: RefCell::default() }
+        Self {
+            lab,
+            url: database::url(servers),
+            discovery,
+            workers: 1,
+            is_stressed: false,
+            replicas: RefCell::default(),
+        }
+    }
+
+    /// Gives the members that start from now on a saturated pool, a busy runtime, and a database that is 20 ms away.
+    pub(crate) fn add_stress(&mut self) {
+        self.workers = 2;
+        self.is_stressed = true;
     }
 
     /// Starts members at the same time, and waits until they form one cluster.
@@ -87,6 +104,10 @@ impl<'a> Deployment<'a> {
 
     fn launch(&self, host: usize, listen: Option<String>) -> Arc<Replica> {
         let mut command = self.lab.on(host, env::current_exe().unwrap().to_str().unwrap());
+        command.env(WORKERS, self.workers.to_string());
+        if self.is_stressed && listen.is_some() {
+            command.env(STRESS, "1");
+        }
         command.env(DATABASE, &self.url).envs(listen.map(|address| (LISTEN, address)));
         if let Discovery::Seeds(last) = self.discovery {
             command.env(SEEDS, (1..=last).map(|seed| self.lab.address(seed)).collect::<Vec<_>>().join(","));

@@ -44,8 +44,8 @@ struct Activation {
     id: String,
 }
 
-pub(crate) fn kinds() -> [Kind; 2] {
-    [JournalGrain::kind(JournalGrain::default), EchoGrain::kind(EchoGrain::default)]
+pub(crate) fn kinds() -> [Kind; 3] {
+    [JournalGrain::kind(JournalGrain::default), EchoGrain::kind(EchoGrain::default), super::stress::kind()]
 }
 
 /// The name of the grain that receives an operation.

@@ -4,6 +4,8 @@
 pub(crate) mod database;
 #[path = "deployment.rs"]
 pub(crate) mod deployment;
+#[path = "firewall.rs"]
+mod firewall;
 #[path = "../storage/folder.rs"]
 pub(crate) mod folder;
 #[path = "grains.rs"]
@@ -13,6 +15,8 @@ pub(crate) mod history;
 #[path = "../e2e/lab.rs"]
 #[allow(dead_code, reason = "the end-to-end tests use more of it")]
 pub(crate) mod lab;
+#[path = "latency.rs"]
+mod latency;
 #[path = "../storage/postgres.rs"]
 #[allow(dead_code, reason = "the storage tests use more of it")]
 mod postgres;
@@ -25,3 +29,5 @@ pub(crate) mod program;
 pub(crate) mod replica;
 #[path = "../storage/standby.rs"]
 mod standby;
+#[path = "stress.rs"]
+mod stress;

@@ -14,6 +14,7 @@ mod databases;
 mod guide;
 mod harness;
 mod oracle;
+mod overload;
 mod partitions;
 mod restarts;
 mod scenario;

@@ -1,25 +1,18 @@
 //! Firewalls between members that all reach the database and the client.
 
 use crate::harness::deployment::{Deployment, Discovery};
-use crate::harness::lab::{self, Lab, skip};
+use crate::harness::lab::{Lab, skip};
 use crate::harness::replica::until;
 use crate::scenario::{on_hosts, serve, step, stops, verify};
 
 /// The resets from the other side pass, as they do if a single firewall stands between the sides.
 const REFUSE: &str = "tcp flags & rst == 0 reject with tcp reset";
 
-/// Applies an nftables rule to the packets that a host receives from these others.
-fn filter(lab: &Lab, host: usize, from: &[usize], rule: &str) -> Result<(), String> {
-    let sources = from.iter().map(|&host| lab::address(host)).collect::<Vec<_>>().join(", ");
-    let chain = format!("type filter hook input priority 0; ip saddr {{ {sources} }} {rule};");
-    lab::run(lab.on(host, "nft").arg(format!("table ip faults {{ chain input {{ {chain} }}; }}"))).map(drop)
-}
-
 /// Like [`on_hosts`], but skips the test if the machine cannot apply the rule.
 fn with_firewall(hosts: usize, rule: &str, test: impl FnOnce(&Lab, &Deployment<'_>)) {
     on_hosts(hosts, |lab, database| {
         // A host sends no packets to itself.
-        if let Err(why) = filter(lab, database.host, &[database.host], rule) {
+        if let Err(why) = lab.filter(database.host, &[database.host], rule) {
             return skip(&why);
         }
         let deployment = Deployment::new(lab, &[database], Discovery::Witness);
@@ -36,7 +29,7 @@ fn the_larger_side_survives_a_one_way_partition() {
         client.serves();
 
         step("a member receives no packets from the others");
-        filter(lab, 1, &[2, 3], "drop").unwrap();
+        lab.filter(1, &[2, 3], "drop").unwrap();
         stops(&first);
         serve(&[&second, &third], &client);
         let fourth = deployment.member(4);
@@ -44,7 +37,7 @@ fn the_larger_side_survives_a_one_way_partition() {
 
         step("the others can connect to a member, but it cannot connect to them");
         for host in [3, 4] {
-            filter(lab, host, &[2], "tcp dport 7000 drop").unwrap();
+            lab.filter(host, &[2], "tcp dport 7000 drop").unwrap();
         }
         stops(&second);
         serve(&[&third, &fourth], &client);
@@ -57,7 +50,7 @@ fn one_side_survives_a_firewall_that_refuses() {
         let [first, second, third] = deployment.members([1, 2, 3]);
         let client = deployment.client(4);
         client.serves();
-        let refuse = |host, from: &[usize]| filter(lab, host, from, REFUSE).unwrap();
+        let refuse = |host, from: &[usize]| lab.filter(host, from, REFUSE).unwrap();
 
         step("the firewall separates one member from two");
         refuse(1, &[2, 3]);

@@ -6,13 +6,17 @@
 //! | command | response |
 //! | --- | --- |
 //! | `sweep OPERATION MILLISECONDS` | how many grains answered, when all were called at once with this deadline |
+//! | `read-new` | how many answered, when as many journals were read that had no activation |
 //! | `flush` | empty, after all calls that have begun are in the history |
 //! | `pause` | empty, after the process has stopped itself with `SIGSTOP`, continued, and read all journals |
 //! | `leave MILLISECONDS` | empty, after a graceful shutdown with this grace period |
+//! | `ready` | empty, or the reason that the node is not ready |
+//! | `slow-sql`, `insert-orders`, `block SECONDS` | empty, after this [stress](super::stress) has been started |
 //! | `topology`, `settled` | as in `src/bin/node.rs` |
 //!
 //! When the node has stopped, the program prints `* stopped RESULT`. It exits when its stdin closes.
 
+use std::ops::Range;
 use std::process::{self, Command};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +31,7 @@ use tracing_subscriber::fmt::format::Writer;
 
 use super::grains::{self, GRAINS};
 use super::history::{Operation, now};
+use super::{latency, stress};
 
 /// The URL of the database. Its presence makes the process a node.
 pub(crate) const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
@@ -34,6 +39,12 @@ pub(crate) const DATABASE: &str = "GRISTMILL_NODE_DATABASE";
 pub(crate) const LISTEN: &str = "GRISTMILL_NODE_LISTEN";
 /// A node without seeds uses the witness.
 pub(crate) const SEEDS: &str = "GRISTMILL_NODE_SEEDS";
+/// The number of worker threads.
+pub(crate) const WORKERS: &str = "GRISTMILL_NODE_WORKERS";
+/// If set, the node has a distant database and, once it has started, slow statements and a busy runtime.
+pub(crate) const STRESS: &str = "GRISTMILL_NODE_STRESS";
+
+const STRESS_ROUND_TRIP: Duration = Duration::from_millis(20);
 
 /// Long enough that no call fails only because the machine is busy.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
@@ -62,14 +73,18 @@ pub(crate) fn run_if_node() {
         .with_ansi(false)
         .with_writer(std::io::stderr)
         .init();
-    // With one thread, `pause` cannot stop a turn that has been admitted but has not read the clock yet. The oracle
-    // would take that for a turn that began after the pause.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let workers = env::var(WORKERS).unwrap().parse().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build().unwrap();
+    let url = if is_stressed() { latency::delay(&url, STRESS_ROUND_TRIP) } else { url };
     match runtime.block_on(start(&url)) {
         Ok(program) => runtime.block_on(Arc::new(program).serve()),
         Err(error) => println!("* failed {error}"),
     }
     process::exit(0)
+}
+
+fn is_stressed() -> bool {
+    env::var_os(STRESS).is_some()
 }
 
 async fn start(url: &str) -> Result<Program, Box<dyn std::error::Error>> {
@@ -88,6 +103,10 @@ async fn start(url: &str) -> Result<Program, Box<dyn std::error::Error>> {
         Err(_) => ClusterActor::start_client(config.build()?).await?,
     };
     println!("* started {} {}", context.address(), context.id());
+    if is_stressed() {
+        stress::run_slow_sql(&context);
+        stress::keep_busy();
+    }
     Ok(Program { cluster, context, in_flight: Arc::default(), leaving: Notify::new() })
 }
 
@@ -133,12 +152,17 @@ impl Program {
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["sweep", operation, milliseconds] => {
                 let deadline = Duration::from_millis(milliseconds.parse()?);
-                return Ok(self.sweep(Operation::parse(operation), deadline).await.to_string());
+                return Ok(self.sweep(Operation::parse(operation), 0..GRAINS, deadline).await.to_string());
             }
+            ["read-new"] => return Ok(self.sweep(Operation::Read, GRAINS..2 * GRAINS, DEADLINE).await.to_string()),
             ["flush"] => drop(self.in_flight.write().await),
+            ["ready"] => self.context.health()?,
+            ["slow-sql"] => stress::run_slow_sql(&self.context),
+            ["insert-orders"] => stress::insert_orders(&self.context),
+            ["block", seconds] => stress::block_workers(&self.context, seconds.parse()?),
             ["pause"] => {
                 Command::new("kill").args(["-STOP", &process::id().to_string()]).status()?;
-                self.sweep(Operation::Read, DEADLINE).await;
+                self.sweep(Operation::Read, 0..GRAINS, DEADLINE).await;
             }
             ["topology"] => {
                 let topology = self.context.topology();
@@ -158,8 +182,8 @@ impl Program {
         Ok(String::new())
     }
 
-    async fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
-        let calls = (0..GRAINS).map(|number| grains::call(&self.context, operation, number, deadline));
+    async fn sweep(&self, operation: Operation, numbers: Range<usize>, deadline: Duration) -> usize {
+        let calls = numbers.map(|number| grains::call(&self.context, operation, number, deadline));
         join_all(calls).await.into_iter().filter(|&is_answered| is_answered).count()
     }
 }

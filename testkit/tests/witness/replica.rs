@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::grains::GRAINS;
 use super::history::{Operation, now};
 use super::process::{Node, WAIT_TIMEOUT};
+use super::program::DEADLINE;
 
 /// A member or a client, on its own host.
 pub(crate) struct Replica {
@@ -25,6 +26,13 @@ impl Replica {
         self.printed("* stopped").is_some()
     }
 
+    /// The lines of the log that contain this text.
+    pub(crate) fn logged(&self, text: &str) -> Vec<String> {
+        let lines = self.lines();
+        let log = lines.iter().filter_map(|line| line.strip_prefix("stderr: "));
+        log.filter(|line| line.contains(text)).map(String::from).collect()
+    }
+
     /// Calls all grains at once, and returns how many answered.
     pub(crate) fn sweep(&self, operation: Operation, deadline: Duration) -> usize {
         self.ask(&format!("sweep {operation:?} {}", deadline.as_millis())).unwrap().parse().unwrap()
@@ -35,7 +43,7 @@ impl Replica {
         for operation in [Operation::Read, Operation::Write, Operation::Ping] {
             until(&format!("all grains answer a {operation:?} through host {}", self.host), || {
                 assert_eq!(self.printed("* stopped"), None, "host {}", self.host);
-                self.sweep(operation, Duration::from_secs(3)) == GRAINS
+                self.sweep(operation, DEADLINE) == GRAINS
             });
         }
     }
