@@ -36,5 +36,8 @@ pub(crate) async fn require_standby(primary: &Server) {
 }
 
 pub(crate) async fn promote(standby: &Server) {
-    standby.session("postgres").await.batch_execute("SELECT pg_promote()").await.unwrap();
+    // The snapshot of a statement that waits for the promotion could conflict with the remaining recovery.
+    let admin = standby.session("postgres").await;
+    admin.batch_execute("SELECT pg_promote(wait => false)").await.unwrap();
+    until("the promotion", async || count(&admin, "pg_is_in_recovery() AS it WHERE it").await == 0).await;
 }
