@@ -21,6 +21,7 @@
 //! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
 //! | [`silence`] | limits how long the server waits for a client |
 //! | [`failure`] | classifies errors |
+//! | [`timer`] | times out responses, without counting the delays of this process |
 
 mod batch;
 mod citus;
@@ -39,6 +40,7 @@ mod silence;
 mod single;
 mod snapshots;
 mod statement;
+mod timer;
 mod user_sql;
 
 use std::future::ready;

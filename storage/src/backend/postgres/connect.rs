@@ -18,7 +18,7 @@ use gristmill_messages::logging;
 use rand::seq::SliceRandom as _;
 use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{AsyncMessage, Client, Config, Error};
@@ -27,6 +27,7 @@ use self::address::{Address, Endpoint, Route};
 use self::environment::Environment;
 use self::tls::{Handshake, HandshakeOutcome, TlsMode};
 use super::failure::error_chain;
+use super::timer::timeout;
 use crate::caller::budget::Budget;
 
 /// Finds the primary among the hosts of an address. The primary changes with a failover.

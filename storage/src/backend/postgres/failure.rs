@@ -3,10 +3,11 @@
 use std::iter::successors;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
+use super::timer::timeout;
 use crate::error::StorageError;
 
 /// The SQLSTATE that the commit function raises if a precondition does not hold.
