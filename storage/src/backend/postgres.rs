@@ -18,6 +18,7 @@
 //! | [`database`] | runs a job on a connection, with retries |
 //! | [`pool`] | limits and reuses connections, and tracks abandoned transactions |
 //! | [`statement`] | defines statements and jobs |
+//! | [`compartment`] | groups transactions by what can slow them down |
 //! | [`connect`] | parses the connection string, finds the primary and negotiates TLS |
 //! | [`silence`] | limits how long the server waits for a client |
 //! | [`failure`] | classifies errors |
@@ -25,6 +26,7 @@
 
 mod batch;
 mod citus;
+mod compartment;
 mod connect;
 mod control;
 mod database;
@@ -153,7 +155,12 @@ impl PostgresStorage {
     /// # Errors
     /// Fails if a statement fails or the script takes more than a minute.
     pub async fn execute_batch(&self, statements: &str) -> Result<(), StorageError> {
-        self.database.run(Script::new(statements)).await.map_err(as_failed)
+        self.database.run(Script::new(statements)).await.map_err(as_failed)?;
+        // The script may have distributed a table.
+        if let Err(error) = self.refresh_placement().await {
+            logging::debug!(%error, "failed to read the placement of the shards; will retry");
+        }
+        Ok(())
     }
 
     /// Turns off the warnings about settings under which the server can lose commits. Use it if they do not apply: for
@@ -196,7 +203,7 @@ impl PostgresStorage {
         let sequence = Arc::<Sequence>::default();
         let has_citus = citus::setup::is_installed(&database).await?;
         let tables = match citus::setup::prepare(&database, has_citus, distributes).await? {
-            true => Tables::Citus(Citus::new(&database, &sequence)),
+            true => Tables::Citus(Citus::open(&database, &sequence).await?),
             false => Tables::Single(Single::open(&database, &sequence).await?),
         };
         // A member that starts does not wait long for `check_configuration`.
@@ -241,8 +248,16 @@ impl PostgresStorage {
         self.database.read(text, values).await
     }
 
+    async fn refresh_placement(&self) -> Result<(), StorageError> {
+        match &*self.tables {
+            Tables::Single(_) => Ok(()),
+            Tables::Citus(citus) => citus.refresh_placement().await,
+        }
+    }
+
     async fn check_tables(&self) -> Result<Vec<String>, StorageError> {
         schema::check_unchanged(&self.database, &self.schema).await?;
+        self.refresh_placement().await?;
         let mut warnings = Vec::from_iter(schema::check_privileges(&self.database, self.has_rows()).await?);
         warnings.extend(match &*self.tables {
             Tables::Single(single) => single.check().await?,

@@ -112,10 +112,8 @@ async fn only_connection_of_a_full_server_serves_all_work() {
     assert_eq!(increment(&storage).await, Ok(1));
 
     // Now the control plane is the first to connect.
-    let storage = {
-        drop(storage);
-        PostgresStorage::connect(&url).await.unwrap()
-    };
+    drop(storage);
+    let storage = PostgresStorage::connect(&url).await.unwrap();
     let end = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'scarce'";
     admin.batch_execute(end).await.unwrap();
     assert_eq!(increment(&storage).await, Ok(2));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod batching;
+mod bulkheads;
 mod citus;
 mod contract;
 mod control;

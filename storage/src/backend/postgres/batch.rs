@@ -10,21 +10,27 @@ mod queue;
 pub(super) mod scan;
 pub(super) mod sql_commit;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use self::queue::{BATCH_WEIGHT, BatchQueue, Queued, STALL_TIMEOUT};
+use super::compartment::{Compartment, Fingerprint};
 use super::connect::ConnectError;
 use super::database::Database;
 use super::failure::{Failure, Fault};
+use super::pool::bulkhead::Demand;
 use super::pool::{ALL_IN_USE, Lease, RECONNECT_BACKOFF};
 use super::statement::{Access, Job, Session};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sync::lock;
+
+/// The number of queues of a batcher from which the idle ones are dropped.
+const MAX_IDLE_COMPARTMENTS: usize = 256;
 
 /// A way to run several requests in one transaction.
 pub(super) trait Batching: Send + Sync + Sized + 'static {
@@ -36,6 +42,15 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
     /// Returns the share of a batch that a request takes, in parts of [`BATCH_WEIGHT`]. One that takes more than half
     /// runs alone.
     fn weight(&self, request: &Self::Request) -> usize;
+
+    fn compartment(&self, _: &Self::Request) -> Compartment {
+        Compartment::default()
+    }
+
+    /// Returns whether the request has SQL that has been fast, so that it may be batched with other such SQL.
+    fn has_fast_sql(&self, _: &Self::Request) -> bool {
+        false
+    }
 
     /// See [`Job::changes_session`].
     fn changes_session(_: &[Self::Request]) -> bool {
@@ -53,6 +68,13 @@ pub(super) trait Batching: Send + Sync + Sized + 'static {
 pub(super) struct Batcher<B: Batching> {
     pub(super) batching: Arc<B>,
     database: Arc<Database>,
+    compartments: Mutex<BTreeMap<Compartment, Arc<CompartmentBatcher<B>>>>,
+}
+
+struct CompartmentBatcher<B: Batching> {
+    batching: Arc<B>,
+    database: Arc<Database>,
+    compartment: Compartment,
     queue: Mutex<BatchQueue<Waiting<B>>>,
 }
 
@@ -65,6 +87,8 @@ enum BatchOutcome<B: Batching> {
     Done(Result<B::Response, StorageError>),
     /// Nothing was changed, and the caller has to retry the request outside of the queue.
     Retry(B::Request),
+    /// Nothing was changed, and the request now belongs in another queue.
+    Requeue(B::Request),
 }
 
 struct Batch<B: Batching>(Arc<B>, Vec<B::Request>);
@@ -74,6 +98,10 @@ impl<B: Batching> Job for Batch<B> {
 
     fn access(&self) -> Access {
         B::ACCESS
+    }
+
+    fn compartment(&self) -> Compartment {
+        self.1.first().map(|request| self.0.compartment(request)).unwrap_or_default()
     }
 
     fn changes_session(&self) -> bool {
@@ -87,19 +115,32 @@ impl<B: Batching> Job for Batch<B> {
 
 impl<B: Batching> Batcher<B> {
     pub(super) fn new(batching: B, database: &Arc<Database>) -> Arc<Self> {
-        Arc::new(Self { batching: Arc::new(batching), database: Arc::clone(database), queue: Mutex::default() })
+        Arc::new(Self { batching: Arc::new(batching), database: Arc::clone(database), compartments: Mutex::default() })
     }
 
     /// Runs a request like [`Database::run`], but in a batch.
-    pub(super) async fn run(self: &Arc<Self>, mut request: B::Request) -> Result<B::Response, StorageError> {
-        let weight = self.batching.weight(&request);
-        if weight <= BATCH_WEIGHT / 2 {
+    pub(super) async fn run(&self, mut request: B::Request) -> Result<B::Response, StorageError> {
+        loop {
+            let weight = self.batching.weight(&request);
+            if weight > BATCH_WEIGHT / 2 {
+                break;
+            }
+            let batcher = self.batcher_for(&request);
             let (caller, outcome) = oneshot::channel();
-            let (item, background) = (Waiting { request, caller }, Caller::current().background);
-            self.enqueue(Queued { item, weight, budget: Budget::current(), background });
+            let item = Waiting { request, caller };
+            batcher.enqueue(Queued {
+                item,
+                weight,
+                budget: Budget::current(),
+                background: Caller::current().background,
+            });
             match outcome.await.map_err(|_| StorageError::Failed("the task that sends batches has stopped".into()))? {
                 BatchOutcome::Done(response) => return response,
-                BatchOutcome::Retry(returned) => request = returned,
+                BatchOutcome::Requeue(returned) => request = returned,
+                BatchOutcome::Retry(returned) => {
+                    request = returned;
+                    break;
+                }
             }
         }
         // Boxed, so that this rare path does not enlarge every request's future.
@@ -112,6 +153,27 @@ impl<B: Batching> Batcher<B> {
         responses.pop().ok_or_else(|| StorageError::Failed("the database returned no result".into()))
     }
 
+    fn batcher_for(&self, request: &B::Request) -> Arc<CompartmentBatcher<B>> {
+        let mut compartment = self.batching.compartment(request);
+        if self.batching.has_fast_sql(request) {
+            compartment.sql = Some(Fingerprint::FAST);
+        }
+        let mut compartments = lock(&self.compartments);
+        if let Some(batcher) = compartments.get(&compartment) {
+            return Arc::clone(batcher);
+        }
+        if compartments.len() >= MAX_IDLE_COMPARTMENTS {
+            compartments.retain(|_, batcher| Arc::strong_count(batcher) > 1);
+        }
+        let batching = Arc::clone(&self.batching);
+        let database = Arc::clone(&self.database);
+        let batcher = Arc::new(CompartmentBatcher { batching, database, compartment, queue: Mutex::default() });
+        compartments.insert(compartment, Arc::clone(&batcher));
+        batcher
+    }
+}
+
+impl<B: Batching> CompartmentBatcher<B> {
     fn lock(&self) -> MutexGuard<'_, BatchQueue<Waiting<B>>> {
         lock(&self.queue)
     }
@@ -139,6 +201,26 @@ impl<B: Batching> Batcher<B> {
         if let Some(id) = id {
             tokio::spawn(SenderTask { batcher: Arc::clone(self), id }.run());
         }
+    }
+
+    async fn connect(&self) -> Result<Lease, ConnectError> {
+        let connections = &self.database.connections;
+        if B::ACCESS == Access::Write && self.compartment.sql.is_none() {
+            connections.bulkhead.expect_commits();
+        }
+        connections.try_get(Demand { access: B::ACCESS, compartment: self.compartment, background: None }).await
+    }
+
+    /// Takes the next batch, without the requests that were cancelled or have turned out to be slow.
+    fn take(&self, sender: u64) -> Vec<Queued<Waiting<B>>> {
+        let mut batch = self.lock().take(sender, Instant::now());
+        batch.retain(|request| !request.item.caller.is_closed());
+        if self.compartment.sql == Some(Fingerprint::FAST) {
+            for Queued { item, .. } in batch.extract_if(.., |it| !self.batching.has_fast_sql(&it.item.request)) {
+                drop(item.caller.send(BatchOutcome::Requeue(item.request)));
+            }
+        }
+        batch
     }
 
     async fn send(&self, lease: Lease, batch: Vec<Queued<Waiting<B>>>) {
@@ -176,7 +258,7 @@ impl<B: Batching> Batcher<B> {
 
 /// A task that sends one batch at a time, for as long as the queue needs it.
 struct SenderTask<B: Batching> {
-    batcher: Arc<Batcher<B>>,
+    batcher: Arc<CompartmentBatcher<B>>,
     id: u64,
 }
 
@@ -188,10 +270,9 @@ impl<B: Batching> SenderTask<B> {
             if !linger.is_zero() {
                 sleep(linger).await;
             }
-            match batcher.database.connections.try_get(B::ACCESS).await {
+            match batcher.connect().await {
                 Ok(lease) => {
-                    let mut batch = batcher.lock().take(*id, Instant::now());
-                    batch.retain(|request| !request.item.caller.is_closed());
+                    let batch = batcher.take(*id);
                     if batch.is_empty() { lease.release() } else { batcher.send(lease, batch).await }
                 }
                 Err(ConnectError { kind, text }) => {
@@ -215,7 +296,7 @@ impl<B: Batching> Drop for SenderTask<B> {
 }
 
 /// A task that enforces the deadlines of queued requests, and starts another sender if all are stalled.
-struct DeadlineTask<B: Batching>(Option<Arc<Batcher<B>>>);
+struct DeadlineTask<B: Batching>(Option<Arc<CompartmentBatcher<B>>>);
 
 impl<B: Batching> DeadlineTask<B> {
     async fn run(mut self) {

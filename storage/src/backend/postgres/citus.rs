@@ -22,6 +22,7 @@ mod barrier;
 mod commit;
 mod dialect;
 mod layout;
+mod placement;
 mod read;
 pub(super) mod setup;
 
@@ -36,6 +37,7 @@ use self::barrier::Barrier;
 use self::commit::Commits;
 use self::dialect::CITUS;
 use self::layout::{Part, PerPart, Place};
+use self::placement::Placement;
 pub(super) use self::read::load_without_lock;
 use self::read::{Loads, Scans};
 use super::batch::scan;
@@ -62,22 +64,33 @@ pub(super) struct Citus {
     ascending: PerPart<Arc<Batcher<Scans>>>,
     descending: PerPart<Arc<Batcher<Scans>>>,
     barrier: Arc<Batcher<Barrier>>,
+    placement: Arc<Placement>,
 }
 
 impl Citus {
-    pub(super) fn new(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Self {
-        let commits = || Commits(Arc::clone(sequence));
-        Self {
+    pub(super) async fn open(database: &Arc<Database>, sequence: &Arc<Sequence>) -> Result<Self, StorageError> {
+        let placement = Arc::<Placement>::default();
+        placement.refresh(database).await?;
+        let commits = || Commits { sequence: Arc::clone(sequence), placement: Arc::clone(&placement) };
+        let scans = |part, order| Scans { part, order, placement: Arc::clone(&placement) };
+        Ok(Self {
             database: Arc::clone(database),
             local_commits: PerPart::new(|_| Batcher::new(commits(), database)),
             commits: Batcher::new(commits(), database),
             sql_commits: Batcher::new(SqlCommits::new(commits()), database),
-            loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
-            locking_loads: PerPart::new(|part| Batcher::new(Loads(part), database)),
-            ascending: PerPart::new(|part| Batcher::new(Scans(part, Order::Ascending), database)),
-            descending: PerPart::new(|part| Batcher::new(Scans(part, Order::Descending), database)),
+            loads: PerPart::new(|part| Batcher::new(Loads { part, placement: Arc::clone(&placement) }, database)),
+            locking_loads: PerPart::new(|part| {
+                Batcher::new(Loads { part, placement: Arc::clone(&placement) }, database)
+            }),
+            ascending: PerPart::new(|part| Batcher::new(scans(part, Order::Ascending), database)),
+            descending: PerPart::new(|part| Batcher::new(scans(part, Order::Descending), database)),
             barrier: Batcher::new(Barrier, database),
-        }
+            placement,
+        })
+    }
+
+    pub(super) async fn refresh_placement(&self) -> Result<(), StorageError> {
+        self.placement.refresh(&self.database).await
     }
 
     pub(super) async fn load(&self, grain: &ClusterIdentity) -> Result<Option<Record>, StorageError> {

@@ -8,8 +8,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::Row;
 
+use super::compartment::Compartment;
 use super::failure::{Failure, Fault, Suspicion};
 use super::pool::abandoned::CHECK_INTERVAL;
+use super::pool::bulkhead::Demand;
 use super::pool::{ConnectionPool, Lease};
 use super::statement::{Access, Job, Statement, Values};
 use crate::caller::Caller;
@@ -31,7 +33,7 @@ pub(super) struct Database {
 
 impl Database {
     /// Waits for the permit that background work must hold while it uses a connection. Other work needs no permit.
-    pub(super) async fn admit(
+    async fn admit(
         &self,
         background: Option<&Priority>,
         deadline: Instant,
@@ -50,13 +52,16 @@ impl Database {
     /// # Errors
     /// Returns `Unavailable` if nothing was changed, and `Failed` if the outcome is unknown.
     pub(super) async fn run<J: Job>(self: &Arc<Self>, job: J) -> Result<J::Response, StorageError> {
-        let background = Caller::current().background.filter(|_| !job.is_admitted());
+        let priority = Caller::current().background;
+        let demand = Demand { access: job.access(), compartment: job.compartment(), background: priority.as_deref() };
+        // Work that may be slow must not hold the permits that other background work needs.
+        let background = demand.background.filter(|_| !self.connections.bulkhead.limits(demand.compartment));
         let (budget, job) = (Budget::current(), Arc::new(job));
         let mut backoff = Duration::from_millis(5);
         let mut suspicion = Suspicion::default();
         loop {
-            let permit = self.admit(background.as_deref(), budget.deadline).await.map_err(StorageError::Unavailable)?;
-            let lease = self.connections.get(job.access(), budget).await.map_err(StorageError::Unavailable)?;
+            let permit = self.admit(background, budget.deadline).await.map_err(StorageError::Unavailable)?;
+            let lease = self.connections.get(demand, budget).await.map_err(StorageError::Unavailable)?;
             let (this, sent) = (Arc::clone(self), Arc::clone(&job));
             // Spawn a task, so that cancelling the caller cannot leave a connection in the middle of a statement.
             let response = tokio::spawn(async move { this.send(lease, &*sent).await }).await;
@@ -151,7 +156,8 @@ async fn monitor(database: Weak<Database>) {
     let mut reconnected = Instant::now();
     while let Some(database) = database.upgrade().filter(|it| it.connections.abandoned.needs_monitor()) {
         let connections = &database.connections;
-        let mut lease = std::pin::pin!(connections.get(Access::Read, Budget::current()));
+        let demand = Demand { access: Access::Read, compartment: Compartment::default(), background: None };
+        let mut lease = std::pin::pin!(connections.get(demand, Budget::current()));
         let lease = loop {
             match timeout(FREE_SLOT_TIMEOUT, &mut lease).await {
                 Ok(lease) => break lease,

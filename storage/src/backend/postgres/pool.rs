@@ -8,6 +8,7 @@
 //! those transactions can be checked while all commits wait for a synchronous standby.
 
 pub(super) mod abandoned;
+pub(super) mod bulkhead;
 mod permits;
 pub(super) mod reserved;
 
@@ -22,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::abandoned::{AbandonedTransactions, CHECK_INTERVAL, Tag};
+use self::bulkhead::{Bulkhead, BulkheadPermit, Demand};
 use self::permits::{Limit, Permits};
 use self::reserved::MIN_UNRESERVED;
 use super::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
@@ -68,8 +70,7 @@ pub(super) struct ConnectionPool {
     writers: Limit,
     /// Limits background work, so that a quarter of the connections remain for callers.
     pub(super) background: Limit,
-    /// Limits application queries to half of the connections, leaving the rest for commits.
-    pub(super) queries: Limit,
+    pub(super) bulkhead: Bulkhead,
     pub(super) abandoned: AbandonedTransactions,
 }
 
@@ -129,7 +130,7 @@ impl ConnectionPool {
 
     fn with(source: PoolSource, max_size: Option<usize>) -> Self {
         let size = max_size.unwrap_or(*DEFAULT_SIZE.end()).clamp(1, Semaphore::MAX_PERMITS);
-        let [slots, writers, background, queries] = limits(size).map(Limit::new);
+        let [slots, writers, background] = limits(size).map(Limit::new);
         Self {
             source,
             configured_limit: max_size.map(|_| size),
@@ -138,7 +139,7 @@ impl ConnectionPool {
             slots,
             writers,
             background,
-            queries,
+            bulkhead: Bulkhead::new(size),
             abandoned: AbandonedTransactions::new(),
         }
     }
@@ -159,10 +160,11 @@ impl ConnectionPool {
     fn resize(&self) {
         let limit = self.limit();
         let reserved = self.reserved.load(Ordering::Relaxed).min(limit.saturating_sub(MIN_UNRESERVED));
-        let [slots, writers, background, queries] = limits(limit - reserved);
+        let [slots, writers, background] = limits(limit - reserved);
         let before = self.max_size();
+        self.bulkhead.resize(slots);
         // The parts shrink first, so that none of them is left with all connections.
-        if self.writers.resize(writers) & self.background.resize(background) & self.queries.resize(queries) {
+        if self.writers.resize(writers) & self.background.resize(background) {
             self.slots.resize(slots);
         }
         if let PoolSource::BuiltIn(pool) = &self.source
@@ -220,11 +222,11 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// Returns the reason if no connection becomes available within the budget.
-    pub(super) async fn get(&self, access: Access, budget: Budget) -> Result<Lease, String> {
+    pub(super) async fn get(&self, demand: Demand<'_>, budget: Budget) -> Result<Lease, String> {
         let mut last = None;
         let found = async {
             loop {
-                match self.try_get(access).await {
+                match self.try_get(demand).await {
                     Ok(lease) => return Ok(lease),
                     Err(ConnectError { kind, text }) if kind.is_retried(&budget) => {
                         last = Some(text);
@@ -241,9 +243,10 @@ impl ConnectionPool {
     }
 
     /// Waits for the permits, and makes one attempt to connect if no connection is idle.
-    pub(super) async fn try_get(&self, access: Access) -> Result<Lease, ConnectError> {
+    pub(super) async fn try_get(&self, demand: Demand<'_>) -> Result<Lease, ConnectError> {
         let requested_at = Instant::now();
-        let writer = if access == Access::Read { None } else { self.writer().await? };
+        let admitted = self.pass_bulkhead(demand).await?;
+        let writer = if demand.access == Access::Read { None } else { self.writer().await? };
         let slot = self.slots.acquire().await;
         let connection = match &self.source {
             PoolSource::BuiltIn(pool) => pool
@@ -256,7 +259,7 @@ impl ConnectionPool {
             }
         };
         match connection {
-            Ok(connection) => Ok(Lease { connection, permits: Permits { slot, writer } }),
+            Ok(connection) => Ok(Lease { connection, permits: Permits { slot, writer, _bulkhead: admitted } }),
             Err(error) => {
                 if error.kind == ConnectErrorKind::TooManyConnections {
                     // Hold the slot for a while, so that other statements use the existing connections.
@@ -266,6 +269,25 @@ impl ConnectionPool {
                     });
                 }
                 Err(error)
+            }
+        }
+    }
+
+    /// Waits for a permit of the bulkhead. A long wait counts as an outage if there are abandoned transactions.
+    async fn pass_bulkhead(&self, demand: Demand<'_>) -> Result<Option<BulkheadPermit>, ConnectError> {
+        if !self.bulkhead.limits(demand.compartment) {
+            return Ok(None);
+        }
+        let mut permit = Box::pin(self.bulkhead.acquire(demand));
+        loop {
+            match timeout(CHECK_INTERVAL, &mut permit).await {
+                Ok(permit) => return Ok(Some(permit)),
+                Err(_) if self.abandoned.is_empty() => self.bulkhead.admit(),
+                Err(_) => {
+                    let text =
+                        "earlier statements got no response: a server is down or waiting for a synchronous standby";
+                    return Err(ConnectError { kind: ConnectErrorKind::Unreachable, text: text.into() });
+                }
             }
         }
     }
@@ -288,10 +310,10 @@ impl ConnectionPool {
     }
 }
 
-/// Returns the sizes of `slots`, `writers`, `background` and `queries`.
-fn limits(size: usize) -> [usize; 4] {
+/// Returns the sizes of `slots`, `writers` and `background`.
+fn limits(size: usize) -> [usize; 3] {
     let writers = (size - 1).max(1);
-    [size, writers, (size * 3 / 4).min(writers - 1).max(1), size.div_ceil(2)]
+    [size, writers, (size * 3 / 4).min(writers - 1).max(1)]
 }
 
 async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {

@@ -13,6 +13,7 @@ use gristmill_messages::logging;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row, RowStream, Statement as Prepared};
 
+use super::compartment::{Compartment, Workers};
 use super::connect::direct::configure_if_direct;
 use super::failure::{Failure, Fault, with_timeout};
 use super::silence::{MAX_UNDECLARED_TIMEOUT, declare_timeout};
@@ -77,9 +78,8 @@ pub(super) trait Job: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether the job has already passed `Database::admit`.
-    fn is_admitted(&self) -> bool {
-        false
+    fn compartment(&self) -> Compartment {
+        Compartment::default()
     }
 
     fn run(&self, session: Session<'_>) -> impl Future<Output = Result<Self::Response, Failure>> + Send;
@@ -162,6 +162,12 @@ impl Job for Statement {
 
     fn access(&self) -> Access {
         self.access
+    }
+
+    /// On Citus, these tables are on the workers, and all others of the library on the coordinator.
+    fn compartment(&self) -> Compartment {
+        let reads_shards = ["FROM gristmill_state", "FROM gristmill_rows"].iter().any(|it| self.text.contains(it));
+        if reads_shards { Compartment::on(Workers::ALL) } else { Compartment::default() }
     }
 
     async fn run(&self, session: Session<'_>) -> Result<StatementOutput, Failure> {

@@ -15,19 +15,18 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, TryStreamExt as _};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage, Statement as Prepared};
 
 use self::errors::{commit_failure, user_failure};
 use self::pipeline::{Ended, commit_all};
+use super::compartment::{Compartment, Fingerprint, Workers};
 use super::database::Database;
 use super::failure::{Failure, ends_session, with_timeout};
 use super::sharing::SchemaCheck;
 use super::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
 use super::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
-use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::error::StorageError;
 use crate::sql::{Sql, SqlRow, SqlValue, time};
@@ -85,7 +84,6 @@ struct Select {
     sql: Sql,
     /// The caller's deadline.
     deadline: Instant,
-    _query_permit: OwnedSemaphorePermit,
 }
 
 /// Runs a query in a read-only transaction.
@@ -95,13 +93,7 @@ pub(super) async fn select(
     sql: &Sql,
 ) -> Result<Vec<SqlRow>, StorageError> {
     sql.check()?;
-    let (deadline, background) = (Budget::current().deadline, Caller::current().background);
-    // Admit background work first, so that callers do not queue behind a backlog for a query permit.
-    let _permit = database.admit(background.as_deref(), deadline).await.map_err(StorageError::Unavailable)?;
-    let permit = timeout_at(deadline, database.connections.queries.acquire()).await.ok().flatten();
-    let _query_permit =
-        permit.ok_or_else(|| StorageError::Unavailable("timed out waiting for other queries".into()))?;
-    database.run(Select { dialect, sql: sql.clone(), deadline, _query_permit }).await
+    database.run(Select { dialect, sql: sql.clone(), deadline: Budget::current().deadline }).await
 }
 
 impl Transaction<'_> {
@@ -197,8 +189,8 @@ impl Job for Select {
         session::outlasts_transaction(&self.sql)
     }
 
-    fn is_admitted(&self) -> bool {
-        true
+    fn compartment(&self) -> Compartment {
+        Compartment { sql: Some(Fingerprint::of(&self.sql)), workers: Workers::ALL }
     }
 
     async fn run(&self, session: Session<'_>) -> Result<Vec<SqlRow>, Failure> {

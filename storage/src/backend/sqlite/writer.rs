@@ -31,8 +31,9 @@ const CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 /// The timeout of an application statement, the same as with PostgreSQL.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a transaction keeps running background writes before it defers the rest to the next transaction.
-const BACKGROUND_SLICE: Duration = Duration::from_millis(50);
+/// How long a transaction keeps running writes with statements before it defers the rest to the next transaction.
+/// Callers and background work each get this much.
+const SQL_SLICE: Duration = Duration::from_millis(50);
 
 /// One operation in a transaction. Returns `None` if a precondition does not hold.
 type WriteJob = Box<dyn Fn(&Connection) -> rusqlite::Result<Option<Applied>> + Send>;
@@ -107,8 +108,8 @@ impl Writer<'_> {
             let begun = self.run("BEGIN IMMEDIATE");
             changes.extend(more.into_iter().flat_map(Receiver::try_iter).take(MAX_BATCH));
             let Err(error) = begun else {
-                // Run background writes last. The sort is stable.
-                changes.sort_by_cached_key(PendingWrite::is_background);
+                // Run writes with statements last, and among them background work. The sort is stable.
+                changes.sort_by_cached_key(|change| (!change.sql.is_empty(), change.is_background()));
                 changes = self.finish(changes);
                 continue;
             };
@@ -125,13 +126,13 @@ impl Writer<'_> {
         let (mut outcomes, mut deferred) = (Vec::with_capacity(changes.len()), Vec::new());
         let outcomes = match self.commit(&mut changes, &mut deferred, &mut outcomes) {
             Ok(Ended::Committed) => outcomes,
-            Ok(Ended::RolledBack) => return changes,
+            Ok(Ended::RolledBack) => return changes.into_iter().chain(deferred).collect(),
             // One statement rolled back the whole transaction: it was interrupted, or has `ON CONFLICT ROLLBACK`.
             Err(error @ (StorageError::Constraint { .. } | StorageError::Statement(_)))
                 if outcomes.len() < changes.len() =>
             {
                 drop(changes.remove(outcomes.len()).caller.send(Err(error)));
-                return changes;
+                return changes.into_iter().chain(deferred).collect();
             }
             // A deferred constraint failed. Bisect the batch to find the write that violates it.
             Err(StorageError::Constraint { .. }) if changes.len() > 1 => {
@@ -154,11 +155,15 @@ impl Writer<'_> {
         deferred: &mut Vec<PendingWrite>,
         outcomes: &mut Vec<WriteResult>,
     ) -> Result<Ended, StorageError> {
-        let (mut slice, mut uses_savepoints) = (None, false);
+        let mut foreground_began = None;
+        let mut background_began = None;
+        let mut uses_savepoints = false;
         while let Some(change) = changes.get_mut(outcomes.len()) {
-            if change.is_background() && slice.get_or_insert_with(Instant::now).elapsed() > BACKGROUND_SLICE {
-                *deferred = changes.split_off(outcomes.len());
-                break;
+            let is_background = change.is_background();
+            let began = if is_background { &mut background_began } else { &mut foreground_began };
+            if !change.sql.is_empty() && began.get_or_insert_with(Instant::now).elapsed() > SQL_SLICE {
+                deferred.extend(changes.extract_if(outcomes.len().., |it| it.is_background() == is_background));
+                continue;
             }
             // All later writes get one too, so that their failure does not repeat slow statements.
             uses_savepoints |= change.needs_savepoint;

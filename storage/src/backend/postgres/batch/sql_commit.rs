@@ -2,9 +2,9 @@
 //!
 //! The statements of a batch run one after the other, and one that fails makes the others run again. So the size of a
 //! batch follows the recent cost of its statements: those that are slow, wait for locks or often fail run alone.
+//! Different statements share a batch only after each has been fast.
 
 use std::collections::HashMap;
-use std::hash::BuildHasher as _;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio_postgres::Row;
 
 use super::queue::BATCH_WEIGHT;
 use super::{Batching, share};
+use crate::backend::postgres::compartment::{Compartment, Fingerprint};
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::sharing::Sharing;
 use crate::backend::postgres::statement::{Access, Session, Statement};
@@ -27,6 +28,9 @@ const MAX_COST: usize = 50_000;
 
 /// The minimum cost of a statement, so that a batch has at most 50.
 const MIN_COST: usize = MAX_COST / 50;
+
+/// The cost from which a statement is batched only with itself.
+const MAX_FAST_COST: usize = 5_000;
 
 const MAX_BYTES: usize = 1 << 20;
 
@@ -59,8 +63,14 @@ pub(in crate::backend::postgres) trait CommitStatements:
 pub(in crate::backend::postgres) struct SqlCommits<C> {
     commits: C,
     sharing: Sharing,
-    /// A moving average for each statement in microseconds, by the hash of its text.
-    costs: Mutex<HashMap<u64, usize>>,
+    costs: Mutex<HashMap<Fingerprint, Cost>>,
+}
+
+#[derive(Default)]
+struct Cost {
+    /// A moving average in microseconds.
+    average: usize,
+    is_fast: bool,
 }
 
 impl<C> SqlCommits<C> {
@@ -74,9 +84,18 @@ impl<C> SqlCommits<C> {
             costs.clear();
         }
         for (sql, time) in samples {
-            let text = costs.hasher().hash_one(sql.text());
-            let cost = costs.entry(text).or_default();
-            *cost = (15 * *cost + time.min(FAILURE_COST).as_micros() as usize) / 16;
+            let cost = costs.entry(Fingerprint::of(sql)).or_default();
+            let time = time.min(FAILURE_COST).as_micros() as usize;
+            cost.average = (15 * cost.average + time) / 16;
+            cost.is_fast = cost.average.max(time) < MAX_FAST_COST;
+        }
+    }
+
+    /// Separates the statements of a failed transaction, since any of them may be waiting for a lock.
+    fn separate(&self, statements: &[&Sql]) {
+        let mut costs = lock(&self.costs);
+        for sql in statements {
+            costs.entry(Fingerprint::of(sql)).or_default().is_fast = false;
         }
     }
 }
@@ -92,9 +111,17 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
             return BATCH_WEIGHT;
         }
         let costs = lock(&self.costs);
-        let cost = |sql: &Sql| costs.get(&costs.hasher().hash_one(sql.text())).map_or(0, |cost| *cost).max(MIN_COST);
+        let cost = |sql: &Sql| costs.get(&Fingerprint::of(sql)).map_or(0, |cost| cost.average).max(MIN_COST);
         let (cost, bytes) = (commit.sql.iter().map(cost).sum(), commit.sql.iter().map(Sql::size).sum());
         self.commits.weight(commit).max(share(cost, MAX_COST)).max(share(bytes, MAX_BYTES))
+    }
+
+    fn compartment(&self, commit: &Commit) -> Compartment {
+        Compartment { sql: Some(Fingerprint::of_all(&commit.sql)), ..self.commits.compartment(commit) }
+    }
+
+    fn has_fast_sql(&self, commit: &Commit) -> bool {
+        commit.sql.iter().map(Fingerprint::of).all(|sql| lock(&self.costs).get(&sql).is_some_and(|cost| cost.is_fast))
     }
 
     fn changes_session(commits: &[Commit]) -> bool {
@@ -123,6 +150,9 @@ impl<C: CommitStatements> Batching for SqlCommits<C> {
             *last = if is_violation { VIOLATION_COST } else { FAILURE_COST };
         }
         self.record(statements.iter().copied().zip(times));
+        if result.is_err() {
+            self.separate(&statements);
+        }
         Ok(self.commits.positions(commits, &result?))
     }
 }

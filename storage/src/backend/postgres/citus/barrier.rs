@@ -11,6 +11,7 @@ use tokio_postgres::types::Type;
 
 use super::layout::{VALUES, on_worker_of};
 use crate::backend::postgres::batch::Batching;
+use crate::backend::postgres::compartment::{Compartment, Workers};
 use crate::backend::postgres::database::Database;
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement};
@@ -50,6 +51,10 @@ impl Batching for Barrier {
 
     fn weight(&self, (): &()) -> usize {
         1
+    }
+
+    fn compartment(&self, (): &()) -> Compartment {
+        Compartment::on(Workers::ALL)
     }
 
     async fn run(&self, requests: &[()], session: Session<'_>) -> Result<Vec<()>, Failure> {

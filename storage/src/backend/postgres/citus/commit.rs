@@ -14,9 +14,11 @@ use tokio_postgres::types::Type;
 use super::barrier::await_user_tables;
 use super::dialect::{CITUS, WITHOUT_SQL};
 use super::layout::{Part, Place, lock_with, on_worker_of};
+use super::placement::Placement;
 use crate::backend::postgres::batch::Batching;
 use crate::backend::postgres::batch::commit::{Bytea, check_overlap, size, states, weight};
 use crate::backend::postgres::batch::sql_commit::CommitStatements;
+use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, Fault};
 use crate::backend::postgres::sequence::{Sequence, unless_behind};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, Values};
@@ -71,7 +73,10 @@ const OVERWRITE: &str = " ON CONFLICT (key, part) DO UPDATE SET value = excluded
 const AWAIT_INSERT: &str = " ON CONFLICT DO NOTHING";
 
 /// Batches commits. It ignores their SQL statements.
-pub(super) struct Commits(pub(super) Arc<Sequence>);
+pub(super) struct Commits {
+    pub(super) sequence: Arc<Sequence>,
+    pub(super) placement: Arc<Placement>,
+}
 
 /// What a batch changes in one part.
 #[derive(Default)]
@@ -97,6 +102,11 @@ impl Batching for Commits {
 
     fn weight(&self, commit: &Commit) -> usize {
         weight(commit)
+    }
+
+    fn compartment(&self, commit: &Commit) -> Compartment {
+        let user_tables = (!commit.sql.is_empty()).then(|| self.placement.of_user_tables());
+        Compartment::on(parts(commit).map(|part| self.placement.of_part(part)).chain(user_tables).collect())
     }
 
     async fn run(&self, commits: &[Commit], session: Session<'_>) -> Result<Vec<Vec<Appended>>, Failure> {
@@ -128,7 +138,7 @@ impl CommitStatements for Commits {
         let rows = commits.iter().flat_map(|commit| &commit.rows);
         let numbers = match rows.filter(|(_, change)| matches!(change, RowChange::Append(_))).count() {
             0 => Vec::new(),
-            count => numbers(&self.0, count, session).await?,
+            count => numbers(&self.sequence, count, session).await?,
         };
         let mut statements = encode(commits, numbers).into_iter();
         // A commit may be empty.
@@ -144,11 +154,15 @@ impl CommitStatements for Commits {
 }
 
 /// Returns the part of a commit that changes nothing else.
-pub(super) fn only_part(Commit { state, rows, sql }: &Commit) -> Option<Part> {
-    let states = state.iter().map(|state| Place::of_grain(&state.grain).part);
-    let mut parts = states.chain(rows.iter().map(|(key, _)| Place::of_key(key).part));
+pub(super) fn only_part(commit: &Commit) -> Option<Part> {
+    let mut parts = parts(commit);
     let first = parts.next().unwrap_or_default();
-    (sql.is_empty() && parts.all(|part| part == first)).then_some(first)
+    (commit.sql.is_empty() && parts.all(|part| part == first)).then_some(first)
+}
+
+fn parts(commit: &Commit) -> impl Iterator<Item = Part> {
+    let states = commit.state.iter().map(|state| Place::of_grain(&state.grain).part);
+    states.chain(commit.rows.iter().map(|(key, _)| Place::of_key(key).part))
 }
 
 async fn numbers(sequence: &Sequence, count: usize, session: Session<'_>) -> Result<Vec<i64>, Failure> {

@@ -36,6 +36,7 @@ pub(super) use lock_with;
 pub(super) struct Part(u8);
 
 /// A value for each part.
+#[derive(Default)]
 pub(super) struct PerPart<T>([T; SLOTS as usize]);
 
 /// Where something is stored.

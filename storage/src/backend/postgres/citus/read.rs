@@ -1,6 +1,7 @@
 //! Batched loads and scans of one part, under the locks of their grains.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use gristmill_core::transaction::Rows;
 use gristmill_messages::ClusterIdentity;
@@ -8,9 +9,11 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::layout::{Part, Place, lock_with, on_worker_of};
+use super::placement::Placement;
 use crate::backend::postgres::batch::load::{self, MAX_LOADS};
 use crate::backend::postgres::batch::scan::{self, MAX_SCANS, Scan};
 use crate::backend::postgres::batch::{Batching, share};
+use crate::backend::postgres::compartment::Compartment;
 use crate::backend::postgres::failure::{Failure, with_timeout};
 use crate::backend::postgres::silence::{declare_locks, transaction_settings};
 use crate::backend::postgres::statement::{Access, Job as _, Session, Statement, TRANSFER_TIMEOUT};
@@ -44,9 +47,16 @@ const LAST_ROWS: &str = "SELECT number, key, value
         ORDER BY key DESC LIMIT most
     ) AS page";
 
-pub(super) struct Loads<const LOCKS_ROWS: bool>(pub(super) Part);
+pub(super) struct Loads<const LOCKS_ROWS: bool> {
+    pub(super) part: Part,
+    pub(super) placement: Arc<Placement>,
+}
 
-pub(super) struct Scans(pub(super) Part, pub(super) Order);
+pub(super) struct Scans {
+    pub(super) part: Part,
+    pub(super) order: Order,
+    pub(super) placement: Arc<Placement>,
+}
 
 impl<const LOCKS_ROWS: bool> Batching for Loads<LOCKS_ROWS> {
     type Request = ClusterIdentity;
@@ -58,10 +68,14 @@ impl<const LOCKS_ROWS: bool> Batching for Loads<LOCKS_ROWS> {
         share(1, MAX_LOADS)
     }
 
+    fn compartment(&self, _: &ClusterIdentity) -> Compartment {
+        Compartment::on(self.placement.of_part(self.part))
+    }
+
     async fn run(&self, grains: &[ClusterIdentity], session: Session<'_>) -> Result<Vec<Option<Record>>, Failure> {
         let statement = Statement::read(if LOCKS_ROWS { LOCKING_LOAD } else { LOAD }, load::values(grains));
         let locks = grains.iter().filter_map(|grain| Place::of_grain(grain).lock).collect();
-        Ok(load::records(grains.len(), &read(self.0, locks, statement, session).await?))
+        Ok(load::records(grains.len(), &read(self.part, locks, statement, session).await?))
     }
 }
 
@@ -75,8 +89,12 @@ impl Batching for Scans {
         share(1, MAX_SCANS)
     }
 
+    fn compartment(&self, _: &Scan) -> Compartment {
+        Compartment::on(self.placement.of_part(self.part))
+    }
+
     async fn run(&self, scans: &[Scan], session: Session<'_>) -> Result<Vec<Rows>, Failure> {
-        let Self(part, order) = *self;
+        let Self { part, order, .. } = *self;
         let statement =
             Statement::read(if order == Order::Ascending { FIRST_ROWS } else { LAST_ROWS }, scan::values(scans));
         let locks = scans.iter().filter_map(|(keys, _)| Place::of_range(&keys.start..&keys.end)?.lock).collect();

@@ -123,6 +123,7 @@ impl ControlTask {
     async fn perform(&self, operation: &Operation, session: Session<'_>) -> Result<Option<Record>, Failure> {
         let abandoned = &self.reservation.abandoned;
         abandoned.check(session).await.map_err(Failure::before_changes)?;
+        session.configure().await?;
         // Otherwise each attempt would leave another process on the server.
         let still_running = if operation.writes() { abandoned.writers() } else { abandoned.readers() };
         if still_running > 0 {

@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::bulkhead::BulkheadPermit;
 use crate::sync::lock;
 
 /// A semaphore whose size can change.
@@ -22,6 +23,7 @@ struct LimitSize {
 pub(in crate::backend::postgres) struct Permits {
     pub(super) slot: Option<OwnedSemaphorePermit>,
     pub(super) writer: Option<OwnedSemaphorePermit>,
+    pub(super) _bulkhead: Option<BulkheadPermit>,
 }
 
 impl Limit {

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use futures_util::future::join;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
+use crate::backend::postgres::compartment::{Compartment, Fingerprint};
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
 use crate::backend::postgres::silence::{LINK_TIMEOUT, transaction_settings};
 use crate::backend::postgres::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
@@ -51,6 +52,10 @@ impl Job for Script {
 
     fn access(&self) -> Access {
         Access::Write
+    }
+
+    fn compartment(&self) -> Compartment {
+        Compartment { sql: Some(Fingerprint::SCRIPT), ..Compartment::default() }
     }
 
     fn changes_session(&self) -> bool {

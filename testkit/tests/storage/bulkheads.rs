@@ -1,0 +1,267 @@
+//! Slow SQL or a hung worker delays only the work that needs it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use gristmill::{
+    ClusterIdentity, Commit, GrainStorage, NewState, Order, PostgresStorage, RowChange, Sql, SqliteStorage,
+    StateChange, StorageError,
+};
+use gristmill_core::transaction::keys::{self, Table};
+use gristmill_storage::internal::Caller;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::folder::Folder;
+use crate::postgres::Server;
+use crate::record;
+use crate::standby::{count, until};
+use crate::target::{Target, eventually};
+
+/// The value of the distribution column for each slot.
+const PARTS: [i32; 16] = [1, 24, 10, 5, 4, 16, 0, 3, 52, 28, 6, 13, 2, 41, 9, 11];
+
+/// Gives the stand-in for Citus three workers. A write to the first hangs, like a stopped process even if it is
+/// cancelled, while `hung` has a row.
+const THREE_WORKERS: &str = "
+    INSERT INTO pg_dist_node VALUES (2, 'worker', 2, 'primary'), (3, 'worker', 3, 'primary');
+    INSERT INTO pg_dist_placement VALUES (1, 1), (2, 2), (3, 3);
+    CREATE OR REPLACE FUNCTION get_shard_id_for_distribution_column(name REGCLASS, value INT) RETURNS BIGINT
+        RETURN value % 3 + 1;
+    CREATE TABLE hung ();
+    CREATE FUNCTION hang() RETURNS TRIGGER LANGUAGE plpgsql AS $$ BEGIN
+        WHILE EXISTS (SELECT FROM hung) LOOP
+            BEGIN PERFORM pg_sleep(0.15); EXCEPTION WHEN query_canceled THEN END;
+        END LOOP;
+        RETURN NEW;
+    END $$;
+    CREATE TRIGGER hang BEFORE INSERT ON gristmill_state FOR EACH ROW WHEN (NEW.part % 3 = 0) EXECUTE FUNCTION hang()";
+
+#[derive(Debug, Clone, Copy)]
+enum Work {
+    Commit,
+    Load,
+    Scan,
+    Turn(&'static str),
+    Query(&'static str),
+}
+
+fn new_grain() -> ClusterIdentity {
+    ClusterIdentity::new("account", rand::random::<u64>().to_string())
+}
+
+fn create(grain: ClusterIdentity) -> Commit {
+    Commit::new(Some(StateChange { grain, old: None, new: NewState::Record(record(1, b"x")) }), Vec::new())
+}
+
+async fn perform(storage: &impl GrainStorage, work: Work, caller: Caller) -> Result<(), StorageError> {
+    let mut commit = create(new_grain());
+    let operation = async {
+        match work {
+            Work::Commit => storage.commit(&commit).await,
+            Work::Load => storage.load(&new_grain()).await.map(drop),
+            Work::Scan => storage.scan(&b"a"[..]..&b"b"[..], Order::Descending, 1).await.map(drop),
+            Work::Query(text) => storage.select(&Sql::new(text)).await.map(drop),
+            Work::Turn(text) => {
+                commit.sql.push(Sql::new(text));
+                storage.commit(&commit).await
+            }
+        }
+    };
+    caller.scope(operation).await
+}
+
+/// Every other caller is a durable call.
+fn caller(number: usize) -> Caller {
+    Caller { background: number.is_multiple_of(2).then(Arc::default), is_last_attempt: true, ..Caller::default() }
+}
+
+/// Compares the latencies of a backend that has 30 callers of each slow work with those of an idle one.
+async fn other_work_stays_fast(name: &str, connections: usize, migration: &str, slow: &[Work]) {
+    const FAST: [Work; 5] = [
+        Work::Commit,
+        Work::Load,
+        Work::Scan,
+        Work::Turn("INSERT INTO fast VALUES (1)"),
+        Work::Query("SELECT id FROM fast"),
+    ];
+    let Some(server) = Server::start(name).await else { return };
+    let url = server.create(name, "").await;
+    let idle = PostgresStorage::connect(&url).await.unwrap();
+    let busy = PostgresStorage::builder(&url).connections(connections).connect().await.unwrap();
+    idle.execute_batch("CREATE TABLE slow (id INT); CREATE TABLE fast (id INT)").await.unwrap();
+    for work in FAST.iter().chain(slow) {
+        perform(&busy, *work, Caller::default()).await.unwrap();
+    }
+    let migrator = server.session(name).await;
+    migrator.batch_execute(migration).await.unwrap();
+    let mut load = JoinSet::new();
+    for (number, work) in slow.iter().flat_map(|work| [*work; 30]).enumerate() {
+        let busy = busy.clone();
+        load.spawn(async move { while perform(&busy, work, caller(number)).await.is_ok() {} });
+    }
+    let admin = server.session(name).await;
+    let waiting = "pg_stat_activity WHERE wait_event IN ('PgSleep', 'relation')";
+    until("the slow SQL runs", async || count(&admin, waiting).await > 0).await;
+
+    for work in FAST {
+        let latency = async |storage, number| {
+            let began = Instant::now();
+            // The rest of a call, which also keeps scheduling noise from dominating the ratio.
+            sleep(Duration::from_millis(5)).await;
+            perform(storage, work, caller(number)).await.unwrap();
+            began.elapsed()
+        };
+        for number in 0..2 {
+            let mut ratios = Vec::new();
+            for _ in 0..15 {
+                ratios.push(latency(&busy, number).await.div_duration_f64(latency(&idle, number).await));
+            }
+            ratios.sort_by(f64::total_cmp);
+            let median = ratios[ratios.len() / 2];
+            println!("{name}: {work:?} takes {median:.2} times as long");
+            assert!(median <= 2.0, "{work:?}: {ratios:.1?}");
+        }
+    }
+    assert!(load.try_join_next().is_none(), "slow work has failed");
+}
+
+const SLOW_TURN: Work = Work::Turn("INSERT INTO slow SELECT 1 FROM pg_sleep(0.5)");
+
+#[tokio::test]
+async fn slow_statements_delay_no_other_work() {
+    let slow = [SLOW_TURN, Work::Turn("SELECT 1 AS other FROM pg_sleep(0.5)"), Work::Query("SELECT pg_sleep(0.5)")];
+    other_work_stays_fast("slow_statements", 10, "", &slow).await;
+}
+
+/// That is what a member of 20 has besides its reserved connection.
+#[tokio::test]
+async fn three_connections_keep_other_work_fast() {
+    other_work_stays_fast("slow_small", 3, "", &[SLOW_TURN]).await;
+}
+
+#[tokio::test]
+async fn locked_table_delays_no_other_work() {
+    let slow = [Work::Turn("INSERT INTO slow VALUES (1)"), Work::Query("SELECT id FROM slow")];
+    other_work_stays_fast("slow_locked", 10, "BEGIN; ALTER TABLE slow ADD note TEXT", &slow).await;
+}
+
+#[tokio::test]
+async fn fast_turns_share_no_transaction_with_slow_ones() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = PostgresStorage::connect(&server.create("slow_shared", "").await).await.unwrap();
+    let tables = "CREATE TABLE slow (id INT); CREATE TABLE one (id INT); CREATE TABLE two (id INT)";
+    storage.execute_batch(tables).await.unwrap();
+    let admin = server.session("slow_shared").await;
+    let turns =
+        ["INSERT INTO slow SELECT 1 FROM pg_sleep(0.03)", "INSERT INTO one VALUES (1)", "INSERT INTO two VALUES (1)"];
+    let run = async |text| perform(&storage, Work::Turn(text), Caller::default()).await.unwrap();
+    join_all(turns.repeat(4).into_iter().map(run)).await;
+    assert_eq!(count(&admin, "one JOIN slow ON one.xmin = slow.xmin").await, 0);
+    until("fast statements share a transaction", async || {
+        join_all(turns.repeat(4).into_iter().map(run)).await;
+        count(&admin, "one JOIN two ON one.xmin = two.xmin").await > 0
+    })
+    .await;
+}
+
+/// SQLite has one writer, so a commit, such as that of the roster, waits for some statements, but not for all.
+#[tokio::test]
+async fn sqlite_commit_overtakes_queued_slow_statements() {
+    const SLOW: &str = "WITH RECURSIVE it (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM it LIMIT 100000)
+        INSERT INTO slow SELECT count(*) FROM it";
+    let folder = Folder::new("slow_sqlite");
+    let storage = SqliteStorage::open(folder.0.join("state")).unwrap();
+    storage.execute_batch("CREATE TABLE slow (id INT)").await.unwrap();
+    let slow = join_all((0..30).map(async |_| perform(&storage, Work::Turn(SLOW), Caller::default()).await.unwrap()));
+    let stored = async || storage.select(&Sql::new("SELECT id FROM slow")).await.unwrap().len();
+    let commit = async {
+        perform(&storage, Work::Commit, Caller::default()).await.unwrap();
+        stored().await
+    };
+    let (_, before) = tokio::join!(biased; slow, commit);
+    assert!(before < 30, "the commit has waited for all statements");
+    assert_eq!(stored().await, 30);
+}
+
+/// Loads the hung worker until its first transactions have been abandoned, and meanwhile uses the others.
+async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool; 16]) -> Result<(), StorageError> {
+    // Each side has its own advisory locks, because a hung commit keeps those that it has on other workers.
+    let grain = move |on_hung: bool, side: u64| {
+        let fits = |it: &ClusterIdentity| {
+            is_hung[usize::from(keys::slot(it))] == on_hung && it.stable_hash() % 512 / 256 == side
+        };
+        std::iter::repeat_with(new_grain).find(fits).unwrap()
+    };
+    let call = |to| (Table::Inbox.key(&to, &[]), RowChange::Append("call".into()));
+    let mut load = JoinSet::new();
+    for number in 0..60 {
+        let storage = storage.clone();
+        load.spawn(async move {
+            for attempt in 0..2 {
+                let mut commit = create(grain(true, 0));
+                commit.rows.extend((number % 3 == 0).then(|| call(grain(false, 0))));
+                commit.sql.extend((number % 4 == 0).then(|| Sql::new("SELECT 1")));
+                let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(2)), ..Caller::default() };
+                let other = grain(true, 0);
+                let (committed, _) =
+                    caller.scope(async { tokio::join!(storage.commit(&commit), storage.load(&other)) }).await;
+                assert!(committed.is_err() || attempt > 0, "the worker does not hang");
+            }
+        });
+    }
+    let healthy = async {
+        loop {
+            sleep(Duration::from_millis(50)).await;
+            let mut commit = create(grain(false, 1));
+            commit.rows.push(call(grain(false, 1)));
+            let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(2)), ..Caller::default() };
+            caller.clone().scope(storage.commit(&commit)).await?;
+            caller.scope(storage.load(&grain(false, 1))).await?;
+        }
+    };
+    tokio::select! {
+        failed = healthy => failed,
+        _ = load.join_all() => Ok(()),
+    }
+}
+
+#[tokio::test]
+async fn hung_worker_of_a_stand_in_stalls_no_other() {
+    let Some(server) = Server::start("hung_worker").await else { return };
+    let target = Target::own(Arc::new(server), "hung_worker", true).await;
+    let storage = target.connect().await;
+    storage.execute_batch(THREE_WORKERS).await.unwrap();
+    let admin = target.session().await;
+    admin.batch_execute("INSERT INTO hung DEFAULT VALUES").await.unwrap();
+    let outcome = other_workers_stay_available(&storage, PARTS.map(|part| part % 3 == 0)).await;
+    admin.batch_execute("DELETE FROM hung").await.unwrap();
+    assert_eq!(outcome, Ok(()));
+    until("all connections are free", async || storage.connection_usage().unwrap().0 == 0).await;
+}
+
+#[tokio::test]
+async fn hung_worker_of_citus_stalls_no_other() {
+    // The server stops its own processes for 12 s, including the one that accepts connections.
+    const PAUSE: &str = "DO $$ DECLARE
+        pids TEXT := split_part(pg_read_file('postmaster.pid'), E'\\n', 1)
+            || (SELECT string_agg(' ' || pid, '') FROM pg_stat_activity WHERE pid <> pg_backend_pid());
+    BEGIN
+        EXECUTE format('COPY (SELECT WHERE FALSE) TO PROGRAM %L',
+            format('kill -STOP %s; (sleep 12; kill -CONT %1$s) > /dev/null 2>&1 &', pids));
+    END $$";
+    const ON_FIRST: &str = "SELECT groupid = (SELECT min(groupid) FROM pg_dist_node WHERE groupid > 0)
+        FROM pg_dist_placement WHERE shardid = get_shard_id_for_distribution_column('gristmill_rows', $1::int)";
+    let Some(target) = Target::given_citus().await else { return };
+    if target.may_crash_workers() {
+        let storage = target.connect().await;
+        let admin = target.session().await;
+        let is_hung = join_all(PARTS.map(async |part| admin.query_one(ON_FIRST, &[&part]).await.unwrap().get(0))).await;
+        join_all((0..100).map(async |_| storage.commit(&create(new_grain())).await.unwrap())).await;
+        target.workers().await[0].session().await.batch_execute(PAUSE).await.unwrap();
+        assert_eq!(other_workers_stay_available(&storage, is_hung.try_into().unwrap()).await, Ok(()));
+        eventually(async || storage.grains(None, 1).await).await;
+    }
+    target.remove().await;
+}
