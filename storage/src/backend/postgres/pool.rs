@@ -445,7 +445,7 @@ impl fmt::Debug for ConnectionPool {
         match &self.source {
             PoolSource::BuiltIn(pool) => {
                 let idle = lock(&pool.idle).len();
-                f.debug_struct("Connections").field("at_most", &self.max_size()).field("idle", &idle).finish()
+                f.debug_struct("Connections").field("at_most", &self.limit()).field("idle", &idle).finish()
             }
             PoolSource::External(pool) => pool.status().fmt(f),
         }
