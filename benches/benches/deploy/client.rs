@@ -11,7 +11,7 @@ use gristmill_benches::{say, setting};
 use prost::Message;
 
 use crate::member::Counted;
-use crate::{GRAINS, KEYED, TIMEOUT, alarm, config, end_of_input, now, version};
+use crate::{GRAINS, KEYED, STRUCTS, TIMEOUT, alarm, config, end_of_input, now, structs, version};
 
 /// The maximum number of replies that a caller samples.
 const MAX_SAMPLES: usize = 8_192;
@@ -226,6 +226,9 @@ pub(crate) async fn run(directory: &Path, client: usize, clients: usize, callers
     if directory.join(KEYED).exists() {
         let payments = version::pay_with_keys(context.clone(), directory.to_owned(), client, Arc::clone(&stopped));
         tasks.push(tokio::spawn(payments));
+    }
+    if directory.join(STRUCTS).exists() {
+        tasks.push(tokio::spawn(structs::order(context.clone(), directory.to_owned(), Arc::clone(&stopped))));
     }
     tasks.extend((client..callers).step_by(clients).map(|caller| {
         let grains = (caller..GRAINS).step_by(callers);

@@ -2,14 +2,15 @@
 //!
 //! Members and clients are processes with a cluster secret. 64 callers share 1,000 grains, some of which persist each
 //! change, while the clients publish to a topic and set reminders. Rolling restarts use PostgreSQL where it is
-//! installed, and then also send durable calls; everything else uses redb. Members that restart in place use the
-//! witness. The run fails if a grain had two activations at once, a call failed, an increment, a reminder or a durable
-//! call was lost, a durable call or a message was duplicated, or a message arrived out of order. Latencies depend on
-//! the machine and are only printed.
+//! installed, and then also send durable calls; everything else uses redb.
+//!
+//! The run fails if a grain had two activations at once, a call failed, an increment, a reminder or a durable call was
+//! lost, a durable call or a message was duplicated, or a message arrived out of order. Latencies depend on the machine
+//! and are only printed.
 //!
 //! `LOOP_MS` (300000) is how long members are replaced in each of two orders. `REPS` (10) is how often the sixth member
 //! joins. `RATE` (4000) limits the total calls per second; 0 means no limit. `DRAIN_MS` (2000) is how long the slowest
-//! grains take to deactivate.
+//! grains take to deactivate. `WITNESS` (`stop-first`, or `start-first`) is the order whose members use the witness.
 //!
 //! `PROGRAMS` is a comma-separated list of builds of this program. Each has a client and replaces all members of the
 //! previous build, until the first one is back. `.ci/update` uses this for a rolling upgrade from a released version,
@@ -17,12 +18,15 @@
 //! call may fail. Two bugs of 0.1.0 are counted separately: a call may get no reply while a member shuts down, if the
 //! member or the client is old, and its topics move without sending the last receipts. Released versions compile this
 //! program, too, so code that needs more than 0.1.0 belongs in [`version`].
+//!
+//! If all builds have struct grains, the clients also start jobs, which publish to a durable topic: see [`structs`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
 
 mod alarm;
 mod client;
 mod member;
 mod offer;
+mod structs;
 mod version;
 
 use std::collections::VecDeque;
@@ -49,6 +53,8 @@ const OLD: u32 = 4;
 const DATABASE: &str = "database";
 /// The file whose presence makes clients pay with idempotency keys.
 const KEYED: &str = "keyed";
+/// The file whose presence adds the load of [`structs`].
+const STRUCTS: &str = "structs";
 /// Generous, because a slow call on a busy machine is not a failure.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -81,6 +87,10 @@ fn programs() -> Vec<String> {
 
 fn protocol(program: &str) -> u32 {
     OtherProcess::start_build(program, "protocol").said.parse().unwrap()
+}
+
+fn has_structs(program: &str) -> bool {
+    OtherProcess::start_build(program, "structs").said.parse().unwrap()
 }
 
 /// The processes of a cluster, oldest first.
@@ -127,7 +137,15 @@ impl Members {
             }
         });
         let (case, directory, url) = (case.to_owned(), self.directory.clone(), url.to_owned());
-        run(async move { audit(&case, &directory, &url, &last.said).await })
+        let builds = self.programs.len();
+        run(async move {
+            // This waits until no call is stored, and so until all jobs have ended.
+            let mut errors = audit(&case, &directory, &url, &last.said).await;
+            if directory.join(STRUCTS).exists() {
+                errors += structs::audit(&case, &directory, &last.said, builds).await;
+            }
+            errors
+        })
     }
 
     /// Builds a command line: the folder, then `middle`, then the running members.
@@ -158,6 +176,9 @@ fn calls_during<T>(
     if is_keyed {
         std::fs::write(directory.join(KEYED), "").unwrap();
     }
+    if is_keyed && programs.iter().all(|program| has_structs(program)) {
+        std::fs::write(directory.join(STRUCTS), "").unwrap();
+    }
     let mut members = Members { directory: directory.clone(), programs: programs.clone(), processes, started, ended };
     (0..MEMBERS).for_each(|index| members.start(&listen(index)));
     let [clients, callers] = [programs.len(), callers].map(|number| number.to_string());
@@ -173,7 +194,7 @@ fn calls_during<T>(
         report.add(Report::decode(&*written).unwrap());
     }
     let missed = alarm::missed(&directory);
-    let wrong_payments = url.map_or(0, |url| members.audit(case, url));
+    let audit_errors = url.map_or(0, |url| members.audit(case, url));
     let excused = [(OLD, OLD), (OLD, PROTOCOL), (PROTOCOL, OLD)];
     let is_excused = |call: &Unanswered| members.between(call).is_some_and(|pair| excused.contains(&pair));
     report.failed.extend(report.unanswered.extract_if(.., |call| !is_excused(call)).map(|call| call.what));
@@ -203,7 +224,7 @@ fn calls_during<T>(
     row(case, "missed reminders", missed, "0");
     report.failed.iter().take(10).for_each(|failed| println!("failed: {failed}"));
     report.unanswered.iter().take(10).for_each(|call| println!("with protocol 4: {}", call.what));
-    assert_eq!((missed, wrong_payments), (0, 0), "{case}");
+    assert_eq!((missed, audit_errors), (0, 0), "{case}");
     assert_eq!((overlaps, report.miscounted, report.disordered, report.failed.len()), (0, 0, 0, 0), "{case}");
     assert!(!is_keyed || report.repeated > 0, "{case}: no call was repeated with its idempotency key");
     // Each member that shuts down can leave one call per caller unanswered.
@@ -320,6 +341,7 @@ fn main() {
                     member::run(directory.as_ref(), "127.0.0.1:0", false, seeds).await
                 }
                 ["protocol"] => say(PROTOCOL),
+                ["structs"] => say(structs::IS_SUPPORTED),
                 [directory, "client", client, clients, callers, ref seeds @ ..] => {
                     client::run(directory.as_ref(), number(client), number(clients), number(callers), seeds).await;
                 }

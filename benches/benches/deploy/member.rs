@@ -12,7 +12,7 @@ use gristmill::{
 };
 use gristmill_benches::say;
 
-use crate::{DATABASE, alarm, config, end_of_input, longest_drain, now, version};
+use crate::{DATABASE, STRUCTS, alarm, config, end_of_input, longest_drain, now, structs, version};
 
 /// One in this many grains persists each increment in the shared storage backend. The others save their sum when they
 /// deactivate.
@@ -119,6 +119,16 @@ trait WithoutWitness: Sized {
 
 impl WithoutWitness for gristmill::ClusterConfigBuilder {}
 
+/// A member that starts before its predecessor stops listens on a new port.
+fn uses_witness(listen: &str) -> bool {
+    let starts_first = listen.ends_with(":0");
+    match std::env::var("WITNESS").as_deref().unwrap_or("stop-first") {
+        "start-first" => starts_first,
+        "stop-first" => !starts_first,
+        other => panic!("WITNESS is {other}, but must be start-first or stop-first"),
+    }
+}
+
 /// Runs a member until its standard input closes. `directory` contains the grains' folder, and the database or its URL.
 pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&str]) {
     let grains = directory.join("grains");
@@ -126,15 +136,20 @@ pub(crate) async fn run(directory: &Path, listen: &str, pays: bool, seeds: &[&st
         Kind::new("counter", move || Counter { directory: grains.clone(), answer: Counted::default(), stored: None });
     let config = config(seeds).kind(kind).kind(alarm::kind(directory)).listen(listen);
     let url = std::fs::read_to_string(directory.join(DATABASE)).ok();
-    let config = match &url {
+    let mut config = match &url {
         Some(url) => {
             let config = config.storage(PostgresStorage::connect(url).await.unwrap());
             version::kinds().into_iter().fold(config, |config, kind| config.kind(kind))
         }
         None => config.storage(RedbStorage::open(directory.join("state.redb")).unwrap()),
     };
-    // A restart in place also turns the witness on and off, if the builds differ in having it.
-    let config = if listen.ends_with(":0") { config } else { config.witness() };
+    if directory.join(STRUCTS).exists() {
+        config = structs::kinds(directory).into_iter().fold(config, |config, kind| config.kind(kind));
+    }
+    // The restarts also turn the witness on and off, if the builds differ in having it.
+    if uses_witness(listen) {
+        config = config.witness();
+    }
     let (cluster, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
     say(context.address());
     if pays && url.is_some() {
