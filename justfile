@@ -22,7 +22,13 @@ explore minutes='60':
 # Runs rolling upgrades and rollbacks from each released version, for the given number of seconds each.
 upgrade seconds='3600':
     .ci/update {{ seconds }}
+    WITNESS=stop-first .ci/update {{ seconds }}
+    .ci/update --from 0.1.1 {{ seconds }}
     .ci/update --from 0.1.0 {{ seconds }}
+
+# Compares the public API with the last release.
+semver:
+    .ci/semver
 
 # Checks that core and messages compile without std.
 no-std:
