@@ -4,6 +4,8 @@
 //! time, so a pause of the whole process does not count. The heartbeat also wakes an idle worker: if a grain blocks the
 //! worker that polls the sockets, no other one would take over (tokio-rs/tokio#4730).
 //!
+//! The heartbeat may wait behind thousands of tasks, so the count restarts whenever the workers make progress.
+//!
 //! A runtime that stays blocked is *hung*. The watchdog then blocks the control thread too. To the protocols that is an
 //! ordinary stall: the lease expires, and the other members take over the grains. A lone member continues afterwards.
 
@@ -32,14 +34,18 @@ pub(super) struct Watchdog {
     pub(super) stop: CancellationToken,
 }
 
-/// The number of ticks since the heartbeat was spawned, including that one; 0 once it has run.
+/// The number of ticks since the heartbeat was spawned or the workers made progress; 0 once it has run.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Heartbeat(Arc<AtomicU32>);
 
 impl Heartbeat {
-    /// Whether the application's runtime has run no new task for some seconds.
+    /// Whether the application's runtime has run no task for some seconds.
     pub(crate) fn is_overdue(&self) -> bool {
         TICK * self.ticks() > BLOCKED_AFTER
+    }
+
+    fn restart_count(&self) {
+        self.0.fetch_min(1, Ordering::Relaxed);
     }
 
     fn ticks(&self) -> u32 {
@@ -47,12 +53,37 @@ impl Heartbeat {
     }
 }
 
+/// A sample of the runtime's metrics.
+struct Progress {
+    /// A worker adds to this only between two polls, after up to 61 of them.
+    busy: Duration,
+    queued: usize,
+}
+
+impl Progress {
+    fn of(runtime: &Handle) -> Self {
+        let metrics = runtime.metrics();
+        let busy = (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum();
+        Self { busy, queued: metrics.global_queue_depth() }
+    }
+
+    /// Takes a new sample, and returns whether a worker has finished a poll since the last one.
+    fn advance(&mut self, runtime: &Handle) -> bool {
+        let before = std::mem::replace(self, Self::of(runtime));
+        self.busy > before.busy || self.queued < before.queued
+    }
+}
+
 impl Watchdog {
     /// Runs until it is stopped.
     pub(super) async fn run(self) {
         let mut detector = BlockingDetector::default();
+        let mut progress = Progress::of(&self.application);
         while self.stop.run_until_cancelled(sleep(TICK)).await.is_some() {
             detector.tick(TICK);
+            if progress.advance(&self.application) {
+                self.heartbeat.restart_count();
+            }
             let delay = TICK * self.heartbeat.0.fetch_add(1, Ordering::Relaxed);
             if delay.is_zero() {
                 let heartbeat = self.heartbeat.clone();
@@ -69,14 +100,15 @@ impl Watchdog {
                     "the runtime has been blocked for {delay:?}: this member stops responding, so that others take \
                      over its grains"
                 );
-                self.stall();
+                self.stall(&mut progress);
             }
         }
     }
 
-    fn stall(&self) {
-        while self.heartbeat.ticks() > 0 && !self.stop.is_cancelled() {
+    fn stall(&self, progress: &mut Progress) {
+        while self.heartbeat.ticks() > 0 && !progress.advance(&self.application) && !self.stop.is_cancelled() {
             std::thread::sleep(TICK);
         }
+        self.heartbeat.restart_count();
     }
 }

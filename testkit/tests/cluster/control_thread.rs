@@ -12,6 +12,8 @@ use gristmill_testkit::storage::FaultyStorage;
 use gristmill_testkit::{Probe, Said, Say};
 use tokio::runtime::{Builder, Runtime};
 
+const BLOCKED: &str = "all worker threads of the runtime are blocked";
+
 fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
@@ -20,15 +22,20 @@ fn member() -> ClusterConfigBuilder {
     ClusterConfig::builder("test").storage(MemoryStorage::new()).witness().kind(Probe::new().kind("test"))
 }
 
+/// The last line of the response to a health check.
+fn check(address: &str, path: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\n\r\n").unwrap();
+    std::io::read_to_string(stream).ok()?.lines().last().map(String::from)
+}
+
 /// Waits until a health check gets this response, or none.
 fn until_check_gets(address: &str, path: &str, expected: Option<&str>) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-        write!(stream, "GET {path} HTTP/1.1\r\n\r\n").unwrap();
-        let response = std::io::read_to_string(stream).ok();
-        if response.as_deref().and_then(|response| response.lines().last()) == expected {
+        let response = check(address, path);
+        if response.as_deref() == expected {
             return;
         }
         assert!(Instant::now() < deadline, "{path}: {response:?}");
@@ -48,7 +55,7 @@ fn a_lone_member_reports_a_hang_and_recovers() {
 
     let (release, released) = mpsc::channel::<()>();
     runtime.spawn(async move { released.recv() });
-    until_check_gets(&address, "/readyz", Some("all worker threads of the runtime are blocked"));
+    until_check_gets(&address, "/readyz", Some(BLOCKED));
     until_check_gets(&address, "/livez", None);
     drop(release);
     until_check_gets(&address, "/readyz", Some("ok"));
@@ -73,4 +80,21 @@ fn dropping_the_runtime_frees_the_port_and_the_backend() {
     drop(started);
     let threads = Arc::into_inner(threads).expect("the backend is still in use").into_inner().unwrap();
     assert!(!threads.is_empty() && !threads.contains(&Some("gristmill-control".into())), "it is the user's code");
+}
+
+#[test]
+fn a_long_queue_of_short_tasks_is_no_hang() {
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let runtime = runtime();
+    let config = member().health_checks(address.as_str()).build().unwrap();
+    let _started = runtime.block_on(ClusterActor::start_member(config)).unwrap();
+
+    for _ in 0..900 {
+        runtime.spawn(async { thread::sleep(Duration::from_millis(5)) });
+    }
+    let last = runtime.spawn(async {});
+    while !last.is_finished() {
+        assert_ne!(check(&address, "/readyz").as_deref(), Some(BLOCKED));
+        thread::sleep(Duration::from_millis(100));
+    }
 }
