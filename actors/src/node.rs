@@ -336,6 +336,11 @@ impl Node {
         }
     }
 
+    /// Whether this instance is a member that withdraws, or the client that follows it.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawal.load().is_some()
+    }
+
     /// The backend as the control plane of this node uses it.
     pub(crate) fn control_store(&self, store: &Store) -> ControlStore {
         match self.role {

@@ -209,7 +209,7 @@ impl ClusterState {
 
     fn withdraw(&mut self, myself: ActorRef<ClusterMessage>) {
         if let NodePhase::Running(instance) = &self.phase
-            && instance.node.withdrawal.load().is_some()
+            && instance.node.is_withdrawn()
             && instance.node.fenced().is_none()
         {
             instance.node.is_restarting.store(true, Ordering::SeqCst);
@@ -259,7 +259,7 @@ impl ClusterState {
                 } else if instance.node.fenced().is_some() {
                     // The instance was fenced before this actor received it.
                     drop(myself.cast(ClusterMessage::FENCED));
-                } else if instance.node.withdrawal.load().is_some() {
+                } else if instance.node.is_withdrawn() {
                     self.withdraw(myself);
                 } else if let Some(change) = self.next_change.take() {
                     self.change(myself, change);

@@ -311,7 +311,7 @@ impl Instance {
         let (reply, released) = oneshot::channel();
         self.send_to_storage(StorageMessage::Release(reply));
         // A member that withdraws cannot reach the backend. The others remove it from the owners.
-        if node.withdrawal.load().is_none() {
+        if !node.is_withdrawn() {
             drop(timeout(STOP_TIMEOUT, released).await);
         }
         drop(timeout(STOP_TIMEOUT, parts.member_list.ask(MemberListMessage::Depart)).await);

@@ -8,14 +8,15 @@ use gristmill_core::placement::DeactivationReason;
 use gristmill_core::topology::Topology;
 use gristmill_core::{Address, Member, Timestamp};
 use gristmill_messages::{ActivationId, ClusterIdentity, MemberId};
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
 use crate::call::Running;
 use crate::call::request_error::NotRunning;
 use crate::call::trace::{CallSpan, Relation, Side};
 use crate::call::{ActivationHandle, Ended};
 use crate::node::store::Store;
-use crate::node::{Lease, MemberInfo, MemberListMessage, Node, PlacementMessage};
+use crate::node::{Inbox, Lease, MemberInfo, MemberListMessage, Node, Parts, PlacementMessage};
 use crate::telemetry::event::{EventStream, FenceReason};
 use crate::telemetry::metrics::{MetricsError, MetricsSnapshot};
 
@@ -145,8 +146,7 @@ impl ClusterContext {
     /// # Errors
     /// The node is not running.
     pub async fn members(&self) -> Result<Vec<MemberInfo>, NotRunning> {
-        let parts = self.node().parts().ok_or(NotRunning)?;
-        parts.member_list.ask(MemberListMessage::Members).await.ok_or(NotRunning)
+        self.ask_part(|parts| &parts.member_list, MemberListMessage::Members).await
     }
 
     /// Explains why a member is or was suspected: which members accused it, when, on what evidence, and with what
@@ -155,9 +155,7 @@ impl ClusterContext {
     /// # Errors
     /// The node is not running.
     pub async fn explain(&self, member: MemberId) -> Result<Option<Explanation>, NotRunning> {
-        let parts = self.node().parts().ok_or(NotRunning)?;
-        let explain = |reply| MemberListMessage::Explain(member, reply);
-        parts.member_list.ask(explain).await.ok_or(NotRunning)
+        self.ask_part(|parts| &parts.member_list, |reply| MemberListMessage::Explain(member, reply)).await
     }
 
     /// Subscribes to this node's future events.
@@ -172,6 +170,28 @@ impl ClusterContext {
     /// Metrics are [disabled](crate::ClusterConfigBuilder::metrics).
     pub fn metrics(&self) -> Result<MetricsSnapshot, MetricsError> {
         self.node().telemetry.metrics.snapshot()
+    }
+
+    /// Sends a request to a system actor. If a withdrawal has stopped it, that of the next instance is asked.
+    pub(crate) async fn ask_part<M: ractor::Message, T>(
+        &self,
+        part: fn(&Parts) -> &Inbox<M>,
+        message: impl Fn(oneshot::Sender<T>) -> M,
+    ) -> Result<T, NotRunning> {
+        loop {
+            let node = self.node();
+            if let Some(reply) = part(node.parts().ok_or(NotRunning)?).ask(&message).await {
+                return Ok(reply);
+            }
+            if !node.is_withdrawn() || !node.is_restarting.load(Ordering::SeqCst) {
+                return Err(NotRunning);
+            }
+            let mut changes = node.view_applied.subscribe();
+            let succeeded = changes.wait_for(|()| node.successor().is_some());
+            if timeout(node.config.request_timeout, succeeded).await.is_err() {
+                return Err(NotRunning);
+            }
+        }
     }
 
     /// Creates a span if [tracing](crate::ClusterConfigBuilder::traces) is enabled.
@@ -195,6 +215,11 @@ impl ClusterContext {
     /// The configured storage backend.
     pub(crate) fn storage(&self) -> Option<Store> {
         self.node.config.storage.clone()
+    }
+
+    /// Whether this node answers its own queries. Otherwise it asks a member.
+    pub(crate) fn reads_storage(&self) -> bool {
+        self.node.config.storage.is_some() && !self.node().is_withdrawn()
     }
 
     /// Returns a local activation, or `None` if it has ended.

@@ -121,9 +121,10 @@ impl Inspector {
 
     async fn ask(&self, body: Body) -> Result<InspectResponse, InspectError> {
         let (limit, request) = (body.timeout(), InspectRequest { body: Some(body) });
-        let mut response = match self.0.storage() {
-            Some(_) => request.answer(&self.0).await,
-            None => self.forward(&request, limit + Duration::from_secs(1)).await?,
+        let mut response = if self.0.reads_storage() {
+            request.answer(&self.0).await
+        } else {
+            self.forward(&request, limit + Duration::from_secs(1)).await?
         };
         response.error.take().map_or(Ok(response), Err)
     }

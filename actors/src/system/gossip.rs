@@ -96,8 +96,8 @@ impl ClusterContext {
     /// # Errors
     /// Fails if the node is not running.
     pub async fn grain_counts(&self) -> Result<BTreeMap<MemberId, BTreeMap<KindName, u64>>, NotRunning> {
-        let (key, parts) = (HEARTBEAT.into(), self.node().parts().ok_or(NotRunning)?);
-        let heartbeats = parts.gossip.ask(|reply| GossipMessage::Read { key, reply }).await.ok_or(NotRunning)?;
+        let read = |reply| GossipMessage::Read { key: HEARTBEAT.into(), reply };
+        let heartbeats = self.ask_part(|parts| &parts.gossip, read).await?;
         Ok(heartbeats.into_iter().filter_map(|(member, value)| Some((member, grain_counts(&value)?))).collect())
     }
 }
@@ -128,25 +128,22 @@ impl ClusterGossip {
     /// See [`GossipError`].
     pub async fn get<M: NamedMessage + Default>(&self, key: &str) -> Result<BTreeMap<MemberId, M>, GossipError> {
         let key = GossipKey::new(key);
-        let values = self.ask(|reply| GossipMessage::Read { key, reply }).await?;
+        let values = self.ask(|reply| GossipMessage::Read { key: key.clone(), reply }).await?;
         Ok(values.into_iter().filter_map(|(member, value)| Some((member, value.decode::<M>()?.ok()?))).collect())
     }
 
     /// Writes any key, including a reserved one.
     pub(crate) async fn write(&self, key: &str, value: Option<GossipValue>) -> Result<(), GossipError> {
         let key = GossipKey::new(key);
-        Ok(self.ask(|reply| GossipMessage::Write { key, value, reply }).await??)
+        Ok(self.ask(|reply| GossipMessage::Write { key: key.clone(), value: value.clone(), reply }).await??)
     }
 
-    pub(super) async fn ask<T>(
-        &self,
-        message: impl FnOnce(oneshot::Sender<T>) -> GossipMessage,
-    ) -> Result<T, GossipError> {
-        if self.cluster.node().role == Role::Client {
+    pub(super) async fn ask<T>(&self, message: impl Fn(oneshot::Sender<T>) -> GossipMessage) -> Result<T, GossipError> {
+        let node = self.cluster.node();
+        if node.role == Role::Client && !node.is_withdrawn() {
             return Err(GossipError::NotAMember);
         }
-        let parts = self.cluster.node().parts().ok_or(GossipError::NotRunning)?;
-        parts.gossip.ask(message).await.ok_or(GossipError::NotRunning)
+        self.cluster.ask_part(|parts| &parts.gossip, message).await.map_err(|_| GossipError::NotRunning)
     }
 }
 

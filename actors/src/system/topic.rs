@@ -142,18 +142,16 @@ impl ClusterContext {
 
     async fn subscribe_with<M>(&self, topic: String, decode: Decode<M>) -> Result<Subscription<M>, RequestError> {
         let (sender, messages) = mpsc::channel(SUBSCRIBER_BUFFER);
-        let node = self.node();
-        let delivery = node.parts().map(|parts| &parts.delivery).ok_or(RequestError::NotRunning)?;
         // If an error follows, dropping this unsubscribes.
         let subscription = Subscription { messages, topic, cluster: self.clone(), decode };
-        let topic = subscription.topic.clone();
-        let added = delivery.ask(|added| DeliveryMessage::Subscribe { topic, sender, added });
-        added.await.ok_or(RequestError::NotRunning)?;
-        let agreed = timeout(node.config.request_timeout, self.agreed_topology()).await;
+        let subscribe =
+            |added| DeliveryMessage::Subscribe { topic: subscription.topic.clone(), sender: sender.clone(), added };
+        self.ask_part(|parts| &parts.delivery, subscribe).await.map_err(|_| RequestError::NotRunning)?;
+        let agreed = timeout(self.node().config.request_timeout, self.agreed_topology()).await;
         if agreed.is_err() {
             logging::warn!(topic = subscription.topic, "subscribed while members see different topologies");
         }
-        self.set_subscribed(&subscription.topic, stream_subscriber(node.me.id), true).await?;
+        self.set_subscribed(&subscription.topic, stream_subscriber(self.id()), true).await?;
         Ok(subscription)
     }
 

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use gristmill_core::Address;
 use gristmill_messages::logging;
 
 use super::{Rejoin, RejoinResult, addresses};
@@ -21,7 +22,9 @@ impl Rejoin {
         let member = Arc::clone(&instance.node);
         let config = instance.config.clone();
         record_withdrawal(&member);
-        let gossip = export_gossip(&member).await;
+        let mut seeds = addresses(&member);
+        seeds.retain(|seed| *seed != member.me.address);
+        let mut gossip = export_gossip(&member).await;
         let mut streams = export_streams(&member).await;
 
         // The grains wait for the backend, so a longer grace period would only delay their next activation.
@@ -30,8 +33,9 @@ impl Rejoin {
             logging::info!(%error, "this member has withdrawn");
         }
 
-        match self.end.run_until_cancelled(self.start_client(&instance)).await {
+        match self.end.run_until_cancelled(self.start_client(&instance, seeds)).await {
             Some(Ok(mut client)) => {
+                import_gossip(&client.node, gossip.take());
                 member.succeeded_by(&client.node);
                 import_streams(&client.node, std::mem::take(&mut streams));
                 client.retain_previous(instance);
@@ -47,7 +51,7 @@ impl Rejoin {
             return instance.stop().await.map(|()| None);
         };
         logging::info!("this member can read the storage backend again, and has rejoined");
-        import_gossip(&next.node, gossip);
+        import_gossip(&next.node, gossip.or(export_gossip(&instance.node).await));
         instance.node.succeeded_by(&next.node);
         streams.extend(export_streams(&instance.node).await);
         import_streams(&next.node, streams);
@@ -57,16 +61,19 @@ impl Rejoin {
     }
 
     /// Starts a client of the members that remain. It cannot find them through the witness.
-    async fn start_client(&self, left: &Instance) -> Result<Box<Instance>, StartError> {
+    async fn start_client(&self, left: &Instance, seeds: Vec<Address>) -> Result<Box<Instance>, StartError> {
         let mut config = left.config.clone();
         config.settings.witness = false;
-        config.provider = Arc::new(SeedNodes::new(addresses(&left.node)));
+        config.provider = Arc::new(SeedNodes::new(seeds));
         let statistics = Arc::clone(&left.node.telemetry.statistics);
         let mut client = Instance::listen(&self.root, config, Role::Client, false, statistics).await?;
         client.node.is_restarting.store(true, Ordering::SeqCst);
         client.node.withdrawal.store(left.node.withdrawal.load_full());
-        client.join(&self.root, &[], None).await?;
-        Ok(Box::new(client))
+        match client.join(&self.root, &[], None).await {
+            // The client keeps looking for a member.
+            Ok(()) | Err(StartError::NoMember(_)) => Ok(Box::new(client)),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -76,13 +83,13 @@ fn record_withdrawal(node: &Node) {
     node.telemetry.events.log.add(Note::new(Subject::Grains, Level::Warning, "withdrew without storage", reason));
 }
 
-async fn export_gossip(node: &Node) -> GossipExport {
-    let Some(parts) = node.parts() else { return GossipExport::default() };
-    parts.gossip.ask(GossipMessage::Export).await.unwrap_or_default()
+/// Stops the gossip actor. Returns `None` if it has already stopped.
+async fn export_gossip(node: &Node) -> Option<GossipExport> {
+    node.parts()?.gossip.ask(GossipMessage::Export).await
 }
 
-fn import_gossip(node: &Node, export: GossipExport) {
-    if let Some(parts) = node.parts() {
+fn import_gossip(node: &Node, export: Option<GossipExport>) {
+    if let Some((parts, export)) = node.parts().zip(export) {
         parts.gossip.send(GossipMessage::Import(export));
     }
 }

@@ -63,7 +63,7 @@ impl QueryRequest {
     }
 
     pub(super) async fn execute(&self, cluster: &ClusterContext) -> Result<QueryResponse, RequestError> {
-        if cluster.storage().is_some() {
+        if cluster.reads_storage() {
             return self.answer(cluster).await.map_err(|error| RequestError::Rejected(error.into()));
         }
         let first = rand::random_range(0..FINDERS);

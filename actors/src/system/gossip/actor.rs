@@ -55,12 +55,13 @@ impl Actor for GossipActor {
             myself.send_interval(node.config.timing.gossip.interval, || GossipMessage::Beat);
         }
         let gossip = Gossip::new(node.config.timing.gossip.clone(), node.me.id, rand::random());
+        let watchers = Watchers { is_client: node.role == Role::Client, ..Watchers::default() };
         Ok(GossipState {
             node,
             gossip,
             out: Outbox::new(),
             pending_requests: HashMap::default(),
-            watchers: Watchers::default(),
+            watchers,
             own_values: BTreeMap::new(),
             agreed: None,
             published_hash: None,
@@ -93,6 +94,8 @@ impl Actor for GossipActor {
             GossipMessage::Export(reply) => {
                 let values = std::mem::take(&mut state.own_values);
                 drop(reply.send(GossipExport { values, ..state.watchers.export(&state.gossip) }));
+                // Later requests go to the next instance.
+                myself.stop(None);
             }
             GossipMessage::Import(mut export) => {
                 for (key, value) in std::mem::take(&mut export.values) {

@@ -43,7 +43,7 @@ impl ClusterGossip {
     /// See [`GossipError`].
     pub async fn consensus<M: Message + Name + Default>(&self, key: &str) -> Result<ConsensusHandle<M>, GossipError> {
         let key = GossipKey::new(key);
-        let agreed = self.ask(|reply| GossipMessage::Watch { key, reply }).await?;
+        let agreed = self.ask(|reply| GossipMessage::Watch { key: key.clone(), reply }).await?;
         Ok(ConsensusHandle { agreed, message: PhantomData })
     }
 }

@@ -58,7 +58,7 @@ impl ClusterGossip {
     /// See [`GossipError`].
     pub async fn subscribe<M: Message + Name + Default>(&self, key: &str) -> Result<GossipUpdates<M>, GossipError> {
         let key = GossipKey::new(key);
-        let (values, changes) = self.ask(|reply| GossipMessage::Subscribe { key, reply }).await?;
+        let (values, changes) = self.ask(|reply| GossipMessage::Subscribe { key: key.clone(), reply }).await?;
         let first = values.into_iter().map(|(member, value)| (member, Some(value))).collect();
         Ok(GossipUpdates { first, next: Feed::new(changes), message: PhantomData })
     }

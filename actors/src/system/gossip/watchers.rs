@@ -15,12 +15,14 @@ pub(super) struct Watchers {
     /// The consensus handles, each with the value on which all active members agree.
     pub(super) agreed: Vec<(GossipKey, watch::Sender<Option<GossipValue>>)>,
     pub(super) subscribers: HashMap<GossipKey, broadcast::Sender<Update>, FnvBuildHasher>,
+    /// A member that has withdrawn knows only its own values, which are no consensus.
+    pub(super) is_client: bool,
 }
 
 impl Watchers {
     /// Tracks the consensus on a key.
     pub(super) fn watch(&mut self, key: GossipKey, gossip: &Gossip) -> watch::Receiver<Option<GossipValue>> {
-        let (sender, receiver) = watch::channel(gossip.consensus(key.as_str()).cloned());
+        let (sender, receiver) = watch::channel(gossip.consensus(key.as_str()).filter(|_| !self.is_client).cloned());
         self.agreed.push((key, sender));
         receiver
     }
@@ -29,7 +31,7 @@ impl Watchers {
     pub(super) fn check_consensus(&mut self, gossip: &Gossip) {
         self.agreed.retain(|(_, sender)| !sender.is_closed());
         for (key, sender) in &self.agreed {
-            let agreed = gossip.consensus(key.as_str());
+            let agreed = gossip.consensus(key.as_str()).filter(|_| !self.is_client);
             if sender.borrow().as_ref() != agreed {
                 sender.send_replace(agreed.cloned());
             }

@@ -59,8 +59,8 @@ fn channels() -> ([Applied; 3], TopologyAcks) {
 async fn await_acks(node: Arc<Node>, hash: TopologyHash, answers: TopologyAcks) {
     let deadline = Instant::now() + APPLY_TIMEOUT;
     let report = |part, reason| {
-        // During a shutdown, parts are expected to stop.
-        if !node.is_stopping() {
+        // During a shutdown or a withdrawal, parts are expected to stop.
+        if !node.is_stopping() && !node.is_withdrawn() {
             node.telemetry.event(ClusterEvent::TopologyApplyFailed { hash, part, reason });
         }
     };

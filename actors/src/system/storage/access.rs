@@ -15,7 +15,7 @@ use gristmill_core::membership::witness::{AccessCheck, record};
 use gristmill_messages::membership::{StorageAccessRequest, StorageAccessResponse};
 use gristmill_messages::remote::SystemActor;
 use gristmill_transport::Lane;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::call::reserved::{DRAINED, INDEXES};
 use crate::node::Node;
@@ -25,34 +25,52 @@ use crate::runtime::timer::deadline_in;
 
 /// Runs until the member withdraws.
 pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
-    let interval = lock(&node.storage_access).interval();
-    let limit = lock(&node.storage_access).timeout();
-    let reads = &storage.monitor().reads;
-    let mut successes = reads.successes();
+    let mut checks = Checks::new(&node, &storage);
     loop {
-        let began = node.clock.now();
-        // Usually other reads have succeeded since the last check, and none is needed.
-        let failure = if reads.successes() == successes { read(&storage, limit).await.err() } else { None };
-        let before = std::mem::replace(&mut successes, reads.successes());
-        let check = AccessCheck { began, ended: node.clock.now(), has_succeeded: successes > before };
-        lock(&node.storage_access).checked(check);
-
-        if let Some(reason) = failure
+        if let Err(reason) = checks.next().await
             && should_withdraw(&node).await
         {
             return node.withdraw(reason);
         }
-        sleep_until(node.clock.instant(began + interval)).await;
     }
 }
 
-/// Waits until a member that has withdrawn can read its backend again.
+/// Waits until the access of a member that has withdrawn is stable. If it rejoined after one read, an intermittent
+/// fault would keep bringing grains back to it.
 pub(crate) async fn access_restored(node: &Node) {
     let Some(storage) = &node.config.storage else { return };
-    let interval = lock(&node.storage_access).interval();
-    let limit = lock(&node.storage_access).timeout();
-    while read(storage, limit).await.is_err() {
-        sleep(interval).await;
+    let mut checks = Checks::new(node, storage);
+    while checks.next().await.is_err() || !lock(&node.storage_access).is_stable(node.clock.now()) {}
+}
+
+struct Checks<'a> {
+    node: &'a Node,
+    storage: &'a Store,
+    due: Instant,
+    /// The number of reads that had succeeded at the last check.
+    successes: u64,
+}
+
+impl<'a> Checks<'a> {
+    fn new(node: &'a Node, storage: &'a Store) -> Self {
+        Self { node, storage, due: Instant::now(), successes: storage.monitor().reads.successes() }
+    }
+
+    /// Makes the next check when it is due, and records it.
+    async fn next(&mut self) -> Result<(), String> {
+        sleep_until(self.due).await;
+        let node = self.node;
+        let began = node.clock.now();
+        let limit = lock(&node.storage_access).timeout();
+        let reads = &self.storage.monitor().reads;
+        // Usually other reads have succeeded since the last check, and none is needed.
+        let result = if reads.successes() == self.successes { read(self.storage, limit).await } else { Ok(()) };
+        let before = std::mem::replace(&mut self.successes, reads.successes());
+
+        let mut access = lock(&node.storage_access);
+        access.checked(AccessCheck { began, ended: node.clock.now(), has_succeeded: self.successes > before });
+        self.due = node.clock.instant(began + access.interval());
+        result
     }
 }
 

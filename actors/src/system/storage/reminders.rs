@@ -133,7 +133,8 @@ impl Actor for ReminderActor {
                 }
             }
             ReminderMessage::Finish => {
-                state.is_graceful = true;
+                // A member that withdraws would only wait for the backend.
+                state.is_graceful = !state.cluster.instance().is_withdrawn();
                 return Ok(());
             }
         }

@@ -35,6 +35,7 @@ pub(crate) struct DeliveryState {
     /// The topics with an unsubscribe request in flight, and the new subscribers that wait for its acknowledgement.
     /// Otherwise the two requests could be reordered.
     leaving: BTreeMap<String, Vec<oneshot::Sender<()>>>,
+    is_exported: bool,
     _renewal: Timer,
 }
 
@@ -51,7 +52,13 @@ impl Actor for DeliveryActor {
     ) -> Result<DeliveryState, ActorProcessingErr> {
         let mut renewal = Timer::default();
         renewal.repeat(&myself, RENEWAL_INTERVAL, || DeliveryMessage::Renew);
-        Ok(DeliveryState { node, subscribers: BTreeMap::new(), leaving: BTreeMap::new(), _renewal: renewal })
+        Ok(DeliveryState {
+            node,
+            subscribers: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            is_exported: false,
+            _renewal: renewal,
+        })
     }
 
     async fn handle(
@@ -61,6 +68,8 @@ impl Actor for DeliveryActor {
         state: &mut DeliveryState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
+            // The subscriber then asks the next instance.
+            DeliveryMessage::Subscribe { .. } if state.is_exported => {}
             DeliveryMessage::Subscribe { topic, sender, added } => {
                 match state.leaving.get_mut(&topic) {
                     Some(waiting) => waiting.push(added),
@@ -124,6 +133,7 @@ impl DeliveryState {
 
     /// A topic drops this node when it next delivers to it.
     fn export(&mut self) -> Vec<TopicStream> {
+        self.is_exported = true;
         let mut exported = Vec::new();
         for (topic, streams) in std::mem::take(&mut self.subscribers) {
             exported.extend(streams.iter().map(|it| TopicStream { topic: topic.clone(), sender: it.messages.clone() }));

@@ -2,7 +2,10 @@
 
 use std::future::pending;
 
-use gristmill::GossipUpdate;
+use futures_util::FutureExt as _;
+use gristmill::durable::Job;
+use gristmill::{GossipUpdate, Kind, Turn};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::*;
@@ -18,7 +21,7 @@ async fn pair() -> Pair {
     let probe = Probe::new();
     let database = MemoryStorage::new();
     let storages = [database.clone(), database].map(FaultyStorage::new);
-    let mut cluster = builder(1, &probe, &storages[0]).start().await;
+    let mut cluster = builder(1, &probe, &storages[0]).kind(Kind::of::<Ticker>()).start().await;
     cluster.add_member_with(|builder| builder.storage(storages[1].clone())).await;
     Pair { cluster, probe, storages }
 }
@@ -134,4 +137,113 @@ async fn an_outage_that_ends_unevenly_moves_nothing() {
         sleep(Duration::from_secs(30)).await;
         assert_eq!(cluster.member(0).context().topology().hash(), before);
     }
+}
+
+/// A program that propagates these errors would exit, and could not start again.
+#[tokio::test(start_paused = true)]
+async fn its_context_works_at_every_step() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let healthy = cluster.member(0).context();
+    let context = cluster.member(1).context();
+    let consensus = context.gossip().consensus::<u32>("load").await.unwrap();
+    let mut events = context.events();
+    hang(&storages[1]);
+    while context.health().is_ok() {
+        events.next().await;
+    }
+    let gossip = context.gossip();
+    let (news, written) = tokio::join!(context.subscribe::<String>("news"), gossip.set("build", &7_u32));
+    assert_eq!(written, Ok(()));
+
+    until_withdrawn(&cluster).await;
+    gossip.set("load", &1_u32).await.unwrap();
+    assert!(consensus.wait(Duration::from_secs(1)).await.is_err(), "it agrees only with itself");
+
+    storages[1].heal();
+    until_rejoined(&cluster).await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(healthy.gossip().get::<u32>("build").await.unwrap()[&context.id()], 7);
+    assert_eq!(healthy.gossip().get::<u32>("load").await.unwrap()[&context.id()], 1);
+    healthy.publish("news", "back".to_owned()).await.unwrap();
+    assert_eq!(timeout(Duration::from_secs(5), news.unwrap().next()).await.unwrap().unwrap().unwrap(), "back");
+}
+
+#[tokio::test(start_paused = true)]
+async fn brief_access_brings_no_grain_back() {
+    let Pair { cluster, storages, .. } = pair().await;
+    fail(&storages[1]);
+    until_withdrawn(&cluster).await;
+    let before = cluster.member(0).context().topology().version();
+    for _ in 0..5 {
+        storages[1].heal();
+        sleep(Duration::from_secs(2)).await;
+        fail(&storages[1]);
+        sleep(Duration::from_secs(8)).await;
+    }
+    assert_eq!(cluster.member(0).context().topology().version(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_calls_a_peer_that_was_unreachable_when_it_left() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let context = cluster.member(1).context();
+    let mut events = context.events();
+    fail(&storages[1]);
+    while context.health().is_ok() {
+        events.next().await;
+    }
+    cluster.partition([0], [1]);
+    sleep(Duration::from_secs(60)).await;
+    cluster.heal();
+    sleep(Duration::from_secs(5)).await;
+    call(cluster.member(1), &ClusterIdentity::new("test", "any")).await;
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Ticker {
+    ticks: u32,
+}
+
+#[gristmill::grain]
+impl Ticker {
+    fn start(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().run());
+    }
+
+    fn ticks(&self) -> u32 {
+        self.ticks
+    }
+
+    async fn run(job: &Job<Self>) {
+        for _ in 0..100 {
+            job.step("work", |_| sleep(Duration::from_millis(500)).map(Ok)).await;
+            job.update("tick", |ticker, _| ticker.ticks += 1).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn its_jobs_continue_within_ten_seconds() {
+    for fault in [fail, hang] {
+        let Pair { cluster, storages, .. } = pair().await;
+        let name = cluster.owned_by(1, "ticker").next().unwrap().identity;
+        let ticker = TickerClient::new(cluster.member(0).context(), name);
+        ticker.start().await.unwrap();
+        sleep(Duration::from_millis(5_250)).await;
+        let before = ticker.ticks().await.unwrap();
+        fault(&storages[1]);
+        sleep(Duration::from_secs(10)).await;
+        assert!(ticker.ticks().await.unwrap() > before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_members_answer_its_queries() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let context = cluster.member(1).context();
+    TickerClient::new(context, "any").start().await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    fail(&storages[1]);
+    until_withdrawn(&cluster).await;
+    assert_eq!(context.find_all::<TickerClient>().count().await, Ok(1));
 }

@@ -177,7 +177,7 @@ pub(crate) async fn report(node: &Arc<Node>, wanted: Wanted) -> NodeReport {
         at,
         since: at.saturating_sub(milliseconds(node.clock.now().since_origin())),
         version: node.config.version.clone(),
-        is_returning: node.is_restarting.load(Ordering::SeqCst) && node.withdrawal.load().is_none(),
+        is_returning: node.is_restarting.load(Ordering::SeqCst) && !node.is_withdrawn(),
         is_drained: !node.hosts(),
         isolated: node.isolated().as_deref().cloned(),
         warnings: warnings(node),
