@@ -29,6 +29,7 @@ use self::reserved::MIN_UNRESERVED;
 use super::connect::{ConnectError, ConnectErrorKind, Connector, OpenConnection};
 use super::failure::error_chain;
 use super::statement::{Access, Session, StatementCache};
+use super::timer;
 use crate::caller::budget::Budget;
 use crate::sync::lock;
 
@@ -325,7 +326,7 @@ async fn take_from(pool: &Pool) -> Result<Object, ConnectError> {
     };
     let has_idle = pool.status().available > 0;
     let limit = if has_idle { EXTERNAL_VALIDATION_TIMEOUT } else { EXTERNAL_TIMEOUT };
-    let Ok(taken) = timeout(limit, pool.get()).await else {
+    let Ok(taken) = timer::timeout(limit, pool.get()).await else {
         pool.retain(|_, _| false);
         let text = format!("the connection pool provided no connection within {limit:?}");
         return Err(ConnectError { kind: ConnectErrorKind::TooManyConnections, text });
@@ -344,7 +345,7 @@ impl BuiltInPool {
             let Some((connection, used)) = lock(&self.idle).pop() else { break };
             let client = &connection.open.client;
             if used.elapsed() < VALIDATION_TIMEOUT && !client.is_closed()
-                || matches!(Box::pin(timeout(VALIDATION_TIMEOUT, client.check_connection())).await, Ok(Ok(())))
+                || matches!(Box::pin(timer::timeout(VALIDATION_TIMEOUT, client.check_connection())).await, Ok(Ok(())))
             {
                 return Ok(connection);
             }
