@@ -15,7 +15,7 @@ fix:
 test *arguments='--workspace':
     cargo test {{ arguments }}
 
-# Searches for failures with random seeds, for the given number of minutes.
+# The long run: random seeds for the given number of minutes, and real processes for as long again.
 explore minutes='60':
     .ci/explore {{ minutes }}
 
