@@ -30,6 +30,10 @@ upgrade seconds='3600':
 semver:
     .ci/semver
 
+# Type-checks all targets for Windows.
+windows:
+    .ci/windows
+
 # Checks that core and messages compile without std.
 no-std:
     .ci/no-std
