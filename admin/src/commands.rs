@@ -20,7 +20,7 @@ use crate::state::SharedState;
 
 pub(crate) type CommandResult = Result<Json<Value>, ApiError>;
 
-/// The side effects of any rejoin.
+/// The side effects of the commands that make a member rejoin.
 const REJOIN_EFFECTS: &str = "Calls continue, but it reports not ready until it has rejoined. Its subscriptions and \
                               shared values are dropped, and grains that move lose unsaved state.";
 

@@ -50,6 +50,7 @@ enum NodePhase {
     Rejoining {
         next: JoinHandle<RejoinResult>,
         old: MemberId,
+        cause: RejoinCause,
         end: DropGuard,
         grace_expired: DropGuard,
     },
@@ -234,7 +235,7 @@ impl ClusterState {
                         RejoinCause::Eviction => rejoin.after_eviction(instance).await,
                     }
                 });
-                NodePhase::Rejoining { next, old, end, grace_expired }
+                NodePhase::Rejoining { next, old, cause, end, grace_expired }
             }
             phase => phase,
         };
@@ -242,9 +243,14 @@ impl ClusterState {
 
     async fn rejoined(&mut self, myself: ActorRef<ClusterMessage>) {
         self.phase = match std::mem::replace(&mut self.phase, NodePhase::Stopped) {
-            NodePhase::Rejoining { next, old, .. } => match next.await {
+            NodePhase::Rejoining { next, old, cause, .. } => match next.await {
                 Ok(Ok(Some(next))) => {
-                    next.node.telemetry.event(ClusterEvent::Rejoined { old, new: next.node.me.id });
+                    let new = next.node.me.id;
+                    next.node.telemetry.event(match cause {
+                        RejoinCause::Eviction | RejoinCause::Command(_) => ClusterEvent::Rejoined { old, new },
+                        // Programs subscribe again on `Rejoined`, and would then receive each message twice.
+                        RejoinCause::Withdrawal => ClusterEvent::WithdrawalEnded { old, new },
+                    });
                     NodePhase::Running(next)
                 }
                 // The task panicked: only a shutdown cancels it, and that would have left this phase.

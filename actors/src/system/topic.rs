@@ -86,7 +86,7 @@ type Decode<M> = fn(Published) -> Result<M, DecodeError>;
 
 impl<M> Subscription<M> {
     /// Returns the next message, or an error if it is not of type `M`. Returns `None` once the node shuts down or
-    /// rejoins. Cancel safe.
+    /// rejoins after an eviction or an operator's command. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<M, DecodeError>> {
         self.messages.recv().await.map(self.decode)
     }

@@ -302,6 +302,14 @@ pub enum ClusterEvent {
     },
     /// This subscriber lagged behind, and this many of the oldest events were dropped.
     Missed(u64),
+    /// This member had [withdrawn](crate::monitoring::Unhealthy::Withdrawn), and has joined again under a new id.
+    /// Unlike after [`Rejoined`](Self::Rejoined), it still has its subscriptions and shared values.
+    WithdrawalEnded {
+        /// Its former id.
+        old: MemberId,
+        /// Its new id.
+        new: MemberId,
+    },
 }
 
 impl ClusterEvent {
@@ -314,6 +322,9 @@ impl ClusterEvent {
         match self {
             Self::Started { member } => info!(%member, "this node has joined"),
             Self::Rejoined { old, new } => info!(%old, %new, "this node has rejoined"),
+            Self::WithdrawalEnded { old, new } => {
+                info!(%old, %new, "this member can read the storage backend again, and has rejoined")
+            }
             Self::Ordered { operation, user, reason } => {
                 info!(?operation, user, reason, "received an operator command")
             }

@@ -50,7 +50,6 @@ impl Rejoin {
             self.finish_calls(&mut instance).await;
             return instance.stop().await.map(|()| None);
         };
-        logging::info!("this member can read the storage backend again, and has rejoined");
         import_gossip(&next.node, gossip.or(export_gossip(&instance.node).await));
         instance.node.succeeded_by(&next.node);
         streams.extend(export_streams(&instance.node).await);

@@ -23,7 +23,9 @@ impl Events {
     pub(super) fn record(&self, event: &ClusterEvent) {
         use ClusterEvent as E;
         let note = match event {
-            E::Started { .. } | E::Rejoined { .. } => Note::new(Members, Info, event_text::JOINED, ""),
+            E::Started { .. } | E::Rejoined { .. } | E::WithdrawalEnded { .. } => {
+                Note::new(Members, Info, event_text::JOINED, "")
+            }
             E::Fenced { reason, .. } => Note::new(Members, Error, "was fenced and stopped its grains", reason),
             E::Isolated => Note::new(Members, Error, event_text::ISOLATED, ""),
             E::IsolationEnded => Note::new(Members, Info, "is no longer isolated", ""),

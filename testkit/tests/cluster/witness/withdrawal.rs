@@ -67,6 +67,7 @@ async fn it_keeps_its_subscriptions_and_shared_values() {
     let Pair { cluster, storages, .. } = pair().await;
     let healthy = cluster.member(0).context();
     let context = cluster.member(1).context();
+    let old = context.id();
     let mut news = context.subscribe::<String>("news").await.unwrap();
     context.gossip().set("build", &7_u32).await.unwrap();
     let consensus = context.gossip().consensus::<u32>("build").await.unwrap();
@@ -88,6 +89,10 @@ async fn it_keeps_its_subscriptions_and_shared_values() {
     assert_receives("as a member").await;
     assert_eq!(consensus.wait(Duration::from_secs(5)).await, Ok(7));
     assert_eq!(flags.next().await, Some(GossipUpdate::Set { member: healthy.id(), value: 1 }));
+
+    let ended = ClusterEvent::WithdrawalEnded { old, new: context.id() };
+    assert!(cluster.member(1).saw(|event| *event == ended));
+    assert!(!cluster.member(1).saw(|event| matches!(event, ClusterEvent::Rejoined { .. })));
 }
 
 #[tokio::test(start_paused = true)]
