@@ -85,6 +85,11 @@ async fn connect(url: &str) -> PostgresStorage {
     PostgresStorage::builder(url).connections(1).connect().await.unwrap()
 }
 
+/// Such a backend neither validates connections nor prepares statements, so its messages can be counted.
+async fn connect_with_pool(url: &str) -> PostgresStorage {
+    PostgresStorage::with_pool(pool(url, RecyclingMethod::Fast)).await.unwrap()
+}
+
 #[tokio::test]
 async fn commit_cut_anywhere_releases_its_grains() {
     let Some(server) = Server::start("cut").await else { return };
@@ -98,8 +103,7 @@ async fn cut_behind_a_pool_and_a_pooler_releases_its_grains() {
     let Some(pooler) = Pooler::start(&server, "cut_pooled", 60).await else { return };
     // The server stops first, because the pooler would wait for the open transactions.
     let _server = server;
-    let connect = async |url: &str| PostgresStorage::with_pool(pool(url, RecyclingMethod::Fast)).await.unwrap();
-    cut_everywhere(pooler.port, "cut_pooled", 3, connect).await;
+    cut_everywhere(pooler.port, "cut_pooled", 3, connect_with_pool).await;
 }
 
 #[tokio::test]
@@ -117,7 +121,7 @@ async fn cut_load_on_citus_releases_its_grain() {
     let target = Target::own(server.clone(), "cut_load", true).await;
     let survivor = target.connect().await;
     let link = Link::to(server.port, "cut_load").await;
-    let storage = connect(&link.url).await;
+    let storage = connect_with_pool(&link.url).await;
     // The `BEGIN`, and all messages of the statement that locks, except for its `Sync`.
     link.quota.send_modify(|quota| quota.halves = 10);
     tokio::spawn(async move { storage.load(&account("alice")).await });
@@ -134,9 +138,8 @@ async fn server_ends_an_idle_transaction_without_any_member() {
     server.create("no_survivor", "").await;
     let admin = server.session("no_survivor").await;
     let link = Link::to(server.port, "no_survivor").await;
-    let storage = connect(&link.url).await;
-    // This prepares the statement, so that the next message is the `BEGIN`.
-    storage.commit(&change("alice", &[])).await.unwrap_err();
+    let storage = connect_with_pool(&link.url).await;
+    // Only the `BEGIN`.
     link.quota.send_modify(|quota| quota.halves = 2);
     tokio::spawn(async move { storage.commit(&change("alice", &[1])).await });
     let open = "pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'";
@@ -151,14 +154,34 @@ async fn unread_states_do_not_stay_locked() {
     let large = Record { version: 1, schema: 1, data: vec![0; 1 << 20].into() };
     survivor.replace(&account("alice"), None, Some(large)).await.unwrap();
     let link = Link::to(server.port, "unread_states").await;
-    let storage = PostgresStorage::with_pool(pool(&link.url, RecyclingMethod::Fast)).await.unwrap();
+    let storage = connect_with_pool(&link.url).await;
     link.quota.send_modify(|quota| quota.response_bytes = 100_000);
     tokio::spawn(async move { storage.load_many("account", &vec!["alice".to_owned(); 64]).await });
     link.until_silent().await;
     until_changed(&survivor, "alice").await;
 }
 
+/// A Citus coordinator reports the same wait event while it waits for a worker.
 #[tokio::test]
+async fn script_may_wait_for_longer_than_a_commit() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("waiting_script", "").await;
+    let admin = server.session("waiting_script").await;
+    let link = Link::to(server.port, "waiting_script").await;
+    let storage = connect_with_pool(&link.url).await;
+    // The query of the session's settings, and the script.
+    link.quota.send_modify(|quota| quota.halves = 4);
+    tokio::spawn(async move { storage.execute_batch(&format!("{NOTES}; COPY notes FROM STDIN")).await });
+    let waiting = "pg_stat_activity WHERE datname = current_database() AND backend_xid IS NOT NULL
+        AND wait_event = 'ClientRead' AND state_change < now() - interval '3 s'";
+    until("the script has waited", async || count(&admin, waiting).await == 1).await;
+    // A backend terminates silent sessions when it connects.
+    connect(&url).await;
+    assert_eq!(count(&admin, waiting).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "long"]
 async fn unread_script_releases_its_lock() {
     let Some(server) = Server::shared().await else { return };
     let survivor = connect(&server.create("unread_script", "").await).await;

@@ -10,6 +10,7 @@
 //!
 //! So members also [terminate](TERMINATE) each other's sessions once those have waited for longer than their own client
 //! would wait for a response. A session that waits for its client is not committing, so this only rolls back.
+//! A Citus coordinator reports a wait for a worker as one for its client, so whatever may run long declares a timeout.
 
 use std::time::Duration;
 

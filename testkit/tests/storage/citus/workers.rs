@@ -172,3 +172,21 @@ async fn commit_that_a_crash_hides_is_never_missed() {
     assert_eq!(reads().await, (Ok(Some(record(1, b"new"))), Ok(vec!["first".into(), "second".into()]), Ok(1)));
     target.remove().await;
 }
+
+#[tokio::test]
+async fn script_that_waits_for_a_worker_is_not_terminated() {
+    const SCRIPT: &str = "CREATE TABLE notes (id INT); SELECT create_distributed_table('notes', 'id');
+        INSERT INTO notes VALUES (1); SELECT pg_sleep(6) FROM notes";
+    let Some(target) = given().await else { return };
+    let storage = target.connect().await;
+    let checks = async {
+        while storage.check_configuration().await.is_ok() {
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
+    };
+    tokio::select! {
+        ended = storage.execute_batch(SCRIPT) => assert_eq!(ended, Ok(())),
+        () = checks => panic!("a check has failed"),
+    }
+    target.remove().await;
+}

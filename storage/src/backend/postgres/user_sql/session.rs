@@ -11,7 +11,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::backend::postgres::compartment::{Compartment, Fingerprint};
 use crate::backend::postgres::failure::{Failure, Fault, error_chain, with_timeout};
-use crate::backend::postgres::silence::{LINK_TIMEOUT, transaction_settings};
+use crate::backend::postgres::silence::{LINK_TIMEOUT, declare_timeout, transaction_settings};
 use crate::backend::postgres::statement::{Access, Job, Session, Statement, TRANSFER_TIMEOUT};
 use crate::error::StorageError;
 use crate::sql::Sql;
@@ -64,6 +64,7 @@ impl Job for Script {
 
     async fn run(&self, Session { client, comment, .. }: Session<'_>) -> Result<(), Failure> {
         let reset = reset(client, comment).await?;
+        let comment = declare_timeout(comment, TRANSFER_TIMEOUT);
         let settings = transaction_settings(LINK_TIMEOUT);
         // One message, so that a pooler keeps it on one connection even if the script ends the transaction itself.
         let script =
