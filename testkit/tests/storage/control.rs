@@ -84,6 +84,17 @@ async fn control_plane_keeps_a_connection_of_a_given_pool() {
     }
 }
 
+/// It ends with the runtime of the control plane, which would interrupt a statement of the application.
+#[tokio::test]
+async fn reserved_connection_does_not_return_to_a_given_pool() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("control_returned", "").await;
+    let pool = Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(4).build().unwrap();
+    let storage = PostgresStorage::with_pool(pool.clone()).await.unwrap();
+    assert_eq!(increment_on_another_runtime(&storage), Ok(1));
+    assert_eq!(pool.status().available, 0);
+}
+
 #[tokio::test]
 async fn reserved_connection_counts_against_the_limit() {
     let Some(server) = Server::shared().await else { return };
@@ -94,9 +105,13 @@ async fn reserved_connection_counts_against_the_limit() {
         let storage = PostgresStorage::builder(&url).connections(limit).connect().await.unwrap();
         assert_eq!(storage.has_control_connection(), limit > 2);
         increment(&storage).await.unwrap();
-        join_all((0..50).map(async |_| storage.reminders(&roster()).await.unwrap())).await;
-        let open = count(&admin, &format!("pg_stat_activity WHERE application_name = 'limit{limit}'")).await;
-        assert_eq!(usize::try_from(open), Ok(limit));
+        let sessions = format!("pg_stat_activity WHERE application_name = 'limit{limit}'");
+        until("as many connections are open as the limit allows", async || {
+            version(&storage).await.unwrap();
+            join_all((0..50).map(async |_| storage.reminders(&roster()).await.unwrap())).await;
+            usize::try_from(count(&admin, &sessions).await) == Ok(limit)
+        })
+        .await;
         assert_eq!(storage.connection_usage().unwrap().1, limit);
     }
 }

@@ -142,8 +142,11 @@ impl ControlTask {
         }
     }
 
+    /// The connection ends with this runtime, so it must not return to a pool of the application.
     fn release(&mut self) {
-        self.connection = None;
+        if let Some(connection) = self.connection.take() {
+            connection.lease.close();
+        }
         self.database.connections.set_reserved(0);
     }
 }
