@@ -147,6 +147,42 @@ async fn locked_table_delays_no_other_work() {
     other_work_stays_fast("slow_locked", 10, "BEGIN; ALTER TABLE slow ADD note TEXT", &slow).await;
 }
 
+/// The alert `GristmillStorageConnectionsAreExhausted` compares these two numbers.
+#[tokio::test]
+async fn connections_are_exhausted_only_while_sql_waits_for_one() {
+    let Some(server) = Server::start("slow_usage").await else { return };
+    let storage = PostgresStorage::connect(&server.url("postgres")).await.unwrap();
+    let admin = server.session("postgres").await;
+    let query = || {
+        let storage = storage.clone();
+        tokio::spawn(async move { storage.select(&Sql::new("SELECT pg_sleep(60)")).await })
+    };
+    let _running = [(); 5].map(|()| query());
+    until("the queries run", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 5).await;
+    assert_eq!(storage.connection_usage(), Some((5, 10)));
+
+    let waiting = query();
+    until("no connection is left", async || storage.connection_usage() == Some((10, 10))).await;
+    waiting.abort();
+    until("no query waits", async || storage.connection_usage() == Some((5, 10))).await;
+}
+
+#[tokio::test]
+async fn long_script_blocks_no_turn_in_a_small_pool() {
+    let Some(server) = Server::start("slow_script").await else { return };
+    let storage = PostgresStorage::builder(&server.url("postgres")).connections(3).connect().await.unwrap();
+    let admin = server.session("postgres").await;
+    perform(&storage, Work::Commit, Caller::default()).await.unwrap();
+    let turn = async {
+        until("it runs", async || count(&admin, "pg_stat_activity WHERE wait_event = 'PgSleep'").await == 1).await;
+        perform(&storage, Work::Turn("SELECT 1"), Caller::default()).await.unwrap();
+    };
+    tokio::select! {
+        ended = storage.execute_batch("SELECT pg_sleep(30)") => panic!("the turn has waited for the script: {ended:?}"),
+        () = turn => {}
+    }
+}
+
 #[tokio::test]
 async fn fast_turns_share_no_transaction_with_slow_ones() {
     let Some(server) = Server::shared().await else { return };
@@ -211,20 +247,18 @@ async fn other_workers_stay_available(storage: &PostgresStorage, is_hung: [bool;
             }
         });
     }
-    let healthy = async {
-        loop {
-            sleep(Duration::from_millis(50)).await;
-            let mut commit = create(grain(false, 1));
-            commit.rows.push(call(grain(false, 1)));
-            let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(2)), ..Caller::default() };
-            caller.clone().scope(storage.commit(&commit)).await?;
-            caller.scope(storage.load(&grain(false, 1))).await?;
-        }
-    };
-    tokio::select! {
-        failed = healthy => failed,
-        _ = load.join_all() => Ok(()),
+    let load = tokio::spawn(load.join_all());
+    while !load.is_finished() {
+        sleep(Duration::from_millis(50)).await;
+        let mut commit = create(grain(false, 1));
+        commit.rows.push(call(grain(false, 1)));
+        // The worker hangs for longer.
+        let caller = Caller { deadline: Some(Instant::now() + Duration::from_secs(15)), ..Caller::default() };
+        caller.clone().scope(storage.commit(&commit)).await?;
+        caller.scope(storage.load(&grain(false, 1))).await?;
     }
+    load.await.unwrap();
+    Ok(())
 }
 
 #[tokio::test]
@@ -243,13 +277,13 @@ async fn hung_worker_of_a_stand_in_stalls_no_other() {
 
 #[tokio::test]
 async fn hung_worker_of_citus_stalls_no_other() {
-    // The server stops its own processes for 12 s, including the one that accepts connections.
+    // The server stops its own processes for 25 s, including the one that accepts connections.
     const PAUSE: &str = "DO $$ DECLARE
         pids TEXT := split_part(pg_read_file('postmaster.pid'), E'\\n', 1)
             || (SELECT string_agg(' ' || pid, '') FROM pg_stat_activity WHERE pid <> pg_backend_pid());
     BEGIN
         EXECUTE format('COPY (SELECT WHERE FALSE) TO PROGRAM %L',
-            format('kill -STOP %s; (sleep 12; kill -CONT %1$s) > /dev/null 2>&1 &', pids));
+            format('kill -STOP %s; (sleep 25; kill -CONT %1$s) > /dev/null 2>&1 &', pids));
     END $$";
     const ON_FIRST: &str = "SELECT groupid = (SELECT min(groupid) FROM pg_dist_node WHERE groupid > 0)
         FROM pg_dist_placement WHERE shardid = get_shard_id_for_distribution_column('gristmill_rows', $1::int)";

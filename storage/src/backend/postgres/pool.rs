@@ -200,8 +200,12 @@ impl ConnectionPool {
         self.slots.size()
     }
 
-    /// Returns the number of connections that are checked out or being opened, and of abandoned transactions.
+    /// Returns the number of connections that are checked out or being opened, and of abandoned transactions. While
+    /// the bulkhead is full, those that it keeps free count too, so that operators see the shortage.
     pub(super) fn in_use(&self) -> usize {
+        if self.bulkhead.is_full() {
+            return self.limit();
+        }
         self.slots.in_use() + self.reserved.load(Ordering::Relaxed)
     }
 

@@ -164,7 +164,8 @@ impl Job for Statement {
         self.access
     }
 
-    /// On Citus, these tables are on the workers, and all others of the library on the coordinator.
+    /// Searches the text for the two tables that Citus keeps on its workers. A statement that names them in another
+    /// way bypasses the bulkhead.
     fn compartment(&self) -> Compartment {
         let reads_shards = ["FROM gristmill_state", "FROM gristmill_rows"].iter().any(|it| self.text.contains(it));
         if reads_shards { Compartment::on(Workers::ALL) } else { Compartment::default() }

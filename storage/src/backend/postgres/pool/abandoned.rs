@@ -93,7 +93,7 @@ impl AbandonedTransactions {
         lock(&self.state).entries.iter().filter(|entry| entry.permits.writes()).count()
     }
 
-    /// Returns the number of the others.
+    /// Returns the number of abandoned transactions that only read.
     pub(in crate::backend::postgres) fn readers(&self) -> usize {
         lock(&self.state).entries.iter().filter(|entry| !entry.permits.writes()).count()
     }

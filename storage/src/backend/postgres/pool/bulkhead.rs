@@ -54,6 +54,10 @@ impl Bulkhead {
         compartment.sql.is_some() || compartment.workers.intersects(lock(&self.0).workers)
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        lock(&self.0).is_full(Instant::now())
+    }
+
     pub(super) async fn acquire(&self, demand: Demand<'_>) -> BulkheadPermit {
         let workers = demand.compartment.workers & lock(&self.0).workers;
         let compartment = Compartment { workers, ..demand.compartment };

@@ -5,6 +5,9 @@
 //! - The transactions that need one worker leave connections for the other workers.
 //! - A free connection goes to the compartment that has the fewest.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -25,6 +28,9 @@ const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 /// others, and one for reads. A small pool leaves fewer.
 const LEFT_BY_WORKER: usize = 3;
 const MIN_PER_WORKER: usize = 3;
+
+/// A shorter wait is normal under load, and does not show a shortage of connections.
+const LONG_WAIT: Duration = Duration::from_millis(100);
 
 /// The number of fingerprints whose durations are remembered.
 const MAX_DURATIONS: usize = 4_096;
@@ -50,13 +56,18 @@ pub(super) struct Admission<T> {
     pub(super) workers: Workers,
     /// When a commit without SQL was last sent.
     pub(super) last_commit: Option<Instant>,
-    waiting: BTreeMap<Class, BTreeMap<u64, T>>,
+    waiting: BTreeMap<Class, BTreeMap<u64, Waiting<T>>>,
     running: Vec<Running>,
     next_number: u64,
     durations: HashMap<Fingerprint, Duration>,
     last_sql: Option<Fingerprint>,
     /// When SQL last followed other SQL.
     last_mixed: Option<Instant>,
+}
+
+struct Waiting<T> {
+    waiter: T,
+    since: Instant,
 }
 
 struct Running {
@@ -87,7 +98,7 @@ impl<T> Admission<T> {
             self.last_mixed = Some(now);
         }
         self.next_number += 1;
-        self.waiting.entry(class).or_default().insert(self.next_number, waiter);
+        self.waiting.entry(class).or_default().insert(self.next_number, Waiting { waiter, since: now });
         Ticket { class, number: self.next_number }
     }
 
@@ -112,9 +123,14 @@ impl<T> Admission<T> {
         self.dequeue(ticket)
     }
 
+    /// Returns whether a transaction has been waiting for long.
+    pub(super) fn is_full(&self, now: Instant) -> bool {
+        self.waiting.values().filter_map(|queue| queue.values().next()).any(|first| now - first.since >= LONG_WAIT)
+    }
+
     fn dequeue(&mut self, ticket: Ticket) -> Option<T> {
         let queue = self.waiting.get_mut(&ticket.class)?;
-        let waiter = queue.remove(&ticket.number);
+        let waiter = queue.remove(&ticket.number).map(|it| it.waiter);
         if queue.is_empty() {
             self.waiting.remove(&ticket.class);
         }
@@ -153,9 +169,11 @@ impl<T> Admission<T> {
             return true;
         };
         let is_recent = |time: Option<Instant>| time.is_some_and(|time| now - time < RESERVE_LIFETIME);
-        let reserves = usize::from(is_recent(self.last_commit)) + usize::from(is_recent(self.last_mixed));
+        // Most scripts run at startup, so one counts only until it ends.
+        let is_mixed = is_recent(self.last_mixed) || all().any(|it| it.compartment.sql == Some(Fingerprint::SCRIPT));
+        let reserves = usize::from(is_recent(self.last_commit)) + usize::from(is_mixed);
         let is_fast = self.duration(sql, now) * SLOW_FACTOR < slowest;
-        let extra = usize::from(is_fast && is_recent(self.last_mixed));
+        let extra = usize::from(is_fast && is_mixed);
 
         let most = self.max_per_worker().min(self.size - 1);
         let unreserved = most.saturating_sub(reserves).max(1);
