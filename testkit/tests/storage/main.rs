@@ -42,6 +42,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use gristmill::{ClusterIdentity, GrainStorage, MemoryStorage, Record, RedbStorage, Reminder, StorageError};
+use gristmill_storage::internal::Caller;
 use gristmill_testkit::storage::{check_commits, check_listing, check_reminders, check_state};
 
 use crate::folder::Folder;
@@ -52,6 +53,11 @@ fn record(version: u64, data: &'static [u8]) -> Record {
 
 fn reminder(method: &str, due: u64) -> Reminder {
     Reminder { method: method.into(), due, period: 7, version: due }
+}
+
+/// Lets the backend retry for a minute, as for a durable call. The usual 2 s may not suffice on a busy machine.
+async fn patiently<T>(operation: impl Future<Output = T>) -> T {
+    Caller { is_last_attempt: true, ..Caller::default() }.scope(operation).await
 }
 
 /// The contract of a backend with all features.

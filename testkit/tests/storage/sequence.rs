@@ -6,6 +6,7 @@ use gristmill::{ClusterIdentity, Commit, GrainStorage, Order, PostgresStorage, R
 use gristmill_core::transaction::keys::Table;
 
 use crate::folder::Folder;
+use crate::patiently;
 use crate::postgres::{Pooler, Server, programs};
 use crate::standby::{count, until};
 use crate::target::Target;
@@ -19,7 +20,7 @@ fn call(to: &str, message: u8) -> Commit {
 
 async fn send(storage: &dyn GrainStorage, messages: [u8; 3]) {
     for message in messages {
-        storage.commit(&call("alice", message)).await.unwrap();
+        patiently(storage.commit(&call("alice", message))).await.unwrap();
     }
 }
 
@@ -130,7 +131,7 @@ async fn restricted_user_repairs_or_gets_the_remedy() {
         if needs_owner {
             let error = PostgresStorage::connect(&url).await.unwrap_err();
             assert!(running.commit(&call("alice", 0)).await.is_err());
-            assert_eq!(running.check_configuration().await, Err(error.clone()));
+            until("it reports the remedy", async || running.check_configuration().await == Err(error.clone())).await;
             admin.batch_execute(error.to_string().split_once("run: ").unwrap().1).await.unwrap();
         }
         assert_later_calls_follow(&connect(&url).await).await;

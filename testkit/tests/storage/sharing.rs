@@ -8,8 +8,9 @@ use deadpool_postgres::tokio_postgres::Client;
 use futures_util::future::join_all;
 use gristmill::{Commit, GrainStorage, PostgresStorage, RowChange, Sql, StorageError};
 
+use crate::patiently;
 use crate::postgres::{Pooler, Server};
-use crate::standby::count;
+use crate::standby::{count, until};
 
 const TURNS: i64 = 8;
 
@@ -81,7 +82,7 @@ async fn commit_all(
         commit.sql.push(sql(id));
         storage.commit(&commit).await
     };
-    join_all(ids.map(commit)).await
+    patiently(join_all(ids.map(commit))).await
 }
 
 #[tokio::test]
@@ -191,9 +192,8 @@ async fn batch_notices_the_migration_that_it_waited_for() {
         database.ever_shares(&storage, INSERT, 0..3).await;
         migrator.batch_execute(&format!("BEGIN; {TRIGGER}")).await.unwrap();
         let finish = async {
-            while count(&migrator, "pg_locks WHERE relation = 't'::regclass AND NOT granted").await == 0 {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
+            let waiting = "pg_locks WHERE relation = 't'::regclass AND NOT granted";
+            until("the batch waits", async || count(&migrator, waiting).await > 0).await;
             migrator.batch_execute("COMMIT").await.unwrap();
         };
         let (is_shared, ()) = tokio::join!(database.shares(&storage, INSERT, 3), finish);

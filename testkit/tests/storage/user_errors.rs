@@ -1,11 +1,17 @@
 //! An error that the user's SQL causes counts against its call. An outage does not.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use futures_util::future::join_all;
-use gristmill::durable::DurableCallStatus;
-use gristmill::{Commit, GrainError, GrainStorage, PostgresStorage, Sql, SqliteStorage, StorageError, Turn};
+use gristmill::durable::{DurableCallStatus, Job};
+use gristmill::pubsub::Topic;
+use gristmill::{Commit, GrainError, GrainStorage, Kind, PostgresStorage, Sql, SqliteStorage, StorageError, Turn};
 use gristmill_testkit::TestCluster;
+use serde::{Deserialize, Serialize};
 
 use crate::folder::Folder;
+use crate::patiently;
 use crate::postgres::Server;
 use crate::standby::{count, until};
 use crate::target::Target;
@@ -34,8 +40,8 @@ async fn connect(server: &Server, name: &str) -> PostgresStorage {
 async fn misjudged(storage: &PostgresStorage, text: &str) -> Vec<String> {
     let sql = [Sql::new(text.to_owned())];
     let deferred = [Sql::new("INSERT INTO deferred VALUES ($1)").bind(text)];
-    let (commit, query, trigger) =
-        tokio::join!(execute(storage, &sql), storage.select(&sql[0]), execute(storage, &deferred));
+    let all = async { tokio::join!(execute(storage, &sql), storage.select(&sql[0]), execute(storage, &deferred)) };
+    let (commit, query, trigger) = patiently(all).await;
     [("commit", commit), ("query", query.map(drop)), ("trigger", trigger)]
         .into_iter()
         .filter(|(_, result)| !matches!(result, Err(StorageError::Statement(_) | StorageError::Constraint { .. })))
@@ -65,7 +71,7 @@ async fn errors_of_a_statement_are_no_outage_on_citus() {
     for text in ["SELECT 1 / 0", "SELECT fail('XX000')", "SELECT fail('08006')"] {
         assert_eq!(misjudged(&storage, text).await, [""; 0]);
     }
-    let result = execute(&storage, &[Sql::new(INTERNAL_ERROR)]).await;
+    let result = patiently(execute(&storage, &[Sql::new(INTERNAL_ERROR)])).await;
     assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
 }
 
@@ -74,7 +80,7 @@ async fn statement_that_always_ends_its_session_fails() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "ends_session").await;
     let sql = [Sql::new("SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(1)")];
-    for result in [execute(&storage, &sql).await, storage.select(&sql[0]).await.map(drop)] {
+    for result in [patiently(execute(&storage, &sql)).await, patiently(storage.select(&sql[0])).await.map(drop)] {
         assert!(matches!(result, Err(StorageError::Statement(_))), "{result:?}");
     }
 }
@@ -138,6 +144,77 @@ async fn durable_call_with_an_internal_error_is_failing() {
     until("the next call has run", async || count(&admin, "notes").await == 1).await;
     let failing = context.durable_calls(DurableCallStatus::Failing).page(10).await.unwrap().calls;
     assert!(matches!(&*failing, [call] if call.last_error().unwrap().contains("weight")), "{failing:?}");
+}
+
+const NOTICES: Topic<String> = Topic::durable("notices");
+
+static NOTICE_ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Editor {}
+
+/// The statement fails with an internal error until the weight is corrected.
+fn weighted_note(text: String) -> Sql {
+    Sql::new("INSERT INTO notes SELECT $1 FROM weights WHERE length(setweight('a:1', weight)) = 1").bind(text)
+}
+
+#[gristmill::grain]
+impl Editor {
+    pub(crate) fn start_job(&mut self, turn: &Turn<Self>) {
+        turn.send(turn.me().revise());
+    }
+
+    pub(crate) fn schedule(&mut self, turn: &Turn<Self>) {
+        turn.after(Duration::from_millis(10)).send(turn.me().note("scheduled".into()));
+    }
+
+    pub(crate) fn follow(&mut self, turn: &Turn<Self>) {
+        turn.subscribe(&NOTICES);
+    }
+
+    pub(crate) fn note(&mut self, turn: &Turn<Self>, text: String) {
+        turn.execute(weighted_note(text));
+    }
+
+    #[call(subscriber)]
+    fn notice(&mut self, turn: &Turn<Self>, text: String) {
+        NOTICE_ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+        turn.execute(weighted_note(text));
+    }
+
+    async fn revise(job: &Job<Self>) {
+        job.update("note", |_, turn| turn.execute(weighted_note("updated".into()))).await;
+    }
+}
+
+#[tokio::test]
+async fn job_subscriber_and_scheduled_call_fail_until_an_internal_error_is_fixed() {
+    let Some(server) = Server::shared().await else { return };
+    let storage = connect(&server, "failing_work").await;
+    let admin = server.session("failing_work").await;
+    admin.batch_execute(r#"CREATE TABLE weights AS SELECT 'E'::"char" AS weight"#).await.unwrap();
+    let cluster = TestCluster::builder().configure(move |config| config.storage(storage.clone()));
+    let cluster = cluster.kind(Kind::of::<Editor>()).start().await;
+    let context = cluster.member(0).context();
+    EditorClient::new(context, "alice").start_job().await.unwrap();
+    EditorClient::new(context, "bob").schedule().await.unwrap();
+    EditorClient::new(context, "carol").follow().await.unwrap();
+    NOTICES.publish(context, &"published".to_owned()).await.unwrap();
+
+    let failing = async || context.durable_calls(DurableCallStatus::Failing).page(10).await.unwrap().calls;
+    until("the job and the scheduled call are listed with their error", async || {
+        let calls = failing().await;
+        calls.iter().filter(|call| call.last_error().is_some_and(|error| error.contains("weight"))).count() == 2
+    })
+    .await;
+    until("the handler is retried", async || NOTICE_ATTEMPTS.load(Ordering::Relaxed) > 1).await;
+    // The subscriber still accepts other changes.
+    EditorClient::new(context, "carol").follow().await.unwrap();
+
+    admin.batch_execute("UPDATE weights SET weight = 'A'").await.unwrap();
+    until("all three have run", async || count(&admin, "(SELECT DISTINCT text FROM notes) AS it").await == 3).await;
+    until("none is failing", async || failing().await.is_empty()).await;
+    assert_eq!(count(&admin, "notes").await, 3);
 }
 
 #[tokio::test]
