@@ -144,7 +144,7 @@ impl Witness {
         self.lease.silent(cx)
     }
 
-    /// Whether a live member has cleared a challenge of this node.
+    /// Whether a live member has cleared a challenge of this node, and no node has left the roster since.
     pub(super) const fn was_challenge_answered(&self) -> bool {
         self.motions.was_challenge_answered()
     }

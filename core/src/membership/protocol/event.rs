@@ -258,8 +258,8 @@ pub enum SeedFailure {
     /// A partition cut the seed off from its cluster, and it is waiting for the other members.
     #[error("cut off from its cluster")]
     CutOff,
-    /// The seed cannot reach a majority of its cluster.
-    #[error("cannot reach a majority of its cluster")]
+    /// The seed cannot reach a majority of its cluster, or does not find this node in the roster of its witness.
+    #[error("cannot reach a majority of its cluster, or does not find this node in its witness")]
     Undecided,
     /// The seed rejects this node.
     #[error("refuses: {0}")]

@@ -119,6 +119,10 @@ impl Motions {
             // While the backend is slow, the others cannot object either.
             own.since = cx.now.min(own.since + cx.now.since(began).saturating_sub(cx.config.witness_interval()));
         }
+        // The member that answered may have left, and those that remain may be unable to read the roster.
+        if self.strangers.keys().any(|node| !roster.lists(*node)) {
+            self.was_challenge_answered = false;
+        }
         let is_stranger = |node: &MemberId| cx.table.get_live(*node).is_none();
         let strangers = roster.members.iter().map(|entry| entry.id).filter(is_stranger);
         self.strangers = strangers.map(|node| (node, self.strangers.get(&node).copied().unwrap_or(cx.now))).collect();
