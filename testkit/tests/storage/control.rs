@@ -84,6 +84,30 @@ async fn control_plane_keeps_a_connection_of_a_given_pool() {
     }
 }
 
+#[tokio::test]
+async fn grains_get_the_last_connection_of_a_given_pool() {
+    let Some(server) = Server::shared().await else { return };
+    let url = server.create("control_last", "").await;
+    let pool = Pool::builder(Manager::new(url.parse().unwrap(), NoTls)).max_size(4).build().unwrap();
+    let storage = PostgresStorage::with_pool(pool.clone()).await.unwrap();
+    assert_eq!(increment(&storage).await, Ok(1));
+
+    let held = try_join_all([(); 3].map(|()| pool.get())).await.unwrap();
+    tokio::select! {
+        () = until("a grain can load", async || storage.load(&roster()).await.is_ok()) => {}
+        () = until("the load has ended", async || version(&storage).await.is_err()) => panic!("a read has failed"),
+    }
+    let last = pool.get().await.unwrap();
+    assert_eq!(increment(&storage).await, Ok(2));
+
+    drop((held, last));
+    until("the pool counts the reserved connection again", async || {
+        version(&storage).await.unwrap();
+        pool.status().size - pool.status().available == 1
+    })
+    .await;
+}
+
 /// It ends with the runtime of the control plane, which would interrupt a statement of the application.
 #[tokio::test]
 async fn reserved_connection_does_not_return_to_a_given_pool() {

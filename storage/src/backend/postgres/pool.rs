@@ -14,11 +14,12 @@ pub(super) mod reserved;
 
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use deadpool_postgres::{Object, Pool, PoolError, TimeoutType};
+use deadpool_postgres::{ClientWrapper, Object, Pool, PoolError, TimeoutType};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -41,6 +42,9 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// timeouts of its own.
 const EXTERNAL_VALIDATION_TIMEOUT: Duration = Duration::from_secs(3);
 const EXTERNAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A longer wait for the application's pool suggests that the application holds all but the reserved connection.
+const EXTERNAL_EXHAUSTED_AFTER: Duration = Duration::from_secs(1);
 
 /// The time after which an idle connection is closed.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,6 +69,8 @@ pub(super) struct ConnectionPool {
     configured_limit: Option<usize>,
     /// The part of the limit that the control plane uses.
     reserved: AtomicUsize,
+    /// Work has waited for the application's pool for long.
+    is_external_exhausted: AtomicBool,
     /// The number of members that share the database.
     members: AtomicUsize,
     slots: Limit,
@@ -109,6 +115,8 @@ pub(super) struct Lease {
 enum PooledConnection {
     BuiltIn(Box<BuiltInConnection>, Arc<BuiltInPool>),
     External(Box<(Object, Tag)>, Pool),
+    /// A reserved connection that the application's pool no longer counts.
+    Detached(Box<(ClientWrapper, Tag)>, Pool),
 }
 
 impl ConnectionPool {
@@ -136,6 +144,7 @@ impl ConnectionPool {
             source,
             configured_limit: max_size.map(|_| size),
             reserved: AtomicUsize::new(0),
+            is_external_exhausted: AtomicBool::new(false),
             members: AtomicUsize::new(1),
             slots,
             writers,
@@ -259,7 +268,7 @@ impl ConnectionPool {
                 .await
                 .map(|open| PooledConnection::BuiltIn(open, Arc::clone(pool))),
             PoolSource::External(pool) => {
-                let object = Box::pin(take_from(pool)).await;
+                let object = Box::pin(self.take_external(pool)).await;
                 object.map(|object| PooledConnection::External(Box::new((object, self.abandoned.tag())), pool.clone()))
             }
         };
@@ -276,6 +285,15 @@ impl ConnectionPool {
                 Err(error)
             }
         }
+    }
+
+    async fn take_external(&self, pool: &Pool) -> Result<Object, ConnectError> {
+        let mut taken = pin!(take_from(pool));
+        if let Ok(taken) = timeout(EXTERNAL_EXHAUSTED_AFTER, &mut taken).await {
+            return taken;
+        }
+        self.is_external_exhausted.store(pool.status().size >= pool.status().max_size, Ordering::Relaxed);
+        taken.await
     }
 
     /// Waits for a permit of the bulkhead. A long wait counts as an outage if there are abandoned transactions.
@@ -402,6 +420,7 @@ impl Lease {
                 Session { client: &it.open.client, comment: &it.tag.comment, cache: Some(&it.statements) }
             }
             PooledConnection::External(it, _) => Session { client: &it.0, comment: &it.1.comment, cache: None },
+            PooledConnection::Detached(it, _) => Session { client: &it.0, comment: &it.1.comment, cache: None },
         }
     }
 
@@ -415,6 +434,7 @@ impl Lease {
         match self.connection {
             PooledConnection::BuiltIn(open, pool) => lock(&pool.idle).push((open, Instant::now())),
             PooledConnection::External(object, _) => drop(object),
+            PooledConnection::Detached(client, _) => drop(client),
         }
     }
 
@@ -423,6 +443,7 @@ impl Lease {
         match self.connection {
             PooledConnection::BuiltIn(open, _) => drop(open),
             PooledConnection::External(object, _) => drop(Object::take(object.0)),
+            PooledConnection::Detached(client, _) => drop(client),
         }
     }
 
@@ -439,6 +460,10 @@ impl Lease {
                 drop(Object::take(object));
                 pool.retain(|_, _| false);
                 tag
+            }
+            PooledConnection::Detached(connection, pool) => {
+                pool.retain(|_, _| false);
+                connection.1
             }
         };
         (tag, self.permits)

@@ -106,7 +106,7 @@ impl ControlTask {
         let pool = &self.database.connections;
         pool.set_reserved(1 + self.reservation.abandoned.writers());
         if let Some(connection) = self.connection.take().filter(ReservedConnection::is_reusable) {
-            return Ok(connection);
+            return Ok(connection.make_room(pool));
         }
         match self.reservation.open(pool).await {
             Ok(connection) => Ok(connection),

@@ -1,5 +1,6 @@
 //! Opens the connection of the [control plane](crate::backend::postgres::control), which needs no permit of the pool.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 
 use deadpool_postgres::{Object, Pool};
@@ -82,15 +83,36 @@ impl Reservation {
 }
 
 impl ReservedConnection {
-    /// Returns false if the connection is closed, or another runtime drives it and its pool now has room for a new one.
-    pub(in crate::backend::postgres) fn is_reusable(&self) -> bool {
-        if let PooledConnection::External(connection, pool) = &self.lease.connection {
-            let status = pool.status();
-            let has_room = status.available > 0 || status.size < status.max_size;
-            if pool.is_closed() || has_room && Object::metrics(&connection.0).recycle_count > 0 {
-                return false;
+    /// Gives this connection's place back to an exhausted pool of the application. An application that keeps all other
+    /// connections checked out would otherwise leave none for grains.
+    pub(in crate::backend::postgres) fn make_room(mut self, connections: &ConnectionPool) -> Self {
+        let is_exhausted = connections.is_external_exhausted.swap(false, Ordering::Relaxed);
+        self.lease.connection = match self.lease.connection {
+            PooledConnection::External(connection, pool) if is_exhausted => {
+                let (object, tag) = *connection;
+                PooledConnection::Detached(Box::new((Object::take(object), tag)), pool)
             }
-        }
-        !self.lease.session().client.is_closed()
+            connection => connection,
+        };
+        self
     }
+
+    /// Returns false if the connection is closed. So it does once the application's pool has room for a new connection,
+    /// if another runtime drives this one, or this one exceeds the pool's size.
+    pub(in crate::backend::postgres) fn is_reusable(&self) -> bool {
+        let is_replaced = match &self.lease.connection {
+            PooledConnection::BuiltIn(..) => false,
+            PooledConnection::External(connection, pool) => {
+                pool.is_closed() || room_in(pool) > 0 && Object::metrics(&connection.0).recycle_count > 0
+            }
+            PooledConnection::Detached(_, pool) => pool.is_closed() || room_in(pool) > MIN_UNRESERVED,
+        };
+        !is_replaced && !self.lease.session().client.is_closed()
+    }
+}
+
+/// Returns the number of connections that the pool can provide without a wait.
+fn room_in(pool: &Pool) -> usize {
+    let status = pool.status();
+    status.available + status.max_size.saturating_sub(status.size)
 }
