@@ -52,10 +52,11 @@ use crate::call::{ActivationHandle, Ended};
 use crate::node::peers::Peers;
 use crate::node::settings::Settings;
 use crate::node::store::{ControlStore, Store};
+use crate::runtime::clock::wall_clock;
 use crate::runtime::counts::Counts;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ClusterEvent, Events, FenceReason};
-use crate::telemetry::statistics::Statistics;
+use crate::telemetry::statistics::{Statistics, Withdrawal};
 
 /// Whether a node owns grains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,8 +132,11 @@ pub(crate) struct Node {
     pub(crate) witness_outage: ArcSwapOption<String>,
     /// Written only by the access check, which only members with the witness run.
     pub(crate) storage_access: Mutex<StorageAccess>,
-    /// The storage error for which this member has withdrawn, if it has.
-    pub(crate) withdrawal: ArcSwapOption<String>,
+    /// Why the last read of the roster failed, if it did. Written only by the member list.
+    pub(crate) roster_read_error: ArcSwapOption<String>,
+    pub(crate) withdrawal: ArcSwapOption<Withdrawal>,
+    /// Cancels the commits of a member that has withdrawn.
+    pub(crate) end_of_commits: CancellationToken,
     /// Whether this node has marked the indexes that it lacks as outdated. It must do so before loading any state.
     pub(crate) has_checked_indexes: AtomicBool,
     /// The live members of another cluster that use this node's storage backend. If set, this node stops.
@@ -226,7 +230,9 @@ impl Node {
             backlog: Backlog::default(),
             send_queues: SendQueues::default(),
             storage_access: Mutex::new(StorageAccess::new(&config.timing.membership)),
+            roster_read_error: ArcSwapOption::empty(),
             withdrawal: ArcSwapOption::empty(),
+            end_of_commits: CancellationToken::new(),
             me,
             role,
             config,
@@ -330,9 +336,17 @@ impl Node {
 
     /// Hands over the grains, because this member alone cannot read the storage backend.
     pub(crate) fn withdraw(&self, reason: String) {
-        self.withdrawal.store(Some(Arc::new(reason)));
+        let withdrawal = Withdrawal { address: self.me.address.to_string(), since: wall_clock(), reason };
+        self.withdrawal.store(Some(Arc::new(withdrawal)));
         if let Some(parts) = self.parts() {
             (parts.withdraw)();
+        }
+    }
+
+    /// Replaces the reason for the withdrawal with a more recent error.
+    pub(crate) fn update_withdrawal(&self, reason: String) {
+        if let Some(withdrawal) = self.withdrawal.load_full() {
+            self.withdrawal.store(Some(Arc::new(Withdrawal { reason, ..Withdrawal::clone(&withdrawal) })));
         }
     }
 

@@ -161,6 +161,9 @@ fn record_drain(node: &Node, grains: usize, ended: &Result<(), ShutdownError>) {
 
 fn report_failed_attempt(old: &Node, error: &StartError) {
     logging::warn!(%error, "failed to rejoin; retrying");
+    if old.is_withdrawn() {
+        return old.update_withdrawal(error.to_string());
+    }
     // A fenced node already reports itself as unhealthy.
     if old.fenced().is_none() && old.isolated().is_none() {
         old.set_isolated(Some(error.to_string()));

@@ -55,9 +55,9 @@ pub enum Unhealthy {
     /// continue.
     #[error("this member is rejoining because of an operator command")]
     Returning,
-    /// The member cannot read the storage backend, for this reason, and has handed its grains to members that can. Its
-    /// outgoing calls continue, and it rejoins when it can read again.
-    #[error("this member has withdrawn because it cannot read the storage backend: {0}")]
+    /// The member cannot use the storage backend, for this reason, and has handed its grains to members that can. Its
+    /// outgoing calls continue, and it rejoins when its access is back.
+    #[error("this member has withdrawn because it cannot use the storage backend: {0}")]
     Withdrawn(String),
 }
 
@@ -132,7 +132,7 @@ impl ClusterContext {
         }
         if node.is_restarting.load(Ordering::SeqCst) {
             let withdrawal = node.withdrawal.load_full();
-            return Err(withdrawal.map_or(Unhealthy::Returning, |reason| Unhealthy::Withdrawn(String::clone(&reason))));
+            return Err(withdrawal.map_or(Unhealthy::Returning, |it| Unhealthy::Withdrawn(it.reason.clone())));
         }
         if node.is_stopping() {
             return Err(Unhealthy::NotRunning);

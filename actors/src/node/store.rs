@@ -55,7 +55,7 @@ impl Store {
         self.shared.backend.runs_sql()
     }
 
-    fn has_control_connection(&self) -> bool {
+    pub(crate) fn has_control_connection(&self) -> bool {
         self.shared.backend.has_control_connection()
     }
 

@@ -28,7 +28,7 @@ pub(crate) use self::running::{LONG_RUNNING, LongRunning, Registration, RunningW
 pub use self::served::MethodCalls;
 pub(crate) use self::served::{Begun, KindSlot, Served};
 pub(crate) use self::storage::{Operations, StorageMonitor};
-pub use self::storage::{OperationsReport, StorageReport};
+pub use self::storage::{OperationsReport, StorageReport, Withdrawal};
 pub use self::top::{HotGrain, SlowCall};
 use crate::runtime::clock::{milliseconds, since_1970};
 use crate::runtime::sync::lock;

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
-use gristmill::report::{CallCounts, Level, Note, ReportError, Sighting, Subject, is_drained, kinds};
+use gristmill::report::internal::Withdrawal;
+use gristmill::report::{CallCounts, Level, NodeReport, Note, ReportError, Sighting, Subject, is_drained, kinds};
 use gristmill::{Member, MemberStatus};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -80,7 +81,10 @@ impl<'a> Row<'a> {
             NodeState::Leaving | NodeState::Joining => None,
             NodeState::Up => match unresponsive {
                 Some((_, older_version)) => Some((None, older_version.to_string())),
-                None => node.map(|node| (Some(node.report.since), String::new())),
+                None => node.map(|node| match withdrawal(&node.report) {
+                    Some(it) => (Some(it.since), format!("it has withdrawn as member {}", it.address)),
+                    None => (Some(node.report.since), String::new()),
+                }),
             },
         }
         .unwrap_or_default();
@@ -121,6 +125,10 @@ impl<'a> Row<'a> {
             "pause": pauses.map(|pauses| json!({ "ms": pauses.last, "at": time(pauses.at) })),
         })
     }
+}
+
+pub(super) fn withdrawal(report: &NodeReport) -> Option<&Withdrawal> {
+    report.diagnostics.as_ref()?.withdrawal.as_ref()
 }
 
 /// `member` is `None` unless the node is in the topology.

@@ -37,6 +37,7 @@ mod standby;
 mod state;
 mod target;
 mod user_errors;
+mod withdrawal;
 
 use std::process::Command;
 use std::sync::Arc;

@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use gristmill_core::Address;
 use gristmill_messages::logging;
+use tokio::time::sleep;
 
 use super::{Rejoin, RejoinResult, addresses};
 use crate::cluster::StartError;
@@ -29,6 +31,7 @@ impl Rejoin {
 
         // The grains wait for the backend, so a longer grace period would only delay their next activation.
         let grace = config.settings.timing.membership.probe_interval;
+        cancel_commits_after(&member, grace);
         if let Err(error) = self.leave(&mut instance, grace).await {
             logging::info!(%error, "this member has withdrawn");
         }
@@ -45,7 +48,8 @@ impl Rejoin {
             None => {}
         }
 
-        self.end.run_until_cancelled(access_restored(&member)).await;
+        let restored = access_restored(&member, |error| instance.node.update_withdrawal(error));
+        self.end.run_until_cancelled(restored).await;
         let Some(mut next) = self.join(&instance.node, &config, member.hosts(), &[]).await else {
             self.finish_calls(&mut instance).await;
             return instance.stop().await.map(|()| None);
@@ -77,9 +81,19 @@ impl Rejoin {
 }
 
 fn record_withdrawal(node: &Node) {
-    let reason = node.withdrawal.load_full().unwrap_or_default();
-    logging::warn!(%reason, "only other members can read the storage backend: this one hands over its grains");
+    let reason = &node.withdrawal.load_full().unwrap_or_default().reason;
+    logging::warn!(%reason, "only other members can use the storage backend: this one hands over its grains");
     node.telemetry.events.log.add(Note::new(Subject::Grains, Level::Warning, "withdrew without storage", reason));
+}
+
+/// A commit that waits for a connection would otherwise be sent after the outage. The grain's next activation would
+/// then be stale until it notices.
+fn cancel_commits_after(node: &Node, grace: Duration) {
+    let commits = node.end_of_commits.clone();
+    tokio::spawn(async move {
+        sleep(grace).await;
+        commits.cancel();
+    });
 }
 
 /// Stops the gossip actor. Returns `None` if it has already stopped.

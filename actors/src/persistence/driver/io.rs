@@ -1,6 +1,7 @@
 //! The effects that have to wait, most of them for the storage backend.
 
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ impl Driver {
             Io::Wake(grain, due) => return wake(self.cluster.clone(), grain, &due).map(|()| None).await,
             Io::Flush => Input::Flush,
             Io::Sleep(delay) => sleep(delay).map(|()| Input::Timer).await,
-            Io::Commit(write) => Input::Committed(match self.commit(write).await {
+            Io::Commit(write) => Input::Committed(match self.commit_until_withdrawn(write).await {
                 Ok(appended) => self.confirm_membership().await.map(|()| appended).map_err(CommitError::Unknown),
                 failed => failed,
             }),
@@ -82,6 +83,15 @@ impl Driver {
                 Input::Loaded(purpose, version)
             }
         })
+    }
+
+    async fn commit_until_withdrawn(&self, write: Write<Sql>) -> Result<Vec<Appended>, CommitError<StorageError>> {
+        // Pinned, so that this future holds only one copy of it.
+        let commit = pin!(self.commit(write));
+        match self.cluster.instance().end_of_commits.run_until_cancelled(commit).await {
+            Some(result) => result,
+            None => Err(CommitError::Unknown(StorageError::Failed("this member has withdrawn".into()))),
+        }
     }
 
     async fn commit(

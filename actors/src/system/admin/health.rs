@@ -94,7 +94,7 @@ pub(crate) fn warnings(node: &Node) -> Vec<String> {
     let outage = node.witness_outage.load_full();
     let outage =
         outage.map(|reason| format!("the witness is unavailable, so a failure would pause all members: {reason}"));
-    let withdrawal = node.withdrawal.load_full().map(|reason| Unhealthy::Withdrawn(String::clone(&reason)).to_string());
+    let withdrawal = node.withdrawal.load_full().map(|it| Unhealthy::Withdrawn(it.reason.clone()).to_string());
     let certificate = node.peers.local().certificate_problem();
     storage.iter().cloned().chain(withdrawal.or(outage)).chain(settings).chain(certificate).collect()
 }

@@ -192,9 +192,13 @@ impl MemberListState {
         step(&mut self.membership, self.node.clock.now(), &mut out);
         self.node.is_witness_in_charge.store(self.membership.is_witness_in_charge(), Ordering::SeqCst);
         if let Some((operation, witness)) = self.membership.take_operation().zip(self.witness.as_ref()) {
-            let (witness, actor) = (Arc::clone(witness), myself.clone());
-            let performed =
-                async move { drop(actor.cast(MemberListMessage::Witness(witness.perform(operation).await))) };
+            let witness = Arc::clone(witness);
+            let actor = myself.clone();
+            let node = Arc::clone(&self.node);
+            let performed = async move {
+                let outcome = witness.perform_for(&node, operation).await;
+                drop(actor.cast(MemberListMessage::Witness(outcome)));
+            };
             // The previous operation has ended; this frees its task.
             self.operation = Tasks::default();
             self.operation.spawn("witness operation", performed, myself, MemberListMessage::Panicked);

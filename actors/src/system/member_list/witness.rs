@@ -1,6 +1,6 @@
 //! The storage operations of [the witness](gristmill_core::membership::witness), for members and for clients.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use gristmill_core::Address;
 use gristmill_core::membership::witness::{Operation, Outcome, Query, QueryStep, Roster, record};
@@ -35,7 +35,18 @@ impl RosterStore {
         })
     }
 
-    pub(super) async fn perform(&self, operation: Operation) -> Outcome {
+    /// Performs an operation of a member, and records the result of a read for its access check.
+    pub(super) async fn perform_for(&self, member: &Node, operation: Operation) -> Outcome {
+        let is_read = operation == Operation::Load;
+        let outcome = self.perform(operation).await;
+        if is_read {
+            let error = if let Outcome::Failed(error) = &outcome { Some(Arc::new(error.clone())) } else { None };
+            member.roster_read_error.store(error);
+        }
+        outcome
+    }
+
+    async fn perform(&self, operation: Operation) -> Outcome {
         let deadline = Instant::now() + self.timeout;
         let storage = self.storage.until(deadline);
         let performed = async {

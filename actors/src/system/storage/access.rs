@@ -2,7 +2,8 @@
 //! backend, and makes it withdraw if only the others can.
 //!
 //! The checks use the application's runtime and the ordinary connections, as grains do. The reserved connection of the
-//! witness would hide a failure that affects only new connections, such as a changed password.
+//! witness would hide a failure that affects only new connections, such as a changed password. A failure
+//! of that connection counts too, because only it verifies that a server behind the application's pool is the primary.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +28,7 @@ use crate::runtime::timer::deadline_in;
 pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
     let mut checks = Checks::new(&node, &storage);
     loop {
-        if let Err(reason) = checks.next().await
+        if let Err(reason) = checks.next(roster_access(&node, &storage)).await
             && should_withdraw(&node).await
         {
             return node.withdraw(reason);
@@ -37,10 +38,23 @@ pub(super) async fn watch_access(node: Arc<Node>, storage: Store) {
 
 /// Waits until the access of a member that has withdrawn is stable. If it rejoined after one read, an intermittent
 /// fault would keep bringing grains back to it.
-pub(crate) async fn access_restored(node: &Node) {
+pub(crate) async fn access_restored(node: &Node, on_error: impl Fn(String)) {
     let Some(storage) = &node.config.storage else { return };
     let mut checks = Checks::new(node, storage);
-    while checks.next().await.is_err() || !lock(&node.storage_access).is_stable(node.clock.now()) {}
+    loop {
+        // It no longer reads the roster. If it cannot, its attempts to join fail.
+        match checks.next(Ok(())).await {
+            Ok(()) if lock(&node.storage_access).is_stable(node.clock.now()) => return,
+            Ok(()) => {}
+            Err(error) => on_error(error),
+        }
+    }
+}
+
+/// The result of the last read on the reserved connection.
+fn roster_access(node: &Node, storage: &Store) -> Result<(), String> {
+    let error = node.roster_read_error.load_full().filter(|_| storage.has_control_connection());
+    error.map_or(Ok(()), |error| Err(String::clone(&error)))
 }
 
 struct Checks<'a> {
@@ -57,7 +71,7 @@ impl<'a> Checks<'a> {
     }
 
     /// Makes the next check when it is due, and records it.
-    async fn next(&mut self) -> Result<(), String> {
+    async fn next(&mut self, roster_access: Result<(), String>) -> Result<(), String> {
         sleep_until(self.due).await;
         let node = self.node;
         let began = node.clock.now();
@@ -66,11 +80,12 @@ impl<'a> Checks<'a> {
         // Usually other reads have succeeded since the last check, and none is needed.
         let result = if reads.successes() == self.successes { read(self.storage, limit).await } else { Ok(()) };
         let before = std::mem::replace(&mut self.successes, reads.successes());
+        let has_succeeded = self.successes > before && roster_access.is_ok();
 
         let mut access = lock(&node.storage_access);
-        access.checked(AccessCheck { began, ended: node.clock.now(), has_succeeded: self.successes > before });
+        access.checked(AccessCheck { began, ended: node.clock.now(), has_succeeded });
         self.due = node.clock.instant(began + access.interval());
-        result
+        roster_access.and(result)
     }
 }
 
@@ -78,7 +93,10 @@ async fn read(storage: &Store, limit: Duration) -> Result<(), String> {
     match timeout(limit, storage.load(&record())).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(storage.report().reads.error.unwrap_or_else(|| format!("no response within {limit:?}"))),
+        Err(_) => {
+            let earlier = storage.report().reads.error.map(|error| format!("; an earlier read failed: {error}"));
+            Err(format!("no free connection or no response within {limit:?}{}", earlier.unwrap_or_default()))
+        }
     }
 }
 

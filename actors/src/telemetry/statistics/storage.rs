@@ -109,6 +109,20 @@ pub struct OperationsReport {
     pub error: Option<String>,
 }
 
+/// A member has handed over its grains, because it alone cannot use the backend.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Withdrawal {
+    /// Its address as a member.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// When it withdrew.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    /// The latest error.
+    #[prost(string, tag = "3")]
+    pub reason: String,
+}
+
 impl StorageMonitor {
     pub(super) fn tick(&self, now: Instant) {
         let was_down = lock(&self.reads.condition).down_since().is_some();

@@ -1,12 +1,12 @@
 //! Problems of nodes, and what follows from them.
 
-use gristmill::Member;
-use gristmill::report::internal::{event_text, has_witness};
+use gristmill::report::internal::{Withdrawal, event_text, has_witness};
 use gristmill::report::{Level, NodeReport, kinds};
+use gristmill::{Member, Unhealthy};
 
 use super::problem::{About, Facts, Problem, RECENT_WINDOW};
 use crate::document::format::count;
-use crate::document::members::{NodeState, Row};
+use crate::document::members::{NodeState, Row, withdrawal};
 use crate::document::storage::StorageState;
 use crate::view::ClusterView;
 
@@ -126,8 +126,18 @@ fn reported(view: &ClusterView, who: &str, report: &NodeReport) -> Vec<Problem> 
         let effect = format!("Its calls fail, but the rest of the cluster may be healthy: {why}.");
         add(Level::Error, "isolated", "is isolated", view.logged_at(who, event_text::ISOLATED), &effect);
     }
-    if !report.warnings.is_empty() {
-        add(Level::Warning, "configuration", "has a configuration warning", None, &report.warnings.join("; "));
+    let mut warnings = report.warnings.clone();
+    if let Some(Withdrawal { address, since, reason }) = withdrawal(report) {
+        let effect = format!(
+            "It cannot use the storage backend, so the other members host its grains. Check its network, credentials \
+             and connection pool; it then rejoins by itself. Last error: {reason}"
+        );
+        add(Level::Warning, "withdrawn", &format!("has withdrawn as member {address}"), Some(*since), &effect);
+        let as_warning = Unhealthy::Withdrawn(reason.clone()).to_string();
+        warnings.retain(|warning| *warning != as_warning);
+    }
+    if !warnings.is_empty() {
+        add(Level::Warning, "configuration", "has a configuration warning", None, &warnings.join("; "));
     }
     if report.held > 0 {
         let effect = format!("{} cannot activate until the previous owner has finished.", count(report.held, "grain"));

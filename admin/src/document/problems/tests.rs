@@ -5,10 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gristmill::report::internal::{
-    CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status, event_text,
+    CountedCalls, Diagnostics, Group, HotGrain, MethodCalls, OperationsReport, RunningCall, Status, Withdrawal,
+    event_text,
 };
 use gristmill::report::{CallCounts, Failure, NodeReport, Note, Outcome, ReportError, Sighting};
-use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion};
+use gristmill::{ClusterIdentity, Member, Topology, TopologyVersion, Unhealthy};
 use prost::Message as _;
 use prost::encoding::{string, uint64};
 
@@ -183,6 +184,11 @@ impl Cases {
 
         self.check(&[("isolated", "no route")], |it| it.report().isolated = Some("no route".into()));
         self.check(&[("configuration", "fsync is off")], |it| it.report().warnings.push("fsync is off".into()));
+        self.check(&[("withdrawn", "as member m7:1")], |it| {
+            let reason = String::from("wrong password");
+            it.report().warnings.push(Unhealthy::Withdrawn(reason.clone()).to_string());
+            it.diagnostics().withdrawal = Some(Withdrawal { address: "m7:1".into(), since: NOW, reason });
+        });
         self.check(&[("handover", "2 grains")], |it| it.report().held = 2);
         for (pause, ago, expected) in [(1_000, 0, &[("stalled", "1.0 s")][..]), (999, 0, &[]), (1_000, 30_000, &[])] {
             self.check(expected, |it| (it.report().pauses.last, it.report().pauses.at) = (pause, NOW - ago));

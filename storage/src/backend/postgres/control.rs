@@ -18,9 +18,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::task::{ControlTask, Operation, Reply, Request};
 use super::Tables;
 use super::database::Database;
-use super::failure::Fault;
+use super::failure::{Failure, Fault};
 use super::pool::RECONNECT_BACKOFF;
 use super::pool::reserved::Reservation;
+use super::single::load_from_primary;
+use super::statement::{Access, Job, Session};
 use crate::caller::Caller;
 use crate::caller::budget::Budget;
 use crate::commit::{Commit, Record};
@@ -114,11 +116,12 @@ impl Control {
     }
 
     async fn run_in_pool(&self, operation: &Operation) -> Response {
+        let database = Arc::clone(&self.database);
         let tables = Arc::clone(&self.tables);
         let operation = operation.clone();
         let response = Caller::current().scope(async move {
             match (&*tables, operation) {
-                (Tables::Single(single), Operation::Load(key)) => single.load(&key).await,
+                (Tables::Single(_), Operation::Load(key)) => database.run(LoadFromPrimary(key)).await,
                 (Tables::Citus(citus), Operation::Load(key)) => citus.load(&key).await,
                 (Tables::Single(single), Operation::Commit(it)) => single.commit(&it, false).await.map(|_| None),
                 (Tables::Citus(citus), Operation::Commit(it)) => citus.commit(it, false).await.map(|_| None),
@@ -129,5 +132,20 @@ impl Control {
         task.spawn_on(response, &self.application);
         let response = task.join_next().await.and_then(Result::ok);
         response.unwrap_or_else(|| Err(StorageError::Failed("the runtime of the backend has shut down".into())))
+    }
+}
+
+/// A pool of the application may be connected to a standby, whose records must not renew a lease.
+struct LoadFromPrimary(ClusterIdentity);
+
+impl Job for LoadFromPrimary {
+    type Response = Option<Record>;
+
+    fn access(&self) -> Access {
+        Access::Read
+    }
+
+    async fn run(&self, session: Session<'_>) -> Result<Self::Response, Failure> {
+        load_from_primary(&self.0, session).await
     }
 }

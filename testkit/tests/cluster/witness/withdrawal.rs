@@ -215,6 +215,10 @@ impl Ticker {
         turn.send(turn.me().run());
     }
 
+    fn tick(&mut self) {
+        self.ticks += 1;
+    }
+
     fn ticks(&self) -> u32 {
         self.ticks
     }
@@ -251,4 +255,53 @@ async fn other_members_answer_its_queries() {
     fail(&storages[1]);
     until_withdrawn(&cluster).await;
     assert_eq!(context.find_all::<TickerClient>().count().await, Ok(1));
+}
+
+/// The next owner would not notice such a commit at once, and would answer reads without it.
+#[tokio::test(start_paused = true)]
+async fn its_waiting_commits_are_not_sent_after_the_outage() {
+    let Pair { cluster, storages, .. } = pair().await;
+    let name = cluster.owned_by(1, "ticker").next().unwrap().identity;
+    let ticker = TickerClient::new(cluster.member(0).context(), name);
+    ticker.tick().await.unwrap();
+    let end_of_outage = Instant::now() + Duration::from_secs(20);
+    storages[1].before(move |_| tokio::time::sleep_until(end_of_outage).map(Ok));
+    ticker.tick().deadline(Duration::from_secs(60)).await.unwrap_err();
+    until_withdrawn(&cluster).await;
+    assert_eq!(ticker.ticks().await, Ok(1));
+
+    until_rejoined(&cluster).await;
+    ticker.as_ref().deactivate().await.unwrap();
+    assert_eq!(ticker.ticks().await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_reports_its_current_error() {
+    let Pair { cluster, storages, .. } = pair().await;
+    fail(&storages[1]);
+    until_withdrawn(&cluster).await;
+    let reports = |text: &'static str| {
+        move |cluster: &TestCluster| cluster.member(1).context().health().unwrap_err().to_string().contains(text)
+    };
+    storages[1].before(async |_| Err(StorageError::Unavailable("wrong password".into())));
+    cluster.eventually("the new error is reported", reports("wrong password")).await;
+    hang(&storages[1]);
+    cluster.eventually("the timeout is reported", reports("no response")).await;
+}
+
+/// A rolling upgrade replaces the healthy member just after the other has lost the database.
+#[tokio::test(start_paused = true)]
+async fn a_new_node_replaces_it_once_its_peer_has_left() {
+    let Pair { mut cluster, storages, .. } = pair().await;
+    let name = cluster.owned_by(1, "ticker").next().unwrap().identity;
+    let ticker = TickerClient::new(cluster.member(0).context(), name);
+    ticker.tick().await.unwrap();
+    hang(&storages[1]);
+    // This call keeps the leaving member running, so that it answers the first challenges of the new node.
+    tokio::spawn(ticker.tick().deadline(Duration::from_secs(8)));
+    sleep(Duration::from_millis(500)).await;
+    let config = outsider(&cluster, "third", &storages[0]).build().unwrap();
+    let start = sleep(Duration::from_millis(500)).then(|()| ClusterActor::start_member(config));
+    let (_, started) = tokio::join!(cluster.shutdown(0), start);
+    assert_eq!(started.unwrap().1.topology().members().len(), 1);
 }

@@ -14,7 +14,9 @@ pub use crate::system::admin::request::diagnostics::Diagnostics;
 pub use crate::telemetry::CountedCalls;
 pub use crate::telemetry::event::descriptions::event_text;
 use crate::telemetry::event::{ClusterEvent, Operation};
-pub use crate::telemetry::statistics::{HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport};
+pub use crate::telemetry::statistics::{
+    HotGrain, MethodCalls, OperationsReport, RunningCall, SlowCall, StorageReport, Withdrawal,
+};
 use crate::telemetry::statistics::{Level, Note, Subject, truncated};
 
 /// The calls that the grains of this node have run since the process started.

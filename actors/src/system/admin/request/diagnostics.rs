@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::runtime::clock::milliseconds;
 use crate::runtime::sync::lock;
 use crate::telemetry::CountedCalls;
-use crate::telemetry::statistics::{HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport};
+use crate::telemetry::statistics::{HotGrain, MethodCalls, RunningCall, SlowCall, StorageReport, Withdrawal};
 
 /// A node's methods, grains, storage backend and durable calls. The node keeps the windows and the start of each
 /// condition itself, so a single report is complete, and does not depend on how often one is requested.
@@ -47,6 +47,9 @@ pub struct Diagnostics {
     /// By kind, the first of its recent failures.
     #[prost(btree_map = "string, uint64", tag = "11")]
     pub failing_since: BTreeMap<String, u64>,
+    /// Set if it has withdrawn.
+    #[prost(message, optional, tag = "12")]
+    pub withdrawal: Option<Withdrawal>,
 }
 
 impl Diagnostics {
@@ -72,6 +75,7 @@ impl Diagnostics {
             needs_majority: node.config.downing != Downing::Off,
             topology_since,
             failing_since: statistics.failures.failing_since(),
+            withdrawal: node.withdrawal.load().as_deref().cloned(),
         }
     }
 }
