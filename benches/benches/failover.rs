@@ -87,8 +87,14 @@ fn main() {
     println!("| seconds: min / median / max of {} rounds | with a witness | under stress | without |", repetitions());
     println!("| --- | --- | --- | --- |");
     for (name, size, fault) in CASES.iter().filter(|(name, ..)| wanted(name)) {
-        let [calm, stressed, without] = [Setup::Witness, Setup::WitnessUnderStress, Setup::Seeds]
-            .map(|setup| summary((0..repetitions()).filter_map(|_| round(*size, fault, setup)).collect()));
+        let measure = |setup| summary((0..repetitions()).filter_map(|_| round(*size, fault, setup)).collect());
+        let calm = measure(Setup::Witness);
+        let stressed = measure(Setup::WitnessUnderStress);
+        let without = match fault {
+            // Only a member with a witness withdraws, so the gap would never end.
+            Fault::LosesDatabase => "not measured".into(),
+            _ => measure(Setup::Seeds),
+        };
         println!("| {name} | {calm} | {stressed} | {without} |");
     }
 }
