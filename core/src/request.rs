@@ -169,6 +169,8 @@ pub struct Request {
     policy: RetryPolicy,
     idempotent: bool,
     attempts: u32,
+    /// The attempts that do not count towards the backoff, because the topology has changed since.
+    earlier_attempts: u32,
     /// A stale location was already invalidated once, so the next retry backs off.
     refreshed: bool,
     /// The detail of the first attempt that may have run.
@@ -179,7 +181,7 @@ impl Request {
     /// Creates a request whose first attempt is in flight.
     #[must_use]
     pub const fn new(deadline: Timestamp, policy: RetryPolicy, idempotent: bool) -> Self {
-        Self { deadline, policy, idempotent, attempts: 1, refreshed: false, maybe_ran: None }
+        Self { deadline, policy, idempotent, attempts: 1, earlier_attempts: 0, refreshed: false, maybe_ran: None }
     }
 
     /// The number of attempts so far, including the one in flight.
@@ -192,6 +194,13 @@ impl Request {
     #[must_use]
     pub fn maybe_ran(&self) -> Option<Failure> {
         self.maybe_ran.clone().map(Failure::UnknownOutcome)
+    }
+
+    /// Restarts the backoff. The new owner may learn of the change a moment later, and a request that has waited for an
+    /// eviction would otherwise sleep for its longest backoff just then.
+    #[doc(hidden)]
+    pub const fn topology_changed(&mut self) {
+        self.earlier_attempts = self.attempts - 1;
     }
 
     /// Decides what to do after a failed attempt. `random` supplies 64 uniform bits for the jitter. `may_add_load` is
@@ -220,7 +229,7 @@ impl Request {
             // A stale cache entry does not indicate a fault in the cluster, so retry immediately.
             RetryStrategy::RefreshNow if !self.refreshed => Some(Duration::ZERO),
             RetryStrategy::BackOff | RetryStrategy::RefreshNow | RetryStrategy::Refresh => {
-                self.policy.wait(self.attempts, remaining, random)
+                self.policy.wait(self.attempts - self.earlier_attempts, remaining, random)
             }
         };
         let Some(after) = wait.filter(|_| !failure.is_overload() || may_add_load()) else {

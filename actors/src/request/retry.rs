@@ -96,12 +96,13 @@ impl Attempts<'_> {
     pub(super) fn retries(&self) -> Retries {
         let node = self.grain.cluster.node();
         let request = Request::new(node.clock.at(self.deadline), node.config.timing.retry, self.idempotent);
-        Retries { request, clock: node.clock }
+        Retries { request, clock: node.clock, topology: node.view.load().topology().hash() }
     }
 
     /// Handles a failed attempt. Returns the backoff before the next one, or the error of the call.
     pub(super) fn backoff(&mut self, retries: &mut Retries, error: AttemptError) -> Result<Duration, RequestError> {
-        let (node, Retries { request, clock }) = (self.grain.cluster.node(), retries);
+        let node = self.grain.cluster.node();
+        let Retries { request, clock, topology } = retries;
         let failure = match self.reclassify(error) {
             AttemptError::Retryable(failure) => failure,
             AttemptError::Final(RequestError::NotRunning) => {
@@ -126,6 +127,10 @@ impl Attempts<'_> {
             matches!(self.expect, Expect::Nothing)
                 || lock(&node.retry_budget).withdraw(node.clock.now(), node.telemetry.metrics.requests.get())
         };
+        let current = node.view.load().topology().hash();
+        if std::mem::replace(topology, current) != current {
+            request.topology_changed();
+        }
         match request.handle(clock.now(), failure, rand::random(), may_add_load) {
             Effect::GiveUp(failure) => Err(self.error(failure, request.attempts())),
             Effect::Retry { after, refresh } => {

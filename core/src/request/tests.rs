@@ -43,6 +43,18 @@ fn deadline_passed(sent: bool) -> Effect {
     Effect::GiveUp(Failure::DeadlinePassed { sent })
 }
 
+#[test]
+fn backoff_restarts_when_the_topology_changes() {
+    let mut request = idempotent();
+    for _ in 0..2 {
+        for after in [50, 100, 200] {
+            assert_eq!(request.handle(at(0), unknown(), LOW, || true), back_off(after));
+        }
+        request.topology_changed();
+    }
+    assert_eq!(request.attempts(), 7);
+}
+
 fn every_reason() -> [NotDeliveredReason; 13] {
     use NotDeliveredReason::{
         Blocked, Expired, Malformed, NoSuchActivation, NotStarted, Overloaded, ShuttingDown, Stopping, TryAgain,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use gristmill_core::RequestId;
 use gristmill_core::request::{Failure, Request};
 use gristmill_messages::remote::RequestContext;
-use gristmill_messages::{ActivationId, ClusterIdentity, Payload};
+use gristmill_messages::{ActivationId, ClusterIdentity, Payload, TopologyHash};
 use gristmill_transport::PendingCall;
 use rustc_hash::FxBuildHasher;
 use smol_str::SmolStr;
@@ -79,6 +79,8 @@ pub(crate) struct Unsent {
 pub(crate) struct Retries {
     pub(crate) request: Request,
     pub(crate) clock: Clock,
+    /// The topology at the last failure.
+    pub(crate) topology: TopologyHash,
 }
 
 /// The result that a caller receives when its message leaves the queue.
