@@ -188,7 +188,7 @@ impl Editor {
 }
 
 #[tokio::test]
-async fn job_subscriber_and_scheduled_call_fail_until_an_internal_error_is_fixed() {
+async fn background_work_is_retried_after_an_internal_error() {
     let Some(server) = Server::shared().await else { return };
     let storage = connect(&server, "failing_work").await;
     let admin = server.session("failing_work").await;

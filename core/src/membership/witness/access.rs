@@ -46,7 +46,7 @@ impl StorageAccess {
         Self { interval: config.probe_interval, timeout: config.witness_timeout(), streak: None }
     }
 
-    /// The time from the start of one check to that of the next.
+    /// The interval at which checks start.
     #[must_use]
     pub const fn interval(&self) -> Duration {
         self.interval
