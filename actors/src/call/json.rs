@@ -3,9 +3,13 @@
 //! Other crates in the program may enable `preserve_order` or `arbitrary_precision` of serde_json, which change its
 //! `Value`. Stored bytes must not depend on them, so this module uses raw JSON instead.
 
+pub(crate) mod aliases;
 pub(crate) mod arguments;
 mod nulls;
+pub(crate) mod probe;
+pub(crate) mod round_trip;
 
+use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -64,6 +68,15 @@ pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String>
 pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
     let mut json = Vec::with_capacity(128);
     write(value, &mut json).map(|()| json)
+}
+
+/// Like [`encode`], but also checks the [`round_trip`]. Returns the JSON, and the value that it decodes to.
+pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String> {
+    let json = encode(value)?;
+    let decoded = serde_json::from_slice(&json)
+        .map_err(|error| format!("this `{}` could not be decoded again: {}", type_name::<T>(), describe(&error)))?;
+    round_trip::check(value, &decoded)?;
+    Ok((json, decoded))
 }
 
 /// Returns what `write` appends to a buffer. A short message needs no allocation.
@@ -145,6 +158,12 @@ pub(crate) fn name_to_text(name: &impl Serialize) -> String {
 /// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value has one name.
 pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
     let parse = |json: &str| serde_json::from_str(json).ok().filter(|name| name_to_text(name) == text);
+    // `None` and `Some("null")` have the same text.
+    if text == "null"
+        && let Some(none) = parse(text)
+    {
+        return Some(none);
+    }
     parse(&serde_json::to_string(text).ok()?).or_else(|| parse(text))
 }
 
@@ -194,6 +213,8 @@ mod tests {
         }
         assert_text("a \"b\"".to_owned(), "a \"b\"");
         assert_text("7".to_owned(), "7");
+        assert_text("null".to_owned(), "null");
+        assert_text(None::<String>, "null");
         assert_text(-7_i64, "-7");
         assert_text(u128::MAX, "340282366920938463463374607431768211455");
         assert_text(("acme".to_owned(), 7_u32), r#"["acme",7]"#);

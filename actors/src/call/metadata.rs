@@ -1,5 +1,7 @@
 //! Typed values that accompany a call, and that the calls which it causes inherit.
 
+mod text;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,6 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use gristmill_messages::{Payload, logging};
 use prost::Message;
+
+use self::text::{Notation, Text};
+use super::request_error::RequestError;
 
 /// The total size of the names and values of a call.
 pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
@@ -56,39 +61,6 @@ pub trait MetadataValue: Text {}
 #[diagnostic::do_not_recommend]
 impl<T: Text> MetadataValue for T {}
 
-/// The conversions of a [`MetadataValue`]. Other crates cannot name this trait.
-pub trait Text: Sized {
-    #[doc(hidden)]
-    fn __to_text(&self) -> String;
-    #[doc(hidden)]
-    fn __from_text(text: &str) -> Option<Self>;
-}
-
-#[cfg(feature = "serde")]
-impl<T: super::json::Value> Text for T {
-    fn __to_text(&self) -> String {
-        super::json::name_to_text(self)
-    }
-
-    fn __from_text(text: &str) -> Option<Self> {
-        // Unlike a name, a value may come from a version whose type has other fields.
-        let quoted = serde_json::to_string(text).ok()?;
-        super::json::name_from_text(text)
-            .or_else(|| serde_json::from_str(text).or_else(|_| serde_json::from_str(&quoted)).ok())
-    }
-}
-
-#[cfg(not(feature = "serde"))]
-impl Text for String {
-    fn __to_text(&self) -> String {
-        self.clone()
-    }
-
-    fn __from_text(text: &str) -> Option<Self> {
-        Some(text.into())
-    }
-}
-
 impl<T: MetadataValue> MetadataKey<T> {
     /// Declares a key. Durable calls store its name, so do not change that.
     #[must_use]
@@ -121,19 +93,27 @@ impl<T> fmt::Debug for MetadataKey<T> {
 
 /// The metadata of a call. Most calls have none.
 #[derive(Clone, Default)]
-pub(crate) struct Values(Option<Arc<WithMetadata>>);
+pub(crate) struct Values(Option<Arc<Contents>>);
+
+#[derive(Clone, Default)]
+struct Contents {
+    /// The text of each value, and the [`Notation`] of those whose text is ambiguous.
+    entries: BTreeMap<String, String>,
+    /// The caller is the grain itself. This is not inherited.
+    is_own: bool,
+    /// The values that would not arrive unchanged, with the reason.
+    invalid: BTreeMap<&'static str, String>,
+}
 
 /// A call with metadata. A member that does not know this message rejects it, instead of running the call without.
 #[derive(Clone, PartialEq, Message)]
 struct WithMetadata {
     #[prost(btree_map = "string, string", tag = "1")]
     entries: BTreeMap<String, String>,
-    /// Empty in [`Values`], as is the message.
     #[prost(string, tag = "2")]
     method: String,
     #[prost(bytes = "bytes", tag = "3")]
     message: Bytes,
-    /// The caller is the grain itself. This is not inherited.
     #[prost(bool, tag = "4")]
     is_own: bool,
 }
@@ -141,7 +121,7 @@ struct WithMetadata {
 impl Values {
     /// The metadata of a durable call.
     pub(crate) fn stored(entries: BTreeMap<String, String>) -> Self {
-        Self((!entries.is_empty()).then(|| Arc::new(WithMetadata { entries, ..WithMetadata::default() })))
+        Self((!entries.is_empty()).then(|| Arc::new(Contents { entries, ..Contents::default() })))
     }
 
     #[inline]
@@ -159,7 +139,10 @@ impl Values {
 
     /// A value of another type counts as missing, which must grant no permissions.
     pub(crate) fn get<T: MetadataValue>(&self, key: MetadataKey<T>) -> Option<T> {
-        let value = T::__from_text(self.0.as_ref()?.entries.get(key.name)?);
+        let entries = &self.0.as_ref()?.entries;
+        let text = entries.get(key.name)?;
+        let exact = Notation::of(key.name, entries).and_then(|notation| T::__from_notation(text, notation));
+        let value = exact.or_else(|| T::__from_text(text));
         if value.is_none() {
             logging::warn!(name = key.name, "ignoring metadata that is not a `{}`", std::any::type_name::<T>());
         }
@@ -167,7 +150,27 @@ impl Values {
     }
 
     pub(crate) fn set<T: MetadataValue>(&mut self, key: MetadataKey<T>, value: &T) {
-        Arc::make_mut(self.0.get_or_insert_default()).entries.insert(key.name.into(), value.__to_text());
+        let Contents { entries, invalid, .. } = Arc::make_mut(self.0.get_or_insert_default());
+        match value.__to_text() {
+            Ok((text, notation)) => {
+                invalid.remove(key.name);
+                entries.retain(|entry, _| Notation::subject(entry) != Some(key.name));
+                entries.insert(key.name.into(), text);
+                entries.extend(notation.map(|notation| notation.entry(key.name)));
+            }
+            Err(problem) => drop(invalid.insert(key.name, problem)),
+        }
+    }
+
+    /// Fails if a value that was set for a call of `method` would not arrive unchanged.
+    pub(crate) fn check(&self, method: &str) -> Result<(), RequestError> {
+        let Some((name, problem)) = self.0.as_ref().and_then(|values| values.invalid.first_key_value()) else {
+            return Ok(());
+        };
+        Err(RequestError::InvalidArguments {
+            method: method.into(),
+            problem: format!("the metadata `{name}`: {problem}"),
+        })
     }
 
     pub(crate) fn entries(&self) -> BTreeMap<String, String> {
@@ -179,8 +182,10 @@ impl Values {
         let Some(own) = &self.0 else {
             return if cause.is_own() { Self::stored(cause.entries()) } else { cause.clone() };
         };
-        let entries = cause.entries().into_iter().chain(self.entries()).collect();
-        Self(Some(Arc::new(WithMetadata { entries, is_own: own.is_own, ..WithMetadata::default() })))
+        let mut entries = cause.entries();
+        entries.retain(|entry, _| Notation::subject(entry).is_none_or(|name| !own.entries.contains_key(name)));
+        entries.extend(self.entries());
+        Self(Some(Arc::new(Contents { entries, is_own: own.is_own, ..Contents::default() })))
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -197,7 +202,7 @@ impl Values {
     /// Returns the metadata, method and message of a [wrapped](Self::wrap) call.
     pub(crate) fn unwrap(wrapped: &Payload) -> Option<(Self, String, Bytes)> {
         let WithMetadata { entries, method, message, is_own } = wrapped.decode().ok()?;
-        Some((Self(Some(Arc::new(WithMetadata { entries, is_own, ..WithMetadata::default() }))), method, message))
+        Some((Self(Some(Arc::new(Contents { entries, is_own, ..Contents::default() }))), method, message))
     }
 }
 

@@ -81,8 +81,8 @@ pub enum RequestError {
     /// This node is not running. Nothing was sent.
     #[error("this node is not running")]
     NotRunning,
-    /// The arguments of a call to a struct grain cannot be represented as JSON, for example a map with tuple keys.
-    /// Nothing was sent.
+    /// An argument, a metadata value or a message for a topic would not arrive unchanged, for example a map with tuple
+    /// keys. Nothing was sent.
     #[error("invalid arguments for `{method}`: {problem}")]
     #[non_exhaustive]
     InvalidArguments {

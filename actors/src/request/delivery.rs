@@ -144,6 +144,7 @@ impl Attempts<'_> {
             self.context = context.map_err(|path| RequestError::CallCycle { path })?;
             let inherited = Running::metadata();
             if !inherited.is_none() || !grain.metadata.is_none() {
+                grain.metadata.check(self.message.name())?;
                 self.metadata = grain.metadata.inheriting(&inherited);
                 let (bytes, limit) = (self.metadata.size(), MAX_METADATA_BYTES);
                 if bytes > limit {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
 
 mod account;
+mod aliases;
 mod calls;
 mod changes;
 mod compiler;
@@ -18,6 +19,7 @@ mod operator_races;
 mod operators;
 mod races;
 mod reads;
+mod round_trips;
 mod streams;
 mod tables;
 mod threads;

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use gristmill_messages::Payload;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, Visitor};
 
-use super::Value;
+use super::{Value, round_trip};
 
 /// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
 pub(crate) type Names = &'static [&'static str];
@@ -24,6 +24,9 @@ pub trait Arguments: Sized {
 
     /// Decodes each missing value from `null`.
     fn finish(slots: Self::Slots, names: &[&str]) -> Result<Self, String>;
+
+    /// Checks the round trip of each value.
+    fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String>;
 }
 
 impl Arguments for () {
@@ -38,6 +41,10 @@ impl Arguments for () {
     }
 
     fn finish((): (), _: &[&str]) -> Result<Self, String> {
+        Ok(())
+    }
+
+    fn check(&self, (): &(), _: &[&str]) -> Result<(), String> {
         Ok(())
     }
 }
@@ -72,6 +79,12 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
         let first = first.or_else(|| serde_json::from_str("null").ok());
         Ok((first.ok_or_else(|| format!("`{name}` is missing"))?, Rest::finish(others, rest)?))
     }
+
+    fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String> {
+        let (name, rest) = split(names);
+        round_trip::check(&self.0, &decoded.0).map_err(|error| format!("`{name}`: {error}"))?;
+        self.1.check(&decoded.1, rest)
+    }
 }
 
 fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
@@ -87,6 +100,14 @@ pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload
         json.push(b'}');
         Ok(())
     })
+}
+
+/// Like [`encode`], but also checks that the grain will decode the same arguments.
+pub(crate) fn encode_checked<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
+    let json = encode(names, arguments)?;
+    let decoded = decode(names, &json).map_err(|error| format!("the grain could not decode {error}"))?;
+    arguments.check(&decoded, names)?;
+    Ok(json)
 }
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.

@@ -52,7 +52,7 @@ pin_project! {
 
 thread_local! {
     /// `Some` while the next call is to be captured instead of sent. The inner value is the captured call.
-    static CAPTURE: RefCell<Option<Option<StoredCall>>> = const { RefCell::new(None) };
+    static CAPTURE: RefCell<Option<Option<Result<StoredCall, GrainError>>>> = const { RefCell::new(None) };
 }
 
 impl<F> GrainCall<F> {
@@ -82,7 +82,8 @@ impl<F: Future> OutgoingCall for GrainCall<F> {
         // The future stays pending once the call is captured.
         let _ = pin!(self).poll(&mut Context::from_waker(Waker::noop()));
         let captured = CAPTURE.replace(before).flatten();
-        let call = captured.ok_or_else(|| GrainError::internal("a turn cannot send a call that was already awaited"));
+        let call =
+            captured.unwrap_or_else(|| Err(GrainError::internal("a turn cannot send a call that was already awaited")));
         Captured { call, hash: StoredCall::hash }
     }
 }
@@ -119,7 +120,8 @@ pub(crate) fn try_capture<M: Message + Default>(grain: &GrainRef, method: &str, 
 }
 
 /// Creates a durable call with the metadata of the reference, and that of the running grain.
-pub(crate) fn stored_call(grain: &GrainRef, method: &str, message: Bytes) -> StoredCall {
+pub(crate) fn stored_call(grain: &GrainRef, method: &str, message: Bytes) -> Result<StoredCall, GrainError> {
+    grain.metadata().check(method).map_err(GrainError::internal)?;
     let metadata = grain.metadata().inheriting(&Running::metadata()).entries();
-    StoredCall { metadata, ..StoredCall::new(grain.identity(), method, message, rand::random()) }
+    Ok(StoredCall { metadata, ..StoredCall::new(grain.identity(), method, message, rand::random()) })
 }

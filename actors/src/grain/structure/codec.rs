@@ -14,28 +14,33 @@ use std::fmt;
 
 use bytes::Bytes;
 use prost::Message;
-use serde::de::{self, Deserializer, Visitor};
 
-use crate::call::json::{self, Value, is_object};
+use crate::call::json::{self, Value, aliases, is_object, probe, round_trip};
 
 const JSON_FOLLOWS: u8 = 0;
 
 /// Encodes and decodes a `T`. Its functions capture the bounds, which the state of a memory grain does not meet.
 pub struct Codec<T> {
     to_json: fn(&T) -> Result<Vec<u8>, String>,
-    from_json: fn(&[u8]) -> serde_json::Result<T>,
+    from_json: FromJson<T>,
+    /// Also accepts what two versions of the type have written together.
+    from_stored_json: FromJson<T>,
+    check_round_trip: fn(&T, &T) -> Result<(), String>,
     pub(super) fields: fn() -> Option<&'static [&'static str]>,
     from_prost: Option<FromProst<T>>,
     to_prost: Option<fn(&T) -> Vec<u8>>,
 }
 
+type FromJson<T> = fn(&[u8]) -> serde_json::Result<T>;
 type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 
 impl<T: Value> Codec<T> {
     pub(super) const JSON: Self = Self {
         to_json: json::encode,
         from_json: |json| serde_json::from_slice(json),
-        fields: fields::<T>,
+        from_stored_json: aliases::decode_stored,
+        check_round_trip: round_trip::check,
+        fields: probe::fields::<T>,
         from_prost: None,
         to_prost: None,
     };
@@ -74,8 +79,11 @@ impl<T> Codec<T> {
             None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
             None => json.clone(),
         };
-        let decoded = self.decode(&stored).map_err(|error| format!("it would not load again: {error}"))?;
-        if to_prost.is_some() && histogram(&self.json(&decoded)?) != histogram(&json) {
+        let decoded =
+            self.decode_with(self.from_json, &stored).map_err(|error| format!("it would not load again: {error}"))?;
+        if to_prost.is_none() {
+            (self.check_round_trip)(value, &decoded)?;
+        } else if histogram(&self.json(&decoded)?) != histogram(&json) {
             let of = type_name::<T>();
             return Err(format!(
                 "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"
@@ -85,9 +93,13 @@ impl<T> Codec<T> {
     }
 
     pub(super) fn decode(&self, stored: &[u8]) -> Result<T, String> {
+        self.decode_with(self.from_stored_json, stored)
+    }
+
+    fn decode_with(&self, from_json: FromJson<T>, stored: &[u8]) -> Result<T, String> {
         let decoded = match self.from_prost.filter(|_| self.is_prost(stored)) {
             Some(from_prost) => from_prost(stored).map_err(|error| error.to_string()),
-            None => (self.from_json)(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
+            None => from_json(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
                 let hint = if error.is_data() { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
                 json::describe(&error) + hint
             }),
@@ -116,40 +128,4 @@ fn histogram(json: &[u8]) -> [usize; 256] {
     let mut counts = [0; 256];
     json.iter().for_each(|byte| counts.get_mut(usize::from(*byte)).into_iter().for_each(|count| *count += 1));
     counts
-}
-
-/// Returns the keys that a struct declares, including aliases. `None` for other types, and with `serde(flatten)`.
-fn fields<T: Value>() -> Option<&'static [&'static str]> {
-    struct Probe<'a>(&'a mut Option<&'static [&'static str]>);
-
-    impl<'de> Deserializer<'de> for Probe<'_> {
-        type Error = de::value::Error;
-
-        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-            Err(de::Error::custom("the probe has no data"))
-        }
-
-        fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Self::Error> {
-            visitor.visit_newtype_struct(self)
-        }
-
-        fn deserialize_struct<V: Visitor<'de>>(
-            self,
-            _: &str,
-            fields: &'static [&'static str],
-            visitor: V,
-        ) -> Result<V::Value, Self::Error> {
-            *self.0 = Some(fields);
-            self.deserialize_any(visitor)
-        }
-
-        serde::forward_to_deserialize_any! {
-            bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
-            seq tuple tuple_struct map enum identifier ignored_any
-        }
-    }
-
-    let mut fields = None;
-    drop(T::deserialize(Probe(&mut fields)));
-    fields
 }

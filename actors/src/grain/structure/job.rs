@@ -331,9 +331,7 @@ pub(super) fn journal_is_full() -> GrainError {
 
 /// Returns the JSON of a result, and the value that it decodes to.
 fn encode<T: Value>(value: &T) -> Result<(Bytes, T), GrainError> {
-    let unrecordable =
-        |error: &dyn Display| invalid(format_args!("cannot record this `{}`: {error}", type_name::<T>()));
-    let json = json::encode(value).map_err(|error| unrecordable(&error))?;
-    let decoded = serde_json::from_slice(&json).map_err(|error| unrecordable(&json::describe(&error)))?;
+    let unrecordable = |error| invalid(format_args!("cannot record this `{}`: {error}", type_name::<T>()));
+    let (json, decoded) = json::encode_checked(value).map_err(unrecordable)?;
     Ok((json.into(), decoded))
 }

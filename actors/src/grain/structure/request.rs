@@ -89,17 +89,16 @@ struct JsonCall {
 }
 
 enum Progress {
-    /// The function checks that the grain can decode the arguments.
-    Unsent(Names, fn(Names, &[u8]) -> Result<(), String>),
-    /// The arguments cannot be encoded.
+    Unsent,
+    /// The arguments would not arrive unchanged.
     Invalid(String),
     Sent(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync>>),
 }
 
 impl<T, E> Request<T, E> {
     pub(super) fn new<A: Arguments>(grain: Arc<GrainRef>, method: &'static str, names: Names, values: &A) -> Self {
-        let (arguments, progress) = match arguments::encode(names, values) {
-            Ok(json) => (json, Progress::Unsent(names, |names, json| arguments::decode::<A>(names, json).map(drop))),
+        let (arguments, progress) = match arguments::encode_checked(names, values) {
+            Ok(json) => (json, Progress::Unsent),
             Err(problem) => (Payload::default(), Progress::Invalid(problem)),
         };
         Self { message: JsonCall { method, arguments, is_read: false }, grain, progress, types: PhantomData }
@@ -156,10 +155,10 @@ impl<T, E> Request<T, E> {
         self
     }
 
-    /// Checks a call for which no caller would receive the grain's error.
+    /// Checks a call that is not sent by awaiting it.
     fn check_arguments(&self) -> Result<(), RequestError> {
         let checked = match &self.progress {
-            Progress::Unsent(names, check) => check(names, &self.message.arguments),
+            Progress::Unsent => Ok(()),
             Progress::Invalid(problem) => Err(problem.clone()),
             Progress::Sent(_) => Err("the call was already awaited".into()),
         };
@@ -191,7 +190,7 @@ impl Progress {
             match self {
                 Self::Sent(reply) => return reply.as_mut().poll(context),
                 Self::Invalid(problem) => return Poll::Ready(Err(message.invalid(problem.clone()))),
-                Self::Unsent(..) => {
+                Self::Unsent => {
                     let (grain, message) = (Arc::clone(grain), message.clone());
                     *self = Self::Sent(Box::pin(async move { grain.call(&message, message.is_read).await }));
                 }
@@ -208,7 +207,7 @@ impl<T, E> OutgoingCall for Request<T, E> {
             Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
                 "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
             ))),
-            Ok(()) => Ok(stored_call(&self.grain, method, arguments.into())),
+            Ok(()) => stored_call(&self.grain, method, arguments.into()),
         };
         Captured { call, hash: hash_by_value }
     }

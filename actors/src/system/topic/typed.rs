@@ -179,7 +179,7 @@ impl<G> Turn<G> {
 
     fn call<M>(&self, topic: &Topic<M>, method: &str, request: Result<impl Message, RequestError>) -> TopicCall {
         let call = |request| stored_call(&self.cluster().grain(topic.grain()), method, Bytes::from(request));
-        TopicCall(request.map(|request| call(request.encode_to_vec())).map_err(GrainError::internal))
+        TopicCall(request.map_err(GrainError::internal).and_then(|request| call(request.encode_to_vec())))
     }
 }
 
@@ -221,8 +221,8 @@ impl OutgoingCall for TopicCall {
 }
 
 pub(super) fn encode<M: Value>(message: &M) -> Result<Bytes, RequestError> {
-    let json =
-        json::encode(message).map_err(|problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem })?;
+    let (json, _) = json::encode_checked(message)
+        .map_err(|problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem })?;
     if json.len() > MAX_MESSAGE_BYTES {
         return Err(RequestError::TooLarge { bytes: json.len(), limit: MAX_MESSAGE_BYTES });
     }

@@ -1,0 +1,171 @@
+//! Checks that decoding has undone encoding.
+//!
+//! Values need not implement `PartialEq`, so they are compared by what they [serialize](trace). Usually the two hashes
+//! are equal, and nothing is allocated. A value that differs may still be what its author intended, for example through
+//! `skip_deserializing`, or a `deserialize_with` that trims a text. It is rejected only if:
+//!
+//! - a part has another structure, as when an untagged enum decodes as an earlier variant;
+//! - a field that was left out comes back with a value;
+//! - a field is written under one name and read under another;
+//! - it changes again in each further round trip, as when only one direction converts a unit.
+//!
+//! Decision record 0037 has the reasons.
+
+mod difference;
+mod trace;
+
+use std::any::type_name;
+use std::mem::discriminant;
+
+use serde_json::value::RawValue;
+
+use self::difference::{Comparison, Field, FieldId, Mismatch};
+pub(crate) use self::trace::hash;
+use self::trace::{Node, tree};
+use super::probe::{self, Expected, Step};
+use super::{Members, Value};
+
+/// No ordinary type reads both of these as the same value.
+const PROBE_VALUES: [&str; 2] = ["true", r#"[{"":0}]"#];
+
+/// Checks that `decoded`, which was decoded from the JSON of `value`, may stand for it. An error quotes no data.
+#[inline]
+pub(crate) fn check<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
+    if hash(value) == hash(decoded) && discriminant(value) == discriminant(decoded) {
+        return Ok(());
+    }
+    check_differences(value, decoded)
+        .map_err(|cause| format!("this `{}` would be decoded as a different value: {cause}", type_name::<T>()))
+}
+
+#[cold]
+fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
+    let codec = ErasedCodec { decode: decode::<T>, expected: probe::expected::<T> };
+    let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
+    let before = tree(value);
+    let after = tree(decoded);
+    if before.hash == after.hash {
+        // Only the variant differs. Those of a `Cow` are equal.
+        let is_untagged = probe::expected::<T>(&[]) == Expected::Any && !type_name::<T>().starts_with("alloc::");
+        return if is_untagged { Err(Mismatch::of_root().to_string()) } else { Ok(()) };
+    }
+    RoundTrip { codec, json, before, after }.check()
+}
+
+/// The operations of a type, so that the code that uses them is compiled only once.
+struct ErasedCodec {
+    decode: fn(&str) -> Option<Decoded>,
+    expected: fn(&[Step]) -> Expected,
+}
+
+struct Decoded {
+    hash: u64,
+    /// Its own encoding.
+    json: String,
+}
+
+fn decode<T: Value>(json: &str) -> Option<Decoded> {
+    let value: T = serde_json::from_str(json).ok()?;
+    Some(Decoded { hash: hash(&value), json: serde_json::to_string(&value).ok()? })
+}
+
+/// A round trip that has changed a value.
+struct RoundTrip {
+    codec: ErasedCodec,
+    json: String,
+    before: Node,
+    after: Node,
+}
+
+impl RoundTrip {
+    fn check(&self) -> Result<(), String> {
+        for field in self.changed_fields()? {
+            if let Some(other) = self.name_when_read(&field) {
+                let name = field.id.name;
+                return Err(format!("a field is written as `{name}`, but read as `{other}`: use one name for both"));
+            }
+        }
+        if self.keeps_changing() && self.is_deterministic() {
+            return Err("it changes in every round trip: its `Deserialize` must undo its `Serialize`, so replace a \
+                        lone `serialize_with` or `deserialize_with` by `with`"
+                .into());
+        }
+        Ok(())
+    }
+
+    /// Returns one instance of each field whose value differs. Fails if the structure differs in a field that is read.
+    fn changed_fields(&self) -> Result<Vec<Field<'_>>, String> {
+        let mut unread: Vec<FieldId<'_>> = Vec::new();
+        loop {
+            let mismatch = match Comparison::run(&self.before, &self.after, &unread) {
+                Ok(changed) => return Ok(changed),
+                Err(mismatch) => mismatch,
+            };
+            let field = mismatch.enclosing.iter().find(|field| self.is_unread(field));
+            unread.push(field.ok_or_else(|| mismatch.to_string())?.id);
+        }
+    }
+
+    /// Whether decoding ignores the field, or accepts anything in it. serde does not tell, so this tries other values.
+    fn is_unread(&self, field: &Field<'_>) -> bool {
+        let decodes_alike = |other: &str| {
+            let json = replace_member(&self.json, &field.parent, field.id.name, (field.id.name, other));
+            let decoded = json.and_then(|json| (self.codec.decode)(&json));
+            decoded.is_some_and(|decoded| decoded.hash == self.after.hash || !self.is_deterministic())
+        };
+        PROBE_VALUES.into_iter().all(decodes_alike)
+    }
+
+    /// Returns the name under which the field would have kept its value, if it is not read under its own.
+    fn name_when_read(&self, field: &Field<'_>) -> Option<&'static str> {
+        let Expected::Struct(names) = (self.codec.expected)(&field.parent) else { return None };
+        if names.contains(&field.id.name) {
+            return None;
+        }
+        let members = members_at(&self.json, &field.parent)?;
+        let value = members.get(field.id.name)?.get();
+        let restores = |name: &str| {
+            let renamed = replace_member(&self.json, &field.parent, field.id.name, (name, value))?;
+            let decoded = (self.codec.decode)(&renamed)?;
+            Some(members_at(&decoded.json, &field.parent)?.get(field.id.name)?.get() == value)
+        };
+        names.iter().copied().filter(|name| !members.contains_key(*name)).find(|name| restores(name) == Some(true))
+    }
+
+    /// Whether a second and a third round trip each change the value too. A normalization has settled by then.
+    fn keeps_changing(&self) -> bool {
+        let changed = |last: Decoded| (self.codec.decode)(&last.json).filter(|next| next.hash != last.hash);
+        (self.codec.decode)(&self.json).and_then(changed).and_then(changed).is_some()
+    }
+
+    /// It is not if a default is random or the current time, or if a field is encrypted.
+    fn is_deterministic(&self) -> bool {
+        (self.codec.decode)(&self.json).is_some_and(|again| again.hash == self.after.hash)
+    }
+}
+
+/// Returns the part of `json` at a path.
+fn part_at<'a>(json: &'a str, path: &[Step]) -> Option<&'a str> {
+    path.iter().try_fold(json, |json, step| {
+        let part = match step {
+            Step::Key(key) => *serde_json::from_str::<Members<'a>>(json).ok()?.get(key)?,
+            Step::Index(index) => *serde_json::from_str::<Vec<&'a RawValue>>(json).ok()?.get(*index)?,
+        };
+        Some(part.get())
+    })
+}
+
+fn members_at<'a>(json: &'a str, path: &[Step]) -> Option<Members<'a>> {
+    serde_json::from_str(part_at(json, path)?).ok()
+}
+
+/// Returns `json` with the key and value `new` in place of the member `old` of the object at a path.
+fn replace_member(json: &str, path: &[Step], old: &str, new: (&str, &str)) -> Option<String> {
+    let (key, value) = new;
+    let object = part_at(json, path)?;
+    let mut members: Members<'_> = serde_json::from_str(object).ok()?;
+    members.remove(old);
+    members.insert(key.into(), serde_json::from_str(value).ok()?);
+    let start = object.as_ptr().addr() - json.as_ptr().addr();
+    Some([json.get(..start)?, &serde_json::to_string(&members).ok()?, json.get(start + object.len()..)?].concat())
+}

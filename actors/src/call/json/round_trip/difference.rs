@@ -1,0 +1,216 @@
+//! Compares the structure of a value before and after a round trip.
+//!
+//! Two values of one type have the same structure, however their numbers, texts, lengths and tagged variants differ.
+//! The exceptions are untagged enums and flattened fields, for which decoding has to guess.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rustc_hash::FxHashMap;
+
+use super::trace::{Kind, Node};
+use crate::call::json::probe::Step;
+
+/// A field in all instances of a struct.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct FieldId<'a> {
+    /// The name of the struct. It is empty for one with a flattened field, whose keys may be data.
+    of: &'static str,
+    pub(super) name: &'a str,
+}
+
+/// A field of one instance.
+#[derive(Debug, Clone)]
+pub(super) struct Field<'a> {
+    pub(super) id: FieldId<'a>,
+    /// The path of the struct in the JSON.
+    pub(super) parent: Vec<Step>,
+}
+
+/// A part whose structure has changed.
+#[derive(Debug)]
+pub(super) struct Mismatch<'a> {
+    /// The fields that contain the part, beginning with the innermost.
+    pub(super) enclosing: Vec<Field<'a>>,
+    /// What the part was.
+    kind: Kind,
+}
+
+pub(super) struct Comparison<'a, 'b> {
+    ignored: &'b [FieldId<'a>],
+    path: Vec<Step>,
+    changed: Vec<Field<'a>>,
+}
+
+type Compared<'a> = Result<(), Mismatch<'a>>;
+
+impl<'a, 'b> Comparison<'a, 'b> {
+    /// Returns one instance of each field whose value has changed, unless the structure has changed outside of the
+    /// `ignored` fields.
+    pub(super) fn run(
+        before: &'a Node,
+        after: &Node,
+        ignored: &'b [FieldId<'a>],
+    ) -> Result<Vec<Field<'a>>, Mismatch<'a>> {
+        let mut comparison = Self { ignored, path: Vec::new(), changed: Vec::new() };
+        comparison.compare(before, after)?;
+        Ok(comparison.changed)
+    }
+
+    fn compare(&mut self, before: &'a Node, after: &Node) -> Compared<'a> {
+        if before.hash == after.hash || after.kind == Kind::Omitted || is_other_tagged_variant(before, after) {
+            return Ok(());
+        }
+        if before.kind != after.kind {
+            return Err(Mismatch::of(before));
+        }
+        let mut pairs = before.children.iter().zip(&after.children);
+        match before.kind {
+            Kind::Omitted | Kind::Text | Kind::Scalar(_) => Ok(()),
+            Kind::Option | Kind::Newtype(_) => pairs.try_for_each(|(before, after)| self.compare(before, after)),
+            Kind::Variant { name, .. } => {
+                pairs.try_for_each(|(before, after)| self.compare_at(Step::Key(name.into()), before, after))
+            }
+            Kind::Tuple(_) => pairs
+                .enumerate()
+                .try_for_each(|(index, (before, after))| self.compare_at(Step::Index(index), before, after)),
+            Kind::Sequence => self.compare_sequences(before, after),
+            Kind::Map => self.compare_maps(before, after),
+            Kind::Struct(name) => self.compare_structs(name, before, after),
+        }
+    }
+
+    fn compare_at(&mut self, step: Step, before: &'a Node, after: &Node) -> Compared<'a> {
+        self.path.push(step);
+        let compared = self.compare(before, after);
+        self.path.pop();
+        compared
+    }
+
+    /// A sequence may be a hash set, so a changed element may correspond to any of the new ones.
+    fn compare_sequences(&mut self, before: &'a Node, after: &Node) -> Compared<'a> {
+        // Nothing tells which elements were filtered out.
+        if before.children.len() != after.children.len() {
+            return Ok(());
+        }
+        let mut added = elements_missing_from(after, before);
+        added.reverse();
+        for (index, removed) in elements_missing_from(before, after) {
+            let mut mismatch = None;
+            let counterpart = added.iter().rposition(|(_, added)| {
+                let compared = self.compare_at(Step::Index(index), removed, added);
+                compared.map_err(|found| _ = mismatch.get_or_insert(found)).is_ok()
+            });
+            match counterpart {
+                Some(position) => _ = added.remove(position),
+                None => return mismatch.map_or(Ok(()), Err),
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_maps(&mut self, before: &'a Node, after: &Node) -> Compared<'a> {
+        let entries = by_key(after);
+        for entry in &before.children {
+            if let Some(after) = entries.get(&*entry.key) {
+                self.compare_at(Step::Key(entry.key.to_string()), entry, after)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_structs(&mut self, of: &'static str, before: &'a Node, after: &Node) -> Compared<'a> {
+        let fields = by_key(after);
+        let has_all = before.children.iter().all(|field| fields.contains_key(&*field.key));
+        if !has_all || before.children.len() != after.children.len() {
+            return Err(Mismatch::of(before));
+        }
+        for field in &before.children {
+            let Some(after) = fields.get(&*field.key).filter(|after| after.hash != field.hash) else { continue };
+            let id = FieldId { of, name: &field.key };
+            if !of.is_empty() && !self.changed.iter().any(|changed| changed.id == id) {
+                self.changed.push(Field { id, parent: self.path.clone() });
+            }
+            if !self.ignored.contains(&id)
+                && let Err(mut mismatch) = self.compare_at(Step::Key(id.name.into()), field, after)
+            {
+                mismatch.enclosing.push(Field { id, parent: self.path.clone() });
+                return Err(mismatch);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A tag leaves nothing to guess, so only the author's own code or `serde(other)` can have chosen another variant.
+fn is_other_tagged_variant(before: &Node, after: &Node) -> bool {
+    match (before.kind, after.kind) {
+        (Kind::Variant { of, name, .. }, Kind::Variant { of: other_enum, name: other, .. }) => {
+            of == other_enum && name != other
+        }
+        // An internal or adjacent tag is the first field.
+        (Kind::Struct(_), Kind::Struct(_)) => {
+            let Some((tag, other)) = before.children.first().zip(after.children.first()) else { return false };
+            let has_changed = tag.key == other.key && tag.hash != other.hash;
+            match (tag.kind, other.kind) {
+                // An ordinary field may have changed instead. Then the keys are the same.
+                (Kind::Text, Kind::Text) => has_changed && (before.kind != after.kind || !keys(before).eq(keys(after))),
+                (Kind::Variant { of, .. }, Kind::Variant { .. }) => has_changed && before.kind == Kind::Struct(of),
+                _ => false,
+            }
+        }
+        _ => false,
+    }
+}
+
+fn keys(node: &Node) -> impl Iterator<Item = &str> {
+    node.children.iter().map(|child| &*child.key)
+}
+
+fn by_key(node: &Node) -> BTreeMap<&str, &Node> {
+    keys(node).zip(&node.children).collect()
+}
+
+/// Returns the elements of a sequence that the other does not have, or has less often, with their indexes.
+fn elements_missing_from<'a>(sequence: &'a Node, other: &Node) -> Vec<(usize, &'a Node)> {
+    let mut counts = FxHashMap::<u64, isize>::default();
+    for element in &other.children {
+        *counts.entry(element.hash).or_default() += 1;
+    }
+    let mut is_missing = |element: &Node| {
+        let count = counts.entry(element.hash).or_default();
+        *count -= 1;
+        *count < 0
+    };
+    sequence.children.iter().enumerate().filter(|(_, element)| is_missing(element)).collect()
+}
+
+impl Mismatch<'_> {
+    const fn of(node: &Node) -> Self {
+        Self { enclosing: Vec::new(), kind: node.kind }
+    }
+
+    /// The value itself has become another variant of an untagged enum.
+    pub(super) const fn of_root() -> Self {
+        Self { enclosing: Vec::new(), kind: Kind::Text }
+    }
+}
+
+impl fmt::Display for Mismatch<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = self.enclosing.iter().rev().map(|field| if field.id.of.is_empty() { "*" } else { field.id.name });
+        if !self.enclosing.is_empty() {
+            write!(f, "in `{}`, ", names.collect::<Vec<_>>().join("."))?;
+        }
+        let remedy = "use a tag, or make the JSON of each variant of the untagged enum distinct";
+        match self.kind {
+            Kind::Omitted => f.write_str("`skip_serializing_if` leaves out a value that is not the field's default"),
+            Kind::Variant { of, name, .. } => write!(f, "`{of}::{name}` has the same name as another variant"),
+            Kind::Struct("") => {
+                f.write_str("a struct with `serde(flatten)` gains or loses a field: nest that part instead")
+            }
+            Kind::Struct(name) | Kind::Newtype(name) => write!(f, "a `{name}` becomes another variant: {remedy}"),
+            _ => write!(f, "an enum becomes another variant: {remedy}"),
+        }
+    }
+}
