@@ -1,11 +1,13 @@
 //! The public modules. They group items by what users look for, independently of the layers that define them.
 
-/// Details of calls: requests, streams, metadata, message names, grain identities, and the reasons for which a call was
-/// not delivered.
+/// Details of calls: requests, streams, metadata, binary data, message names, grain identities, and the reasons for
+/// which a call was not delivered.
 ///
 /// A call is made through a [`GrainRef`](crate::GrainRef) or a generated client, and fails with a
 /// [`RequestError`](crate::RequestError).
 pub mod calls {
+    #[cfg(feature = "serde")]
+    pub use crate::call::blob::Blob;
     #[cfg(feature = "serde")]
     pub use crate::call::call_error::{Never, Refusal};
     pub use crate::call::metadata::{MetadataKey, MetadataValue};

@@ -2,6 +2,8 @@
 
 mod activation;
 #[cfg(feature = "serde")]
+pub(crate) mod blob;
+#[cfg(feature = "serde")]
 pub(crate) mod call_error;
 mod error;
 #[cfg(feature = "serde")]

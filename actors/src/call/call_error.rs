@@ -6,7 +6,7 @@ use std::fmt::{self, Display};
 use gristmill_storage::StorageError;
 
 use super::error::{ErrorCode, GrainError};
-use super::json::{self, Value};
+use super::json::{self, Value, round_trip};
 use super::request_error::RequestError;
 
 /// The key of the detail that holds the JSON of a refusal. Stored replies contain it, so it must not change.
@@ -205,6 +205,12 @@ pub trait Refusal: Display + Sized + 'static {
     #[doc(hidden)]
     fn encode(&self) -> Result<String, String>;
 
+    /// Why its JSON would not be decoded as this value. `None` also if it has no JSON.
+    #[doc(hidden)]
+    fn round_trip_error(&self) -> Option<String> {
+        None
+    }
+
     /// Returns `None` for a variant that this program does not know.
     #[doc(hidden)]
     fn decode(json: &str) -> Option<Self>;
@@ -214,6 +220,10 @@ pub trait Refusal: Display + Sized + 'static {
 impl<E: Error + Value> Refusal for E {
     fn encode(&self) -> Result<String, String> {
         json::encode(self).map(|json| String::from_utf8_lossy(&json).into())
+    }
+
+    fn round_trip_error(&self) -> Option<String> {
+        round_trip::check_json(self, &json::encode(self).ok()?).err()
     }
 
     fn decode(json: &str) -> Option<Self> {

@@ -5,11 +5,11 @@
 
 pub(crate) mod aliases;
 pub(crate) mod arguments;
+pub(crate) mod name;
 mod nulls;
 pub(crate) mod probe;
 pub(crate) mod round_trip;
 
-use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
@@ -73,10 +73,13 @@ pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
 /// Like [`encode`], but also checks the [`round_trip`]. Returns the JSON, and the value that it decodes to.
 pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String> {
     let json = encode(value)?;
-    let decoded = serde_json::from_slice(&json)
-        .map_err(|error| format!("this `{}` could not be decoded again: {}", type_name::<T>(), describe(&error)))?;
-    round_trip::check(value, &decoded)?;
+    let decoded = round_trip::check_decoding(value, decode(&json))?;
     Ok((json, decoded))
+}
+
+/// Decodes JSON. Validating its UTF-8 at once is faster than `from_slice`, which validates each string and key.
+pub(crate) fn decode<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_str(str::from_utf8(json).map_err(serde::de::Error::custom)?)
 }
 
 /// Returns what `write` appends to a buffer. A short message needs no allocation.

@@ -55,7 +55,7 @@ pub enum RequestError {
     #[error("invalid identity: {0}")]
     InvalidIdentity(#[from] InvalidIdentity),
     /// The message exceeds the frame size limit. Nothing was sent.
-    #[error("the message has {bytes} bytes, but the limit is {limit}")]
+    #[error("the message has {bytes} bytes, but the limit is {limit}{BLOB_ADVICE}")]
     TooLarge {
         /// The size of the encoded message.
         bytes: usize,
@@ -81,8 +81,8 @@ pub enum RequestError {
     /// This node is not running. Nothing was sent.
     #[error("this node is not running")]
     NotRunning,
-    /// An argument, a metadata value or a message for a topic would not arrive unchanged, for example a map with tuple
-    /// keys. Nothing was sent.
+    /// An argument, a typed name, a metadata value or a message for a topic would not arrive unchanged, for example a
+    /// map with tuple keys. Nothing was sent.
     #[error("invalid arguments for `{method}`: {problem}")]
     #[non_exhaustive]
     InvalidArguments {
@@ -109,6 +109,10 @@ pub enum RequestError {
         detail: String,
     },
 }
+
+/// Ends the text of an error about a size limit.
+pub(crate) const BLOB_ADVICE: &str =
+    if cfg!(feature = "serde") { "; in JSON, a `gristmill::calls::Blob` is much smaller than a `Vec<u8>`" } else { "" };
 
 /// The error returned when this node has not started or has shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

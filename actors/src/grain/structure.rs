@@ -25,6 +25,7 @@ mod job;
 mod job_call;
 mod job_turns;
 mod reads;
+mod reply;
 mod request;
 mod run;
 mod runner;

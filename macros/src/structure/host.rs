@@ -209,15 +209,16 @@ fn arm((id, method): (usize, &Method)) -> TokenStream {
             let [opening, items] =
                 [method.returns, method.item].map(|it| if it == Returns::Value { quote!(#refusal) } else { quote!(_) });
             quote! {
-                let __serve = #support::stream::<_, #value, #opening, #items>(#result, |__item| #item, __outlet)?;
+                let __serve = __encoder.stream::<_, #value, #opening, #items>(#result, |__item| #item, __outlet)?;
                 __serve.await;
                 ::gristmill::Reply::empty()
             }
         } else {
-            quote!(#support::reply::<#value, #refusal>(#result))
+            quote!(__encoder.reply::<#value, #refusal>(#result))
         };
         quote! {
             let #pattern = #support::arguments(&__call, &#signature, __turn)?;
+            let __encoder = #support::ReplyEncoder::new(&__call);
             #reply
         }
     };

@@ -1,19 +1,24 @@
-//! Each of the [`cases`] on each way into a grain or its storage: it arrives as expected, or its sender gets an error.
+//! Each of the [`cases`] on each way that a value travels: it arrives as expected, or its sender gets an error.
 
+mod bytes;
 mod cases;
+mod keys;
+mod replies;
 
 use std::borrow::Cow;
 use std::fmt::{Debug, Display};
 use std::sync::{Arc, Mutex};
 
+use futures_util::{Stream, stream};
 use gristmill::calls::{MetadataKey, MetadataValue};
 use gristmill::durable::{DurableCallStatus, Job};
 use gristmill::pubsub::{Producer, ProducerConfig, Topic};
-use gristmill::{CallError, ClusterContext, Collection, Kind, Turn, View};
+use gristmill::{CallError, ClusterContext, Collection, Kind, RequestError, Turn, View};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::cases::{Case, Expected};
+use crate::log::{capture_log, take_log};
 use crate::{becomes, builder};
 
 const CASES: Topic<Case> = Topic::durable("cases");
@@ -38,6 +43,20 @@ fn case_of(grain: &str) -> Case {
     cases::all().into_iter().find(|(name, ..)| *name == grain).unwrap().1
 }
 
+#[derive(Debug, thiserror::Error, Serialize, Deserialize)]
+#[error("refused")]
+struct Refused(Case);
+
+#[derive(Default, Clone)]
+struct Named;
+
+#[gristmill::grain(memory, name_type = Case)]
+impl Named {
+    fn receive_name(&self, view: &View<Self>, arrival: &Arc<Arrival>) {
+        arrival.set(Some(view.name().clone()));
+    }
+}
+
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Carrier(Option<Case>);
 
@@ -47,6 +66,23 @@ impl Carrier {
 
     fn receive(&mut self, arrival: &Arc<Arrival>, case: Case) {
         arrival.set(Some(case));
+    }
+
+    fn reply(&mut self, turn: &Turn<Self>) -> Case {
+        case_of(turn.name())
+    }
+
+    fn read(&self, view: &View<Self>) -> Case {
+        case_of(view.name())
+    }
+
+    fn refuse(&mut self, turn: &Turn<Self>) -> Result<(), Refused> {
+        Err(Refused(case_of(turn.name())))
+    }
+
+    fn items(&self, view: &View<Self>, refuses: bool) -> impl Stream<Item = Result<Case, Refused>> {
+        let case = case_of(view.name());
+        stream::iter([if refuses { Err(Refused(case)) } else { Ok(case) }])
     }
 
     fn send(&mut self, turn: &Turn<Self>) {
@@ -110,6 +146,14 @@ struct Cell {
     arrival: Arc<Arrival>,
 }
 
+impl Cell {
+    fn receive_refusal(&self, error: CallError<Refused>) -> Result<(), CallError<Refused>> {
+        let CallError::Refused(Refused(case)) = error else { return Err(error) };
+        self.arrival.set(Some(case));
+        Ok(())
+    }
+}
+
 async fn check_all<E: Display>(send: impl AsyncFn(Cell) -> Result<(), E>) {
     let arrival = Arc::<Arrival>::default();
     let cluster = builder().members(2).kind(Kind::with::<Carrier>(Arc::clone(&arrival))).start().await;
@@ -139,6 +183,76 @@ async fn check_all<E: Display>(send: impl AsyncFn(Cell) -> Result<(), E>) {
 #[tokio::test(start_paused = true)]
 async fn argument() {
     check_all(async |cell| cell.grain.receive(cell.case).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reply() {
+    check_all(async |cell| cell.grain.reply().await.map(|case| cell.arrival.set(Some(case)))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reply_of_a_read() {
+    check_all(async |cell| cell.grain.read().await.map(|case| cell.arrival.set(Some(case)))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stored_reply() {
+    check_all(async |cell| {
+        drop(cell.grain.reply().once("key").await);
+        cell.grain.reply().once("key").await.map(|case| cell.arrival.set(Some(case)))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal() {
+    check_all(async |cell| cell.receive_refusal(cell.grain.refuse().await.unwrap_err())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_item() {
+    check_all(async |cell| {
+        let item = cell.grain.items(false).await.unwrap().next().await.unwrap();
+        item.map(|case| cell.arrival.set(Some(case)))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_in_a_stream() {
+    check_all(async |cell| {
+        let item = cell.grain.items(true).await.unwrap().next().await.unwrap();
+        cell.receive_refusal(item.unwrap_err())
+    })
+    .await;
+}
+
+/// A name must also keep its text. Values with the same text name one grain, so they cause only a warning.
+#[tokio::test(start_paused = true)]
+async fn name() {
+    const AMBIGUOUS: [&str; 6] =
+        ["NotFinite", "NestedNone", "ShadowedNumber", "ShadowedNewtype", "UntaggedVariant", "FlattenedTwice"];
+    capture_log();
+    let arrival = Arc::<Arrival>::default();
+    let cluster = builder().members(2).kind(Kind::with::<Named>(Arc::clone(&arrival))).start().await;
+    for (name, case, expected) in cases::all() {
+        let sent = NamedClient::new(cluster.member(0).context(), &case).receive_name().await;
+        let has_warned = take_log().contains("have the same text");
+        assert_eq!(has_warned, AMBIGUOUS.contains(&name), "{name}");
+        let cause = match expected {
+            _ if has_warned => None,
+            Expected::Rejected(cause) => Some(cause),
+            Expected::Equal if name != "HashOrder" => None,
+            _ => Some("another text after decoding"),
+        };
+        match (sent, cause) {
+            (Ok(()), None) => assert!(has_warned || arrival.get() == Some(case), "{name}"),
+            (Err(CallError::Failed(RequestError::InvalidArguments { problem, .. })), Some(cause)) => {
+                assert!(problem.contains(cause), "{name}: {problem}");
+            }
+            (sent, _) => panic!("{name}: {sent:?}"),
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -196,7 +310,7 @@ async fn topic_message_of_a_node() {
         let mut subscription = topic.subscribe(&cell.context).await?;
         topic.publish(&cell.context, &cell.case).await?;
         cell.arrival.set(subscription.next().await.unwrap().ok());
-        Ok::<_, gristmill::RequestError>(())
+        Ok::<_, RequestError>(())
     })
     .await;
 }
@@ -249,6 +363,17 @@ async fn outermost_variants_and_random_defaults() {
     Topic::durable("c").publish(context, &Contact::Email("a".into())).await.unwrap();
     let error = Topic::durable("c").publish(context, &Contact::Phone("secret".into())).await.unwrap_err().to_string();
     assert!(error.contains("Contact` would be decoded as a different value") && !error.contains("secret"), "{error}");
+}
+
+/// A handler's arguments add a level of nesting.
+#[tokio::test(start_paused = true)]
+async fn message_at_the_recursion_limit_is_rejected() {
+    let nested = |depth| (0..depth).fold(json!(0), |inner, _| json!([inner]));
+    let cluster = builder().start().await;
+    let context = cluster.member(0).context();
+    Topic::durable("a").publish(context, &nested(126)).await.unwrap();
+    let error = Topic::durable("a").publish(context, &nested(127)).await.unwrap_err();
+    assert!(error.to_string().contains("recursion limit"), "{error}");
 }
 
 const USER: MetadataKey<Option<String>> = MetadataKey::new("user");

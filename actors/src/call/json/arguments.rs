@@ -3,10 +3,15 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use bytes::{Bytes, BytesMut};
 use gristmill_messages::Payload;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, Visitor};
 
 use super::{Value, round_trip};
+
+/// Follows the object if the caller will decode the reply with `Deserialize`. It is whitespace, so that version 0.1.2
+/// and the comparison of idempotent calls ignore it.
+const TYPED_CALLER: u8 = b'\t';
 
 /// The names of a method's parameters. They are identifiers, so JSON does not need to escape them.
 pub(crate) type Names = &'static [&'static str];
@@ -25,6 +30,9 @@ pub trait Arguments: Sized {
     /// Decodes each missing value from `null`.
     fn finish(slots: Self::Slots, names: &[&str]) -> Result<Self, String>;
 
+    /// Whether no value needs a [`check`](Self::check).
+    fn is_lossless() -> bool;
+
     /// Checks the round trip of each value.
     fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String>;
 }
@@ -42,6 +50,11 @@ impl Arguments for () {
 
     fn finish((): (), _: &[&str]) -> Result<Self, String> {
         Ok(())
+    }
+
+    #[inline]
+    fn is_lossless() -> bool {
+        true
     }
 
     fn check(&self, (): &(), _: &[&str]) -> Result<(), String> {
@@ -80,6 +93,10 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
         Ok((first.ok_or_else(|| format!("`{name}` is missing"))?, Rest::finish(others, rest)?))
     }
 
+    fn is_lossless() -> bool {
+        round_trip::is_lossless::<T>() && Rest::is_lossless()
+    }
+
     fn check(&self, decoded: &Self, names: &[&str]) -> Result<(), String> {
         let (name, rest) = split(names);
         round_trip::check(&self.0, &decoded.0).map_err(|error| format!("`{name}`: {error}"))?;
@@ -92,22 +109,46 @@ fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
 }
 
 /// Encodes arguments. An error names the argument.
+#[cfg(any(feature = "contract", test))]
 pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload, String> {
-    super::payload(|json| {
-        json.push(b'{');
-        arguments.write(names, json)?;
-        json.pop_if(|last| *last == b',');
-        json.push(b'}');
-        Ok(())
-    })
+    super::payload(|json| write_object(names, arguments, json))
 }
 
-/// Like [`encode`], but also checks that the grain will decode the same arguments.
-pub(crate) fn encode_checked<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
-    let json = encode(names, arguments)?;
-    let decoded = decode(names, &json).map_err(|error| format!("the grain could not decode {error}"))?;
-    arguments.check(&decoded, names)?;
+/// Encodes the call of a generated client, and checks that the grain will decode the same arguments.
+pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<Payload, String> {
+    let json = super::payload(|json| {
+        write_object(names, arguments, json)?;
+        json.push(TYPED_CALLER);
+        Ok(())
+    })?;
+    if !A::is_lossless() {
+        let decoded = decode(names, &json).map_err(|error| format!("the grain could not decode {error}"))?;
+        arguments.check(&decoded, names)?;
+    }
     Ok(json)
+}
+
+/// Whether the caller will decode the reply to this message with `Deserialize`.
+#[inline]
+pub(crate) fn has_typed_caller(message: &[u8]) -> bool {
+    message.ends_with(&[b'}', TYPED_CALLER])
+}
+
+/// Returns the message for a call whose reply nobody reads.
+pub(crate) fn without_typed_caller(message: &Payload) -> Payload {
+    let json = message.strip_suffix(&[TYPED_CALLER]).unwrap_or(message);
+    if json.len() <= Payload::MAX_INLINE {
+        return Payload::copy_to(&mut BytesMut::new(), json);
+    }
+    Bytes::from(message).slice(..json.len()).into()
+}
+
+fn write_object(names: Names, arguments: &impl Arguments, to: &mut Vec<u8>) -> Result<(), String> {
+    to.push(b'{');
+    arguments.write(names, to)?;
+    to.pop_if(|last| *last == b',');
+    to.push(b'}');
+    Ok(())
 }
 
 /// Decodes arguments. An unknown argument is an error, because the method would run without it.

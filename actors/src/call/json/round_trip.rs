@@ -14,7 +14,7 @@
 mod difference;
 mod trace;
 
-use std::any::type_name;
+use std::any::{TypeId, type_name};
 use std::mem::discriminant;
 
 use serde_json::value::RawValue;
@@ -23,19 +23,58 @@ use self::difference::{Comparison, Field, FieldId, Mismatch};
 pub(crate) use self::trace::hash;
 use self::trace::{Node, tree};
 use super::probe::{self, Expected, Step};
-use super::{Members, Value};
+use super::{Members, Value, describe};
+use crate::call::blob::Blob;
 
 /// No ordinary type reads both of these as the same value.
 const PROBE_VALUES: [&str; 2] = ["true", r#"[{"":0}]"#];
 
+/// Whether each value of a type that has JSON is known to be decoded unchanged. The compiler evaluates this.
+#[inline]
+pub(crate) fn is_lossless<T: 'static>() -> bool {
+    macro_rules! is_one_of {
+        ($($type:ty),*) => { $(TypeId::of::<T>() == TypeId::of::<$type>())||* };
+    }
+    is_one_of!((), bool, u8, u16, u32, u64, usize, i8, i16, i32, i64, f32, f64, String, Vec<u8>, Blob)
+}
+
+/// Whether nothing shows a difference between two values.
+#[inline]
+pub(crate) fn is_equal<T: Value>(one: &T, other: &T) -> bool {
+    hash(one) == hash(other) && (discriminant(one) == discriminant(other) || !is_untagged_enum::<T>())
+}
+
 /// Checks that `decoded`, which was decoded from the JSON of `value`, may stand for it. An error quotes no data.
 #[inline]
 pub(crate) fn check<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
-    if hash(value) == hash(decoded) && discriminant(value) == discriminant(decoded) {
+    if is_lossless::<T>() || is_equal(value, decoded) {
         return Ok(());
     }
     check_differences(value, decoded)
         .map_err(|cause| format!("this `{}` would be decoded as a different value: {cause}", type_name::<T>()))
+}
+
+/// Like [`check`], for the result of decoding. Returns the decoded value.
+pub(crate) fn check_decoding<T: Value>(value: &T, decoded: serde_json::Result<T>) -> Result<T, String> {
+    let decoded = decoded
+        .map_err(|error| format!("this `{}` could not be decoded again: {}", type_name::<T>(), describe(&error)))?;
+    check(value, &decoded)?;
+    Ok(decoded)
+}
+
+/// Like [`check`], for the JSON of `value`.
+#[inline]
+pub(crate) fn check_json<T: Value>(value: &T, json: &[u8]) -> Result<(), String> {
+    if is_lossless::<T>() {
+        return Ok(());
+    }
+    check_decoding(value, super::decode(json)).map(drop)
+}
+
+/// A `Cow` does not count, because its variants are equal.
+#[cold]
+fn is_untagged_enum<T: Value>() -> bool {
+    probe::expected::<T>(&[]) == Expected::Any && !type_name::<T>().starts_with("alloc::")
 }
 
 #[cold]
@@ -44,10 +83,8 @@ fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
     let before = tree(value);
     let after = tree(decoded);
-    if before.hash == after.hash {
-        // Only the variant differs. Those of a `Cow` are equal.
-        let is_untagged = probe::expected::<T>(&[]) == Expected::Any && !type_name::<T>().starts_with("alloc::");
-        return if is_untagged { Err(Mismatch::of_root().to_string()) } else { Ok(()) };
+    if before.hash == after.hash && discriminant(value) != discriminant(decoded) {
+        return Err(Mismatch::of_root().to_string());
     }
     RoundTrip { codec, json, before, after }.check()
 }

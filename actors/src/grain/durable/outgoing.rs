@@ -11,6 +11,7 @@ use pin_project_lite::pin_project;
 use prost::Message;
 
 use crate::call::metadata::{MAX_METADATA_BYTES, size_of_entries};
+use crate::call::request_error::BLOB_ADVICE;
 use crate::call::{ErrorCode, GrainError, Running};
 use crate::request::GrainRef;
 
@@ -95,7 +96,7 @@ impl Captured {
         call.target().validate().map_err(|error| invalid(error.to_string()))?;
         if call.message.len() > MAX_CALL_BYTES {
             return Err(invalid(format!(
-                "a durable call has {} bytes; the limit is {MAX_CALL_BYTES}",
+                "a durable call has {} bytes; the limit is {MAX_CALL_BYTES}{BLOB_ADVICE}",
                 call.message.len()
             )));
         }

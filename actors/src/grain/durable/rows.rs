@@ -141,12 +141,20 @@ pub(crate) const fn is_collection_name(name: &str) -> bool {
 }
 
 /// Adds the change of a row in the collection with a key prefix to the turn, or fails the turn.
-pub(crate) fn change_row<G>(turn: &Turn<G>, change: Result<(&Bytes, RowChange), GrainError>, key: &impl Key) {
+pub(crate) fn change_row<G, K: Key>(turn: &Turn<G>, change: Result<(&Bytes, RowChange), GrainError>, key: &K) {
     let key = bytes_of(key);
+    // Such a row would fail every read of a range that contains it.
+    let is_unreadable = matches!(change, Ok((_, RowChange::Set(_)))) && decode_key::<K>(&[], &key).is_err();
     turn.change(|transaction| {
         if key.len() > MAX_ROW_KEY_BYTES {
             let problem = format!("the key of a row has {} bytes; the limit is {MAX_ROW_KEY_BYTES}", key.len());
             return Err(GrainError::new(ErrorCode::InvalidArgument, problem));
+        }
+        if is_unreadable {
+            return Err(GrainError::internal(format_args!(
+                "the key of a row would not load again: `read_key` of `{}` must read all that `write_key` writes",
+                type_name::<K>()
+            )));
         }
         let (prefix, change) = change?;
         transaction.change_row([&**prefix, &key].concat().into(), change).map_err(GrainError::internal)

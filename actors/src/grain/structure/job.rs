@@ -17,7 +17,7 @@ use super::state::Current;
 use crate::call::call_error::{CallError, Refusal};
 use crate::call::json::{self, Value};
 use crate::call::metadata::{MetadataKey, MetadataValue};
-use crate::call::request_error::RequestError;
+use crate::call::request_error::{BLOB_ADVICE, RequestError};
 use crate::call::{ErrorCode, GrainError};
 use crate::grain::durable::turn::{MAX_DUE, Turn};
 use crate::node::context::ClusterContext;
@@ -325,7 +325,7 @@ fn is_rate_limit<E>(error: &CallError<E>) -> bool {
 
 pub(super) fn journal_is_full() -> GrainError {
     invalid(format_args!(
-        "a job records at most {MAX_STEPS} steps and {MAX_JOURNAL_BYTES} bytes: continue in a new job"
+        "a job records at most {MAX_STEPS} steps and {MAX_JOURNAL_BYTES} bytes: continue in a new job{BLOB_ADVICE}"
     ))
 }
 

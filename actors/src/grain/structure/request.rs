@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use gristmill_core::transaction::StoredCall;
 use gristmill_messages::Payload;
 use smol_str::SmolStr;
 
 use super::definition::View;
 use crate::call::call_error::{CallError, Never, Refusal};
-use crate::call::json::arguments::{self, Arguments, Names};
-use crate::call::json::{self, Value};
+use crate::call::json::{self, Value, arguments};
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::call::{GrainError, Reply};
@@ -90,14 +90,14 @@ struct JsonCall {
 
 enum Progress {
     Unsent,
-    /// The arguments would not arrive unchanged.
+    /// The arguments or the name would not arrive unchanged.
     Invalid(String),
     Sent(Pin<Box<dyn Future<Output = Result<Reply, RequestError>> + Send + Sync>>),
 }
 
 impl<T, E> Request<T, E> {
-    pub(super) fn new<A: Arguments>(grain: Arc<GrainRef>, method: &'static str, names: Names, values: &A) -> Self {
-        let (arguments, progress) = match arguments::encode_checked(names, values) {
+    pub(super) fn new(grain: Arc<GrainRef>, method: &'static str, arguments: Result<Payload, String>) -> Self {
+        let (arguments, progress) = match arguments {
             Ok(json) => (json, Progress::Unsent),
             Err(problem) => (Payload::default(), Progress::Invalid(problem)),
         };
@@ -147,7 +147,8 @@ impl<T, E> Request<T, E> {
     /// The message was not sent.
     pub async fn one_way(self) -> Result<(), CallError> {
         self.check_arguments()?;
-        Ok(self.grain.tell(self.message).await?)
+        let arguments = arguments::without_typed_caller(&self.message.arguments);
+        Ok(self.grain.tell(JsonCall { arguments, ..self.message }).await?)
     }
 
     fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
@@ -172,7 +173,7 @@ impl<T: Value, E: Refusal> Future for Request<T, E> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { message, grain, progress, .. } = self.get_mut();
         let reply = ready!(progress.poll(grain, message, context)).map_err(CallError::from_wire)?;
-        Poll::Ready(serde_json::from_slice(&reply.data).map_err(|error| {
+        Poll::Ready(json::decode(&reply.data).map_err(|error| {
             let (expected, problem) = (format!("the result of {}", message.method), json::describe(&error));
             CallError::Failed(RequestError::UnexpectedReply { expected, problem })
         }))
@@ -207,7 +208,7 @@ impl<T, E> OutgoingCall for Request<T, E> {
             Ok(()) if self.grain.has_key() => Err(GrainError::internal(format_args!(
                 "the durable call `{method}` cannot have an idempotency key: it takes effect once without one"
             ))),
-            Ok(()) => stored_call(&self.grain, method, arguments.into()),
+            Ok(()) => stored_call(&self.grain, method, Bytes::from(&arguments::without_typed_caller(arguments))),
         };
         Captured { call, hash: hash_by_value }
     }

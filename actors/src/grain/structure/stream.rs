@@ -12,7 +12,7 @@ use futures_util::Stream;
 
 use super::request::ReadRequest;
 use crate::call::call_error::{CallError, Never, Refusal};
-use crate::call::json::Value;
+use crate::call::json::{self, Value};
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::RequestError;
 use crate::request::stream::EncodedStream;
@@ -86,11 +86,9 @@ impl<T: Value, E: Refusal> Stream for ReplyStream<T, E> {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = self.get_mut().items.poll_item(cx, |items, length| {
-            serde_json::from_slice(items.get(..length).unwrap_or_default()).map_err(|error| {
-                RequestError::UnexpectedReply {
-                    expected: format!("an item of type `{}`", type_name::<T>()),
-                    problem: crate::call::json::describe(&error),
-                }
+            json::decode(items.get(..length).unwrap_or_default()).map_err(|error| RequestError::UnexpectedReply {
+                expected: format!("an item of type `{}`", type_name::<T>()),
+                problem: json::describe(&error),
             })
         });
         item.map_err(CallError::from_wire)

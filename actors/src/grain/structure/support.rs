@@ -3,15 +3,15 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use futures_util::Stream;
+use gristmill_messages::Payload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use smol_str::SmolStr;
 
 pub use super::codec::Codec;
 pub use super::definition::{DeclaredIndex, Format, Method, Shape, no_method};
 use super::definition::{GrainState, Job, View};
 use super::job_call::JobCall;
+pub use super::reply::ReplyEncoder;
 use super::request::{AsCluster, ReadRequest, Request};
 use super::stream::StreamRequest;
 pub use super::testing::{has_sent, name_text, test_view};
@@ -20,20 +20,26 @@ pub use crate::call::call_error::Refusal;
 pub use crate::call::json::Value;
 pub use crate::call::json::arguments::Arguments;
 use crate::call::json::arguments::{self, Names};
-use crate::call::{Call, GrainError, Reply, json};
+use crate::call::json::name::{self, NameError};
+use crate::call::{Call, GrainError, json};
 use crate::grain::durable::turn::Turn;
 pub use crate::grain::stream::Outlet;
 use crate::request::GrainRef;
+use crate::telemetry::warn_throttled;
 
 /// The contents of a generated client. Its requests share it, and with it the cached location of the grain.
 #[derive(Debug, Clone)]
-pub struct Address(Arc<GrainRef>);
+pub struct Address {
+    grain: Arc<GrainRef>,
+    /// Why no grain can have the typed name. Each call then fails with this text.
+    name_error: Option<Arc<str>>,
+}
 
 impl Address {
     /// Wraps a reference.
     #[must_use]
     pub fn new(grain: GrainRef) -> Self {
-        Self(Arc::new(grain))
+        Self { grain: Arc::new(grain), name_error: None }
     }
 
     /// Addresses the grain with a name as text.
@@ -43,18 +49,28 @@ impl Address {
 
     /// Addresses the grain with a typed name.
     pub fn with_name<G: GrainState>(cluster: &(impl AsCluster + ?Sized), kind: &str, name: &G::Name) -> Self {
-        Self::with_text(cluster, kind, json::name_to_text(name))
+        let mut address = Self::with_text(cluster, kind, json::name_to_text(name));
+        match name::check(name, &address.grain.identity().identity) {
+            Ok(()) => {}
+            Err(NameError::Invalid(problem)) => address.name_error = Some(problem.into()),
+            Err(NameError::Ambiguous(problem)) => warn_throttled!(cluster.as_cluster().node(), kind, "{problem}"),
+        }
+        address
     }
 
     /// The reference.
     #[must_use]
     pub fn grain(&self) -> &GrainRef {
-        &self.0
+        &self.grain
     }
 
     /// Creates the request for a change.
     pub fn change<A, T, E>(&self, method: &'static str, signature: &Signature<A, T, E>, values: &A) -> Request<T, E> {
-        (signature.request)(Arc::clone(&self.0), method, signature.names, values)
+        let arguments = match &self.name_error {
+            None => (signature.encode)(signature.names, values),
+            Some(problem) => Err(problem.to_string()),
+        };
+        Request::new(Arc::clone(&self.grain), method, arguments)
     }
 
     /// Creates the request for a read.
@@ -99,11 +115,10 @@ pub const fn codec<G: GrainState + Persistent>() -> Codec<G> {
 #[derive(Debug)]
 pub struct Signature<A, T, E> {
     names: Names,
-    request: NewRequest<A, T, E>,
+    encode: fn(Names, &A) -> Result<Payload, String>,
     decode: fn(Names, &[u8]) -> Result<A, String>,
+    result: PhantomData<fn() -> (T, E)>,
 }
-
-type NewRequest<A, T, E> = fn(Arc<GrainRef>, &'static str, Names, &A) -> Request<T, E>;
 
 /// A pair in [`Arguments`]. Unlike a tuple, it begins and ends with separate tokens, which can take the user's spans.
 pub type Pair<T, Rest> = (T, Rest);
@@ -112,7 +127,7 @@ pub type Pair<T, Rest> = (T, Rest);
 /// error twice, which the compiler prints once.
 #[must_use]
 pub fn signature<A: Arguments, T, E>(names: Names) -> Signature<A, T, E> {
-    Signature { names, request: Request::new, decode: arguments::decode }
+    Signature { names, encode: arguments::encode_typed, decode: arguments::decode, result: PhantomData }
 }
 
 /// Checks the future of one method, so that the compiler's error points at that method. The compiler also prints the
@@ -149,25 +164,6 @@ pub const fn turn_of_job<G>(job: &Job<G>) -> &Turn<G> {
     &job.view.0
 }
 
-/// Serves the stream that a method has returned, with items that `result` converts.
-///
-/// # Errors
-/// The method has refused or failed.
-pub fn stream<S, T: Value, E: Refusal, F: Refusal>(
-    returned: Result<S, CallError<E>>,
-    result: impl Fn(S::Item) -> Result<T, CallError<F>> + Send + Sync,
-    outlet: Outlet,
-) -> Result<impl Future<Output = ()>, GrainError>
-where
-    S: Stream,
-    S: Send, // A stream is polled in a task of its own.
-{
-    Ok(outlet.serve(returned.map_err(CallError::into_wire)?, move |item, to| {
-        let value = result(item).map_err(CallError::into_wire)?;
-        json::write(&value, to).map_err(|error| GrainError::internal(format_args!("an item has no JSON: {error}")))
-    }))
-}
-
 /// A grain with a `#[call(subscriber)]` method for messages of type `M`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no method for the messages of this topic",
@@ -178,17 +174,6 @@ pub trait Handles<M> {
     const METHOD: &'static str;
     /// The key of its argument.
     const ARGUMENT: &'static str;
-}
-
-/// Encodes the result of a method.
-///
-/// # Errors
-/// The method has refused or failed, or its result has no JSON.
-pub fn reply<T: Value, E: Refusal>(result: Result<T, CallError<E>>) -> Result<Reply, GrainError> {
-    let value = result.map_err(CallError::into_wire)?;
-    let data = json::payload(|json| json::write(&value, json));
-    let data = data.map_err(|error| GrainError::internal(format_args!("the result has no JSON: {error}")))?;
-    Ok(Reply { message: SmolStr::default(), data })
 }
 
 /// Returns the result of a method that serves the calls of a trait grain.

@@ -13,7 +13,7 @@ use prost::Message;
 use super::dispatcher::streams_of;
 use super::stored::{self, ENQUEUE, PUBLISH, SUBSCRIBE, UNSUBSCRIBE};
 use super::{JSON, Subscription};
-use crate::call::json::{self, Value};
+use crate::call::json::{self, Value, round_trip};
 use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError};
 use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
@@ -221,8 +221,11 @@ impl OutgoingCall for TopicCall {
 }
 
 pub(super) fn encode<M: Value>(message: &M) -> Result<Bytes, RequestError> {
-    let (json, _) = json::encode_checked(message)
-        .map_err(|problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem })?;
+    let invalid = |problem| RequestError::InvalidArguments { method: PUBLISH.into(), problem };
+    let json = json::encode(message).map_err(invalid)?;
+    // A handler decodes it inside its arguments, one level closer to the recursion limit.
+    let nested = json::decode(&[b"[", &*json, b"]"].concat()).map(|[decoded]: [M; 1]| decoded);
+    round_trip::check_decoding(message, nested).map_err(invalid)?;
     if json.len() > MAX_MESSAGE_BYTES {
         return Err(RequestError::TooLarge { bytes: json.len(), limit: MAX_MESSAGE_BYTES });
     }
