@@ -24,7 +24,7 @@ pub(super) struct Node {
     pub(super) children: Vec<Node>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A field that `skip_serializing_if` has left out.
     #[default]
@@ -75,18 +75,42 @@ struct Compound<'a> {
     key: String,
 }
 
-/// Hashes are added up, and those of `FxHasher` alone are nearly linear, so that changes could cancel out.
+/// Combines two hashes. The results are added up, so it must not be linear, or changes could cancel out.
 #[inline]
-fn mix(value: impl Hash) -> u64 {
-    let product = u128::from(FxBuildHasher.hash_one(value)) * 0x9e37_79b9_7f4a_7c15;
+const fn mix(one: u64, other: u64) -> u64 {
+    let product = (one ^ 0x243f_6a88_85a3_08d3) as u128 * (other ^ 0x9e37_79b9_7f4a_7c15) as u128;
     product as u64 ^ (product >> 64) as u64
+}
+
+/// Hashes the name of a type or a field. The compiler can evaluate this for a literal.
+#[inline]
+fn hash_name(name: Name) -> u64 {
+    name.bytes().fold(0, |hash: u64, byte| hash.rotate_left(7) ^ u64::from(byte))
+}
+
+impl Kind {
+    #[inline(always)]
+    fn hash(self) -> u64 {
+        match self {
+            Self::Omitted => 0,
+            Self::Text => 1,
+            Self::Option => 2,
+            Self::Sequence => 3,
+            Self::Map => 4,
+            Self::Scalar(name) => mix(5, hash_name(name)),
+            Self::Newtype(name) => mix(6, hash_name(name)),
+            Self::Tuple(name) => mix(7, hash_name(name)),
+            Self::Struct(name) => mix(8, hash_name(name)),
+            Self::Variant { of, index, name } => mix(mix(index.into(), hash_name(of)), hash_name(name)),
+        }
+    }
 }
 
 impl Tracer {
     /// Ends a node, whose children are the last ones on the stack.
-    #[inline]
+    #[inline(always)]
     fn end(&mut self, kind: Kind, content: impl Hash, children: usize) -> u64 {
-        let hash = mix((kind, content));
+        let hash = mix(kind.hash(), FxBuildHasher.hash_one(content));
         if let Some(stack) = &mut self.0 {
             push(stack, kind, hash, children);
         }
@@ -123,15 +147,15 @@ impl Compound<'_> {
         self.sum = self.sum.wrapping_add(hash);
     }
 
-    #[inline]
+    #[inline(always)]
     fn add_field(&mut self, key: Name, hash: u64) {
-        self.add(mix((key, hash)));
+        self.add(mix(hash_name(key), hash));
         if let Some(node) = self.tracer.last() {
             node.key = key.into();
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn finish(self) -> u64 {
         let hash = self.tracer.end(self.kind, self.sum, self.length);
         self.variant.map_or(hash, |variant| self.tracer.end(variant, hash, 1))
@@ -273,11 +297,11 @@ macro_rules! lists {
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
                 let hash = value.serialize(&mut *self.tracer)?;
-                self.add(if matches!(self.kind, Kind::Sequence) { hash } else { mix((self.length, hash)) });
+                self.add(if matches!(self.kind, Kind::Sequence) { hash } else { mix(self.length as u64, hash) });
                 Ok(())
             }
 
-            #[inline]
+            #[inline(always)]
             fn end(self) -> Result<u64, Error> {
                 Ok(self.finish())
             }
@@ -298,7 +322,7 @@ macro_rules! structs {
             type Ok = u64;
             type Error = Error;
 
-            #[inline]
+            #[inline(always)]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, key: Name, value: &T) -> Result<(), Error> {
                 let hash = value.serialize(&mut *self.tracer)?;
                 self.add_field(key, hash);
@@ -312,7 +336,7 @@ macro_rules! structs {
                 Ok(())
             }
 
-            #[inline]
+            #[inline(always)]
             fn end(self) -> Result<u64, Error> {
                 Ok(self.finish())
             }
@@ -336,14 +360,14 @@ impl ser::SerializeMap for Compound<'_> {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let hash = value.serialize(&mut *self.tracer)?;
-        self.add(mix((self.key_hash, hash)));
+        self.add(mix(self.key_hash, hash));
         if let Some(node) = self.tracer.last() {
             node.key = std::mem::take(&mut self.key).into();
         }
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn end(self) -> Result<u64, Error> {
         Ok(self.finish())
     }
