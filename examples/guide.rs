@@ -10,6 +10,8 @@ mod guide {
     struct Nodes;
     #[doc = include_str!("../docs/guide/state.md")]
     struct State;
+    #[doc = include_str!("../docs/guide/values.md")]
+    struct Values;
     #[doc = include_str!("../docs/guide/reads.md")]
     struct Reads;
     #[doc = include_str!("../docs/guide/streams.md")]

@@ -230,8 +230,15 @@ async fn refusal_in_a_stream() {
 /// A name must also keep its text. Values with the same text name one grain, so they cause only a warning.
 #[tokio::test(start_paused = true)]
 async fn name() {
-    const AMBIGUOUS: [&str; 6] =
-        ["NotFinite", "NestedNone", "ShadowedNumber", "ShadowedNewtype", "UntaggedVariant", "FlattenedTwice"];
+    const AMBIGUOUS: [&str; 7] = [
+        "NotFinite",
+        "NestedNone",
+        "ShadowedKey",
+        "ShadowedNumber",
+        "ShadowedNewtype",
+        "UntaggedVariant",
+        "FlattenedTwice",
+    ];
     capture_log();
     let arrival = Arc::<Arrival>::default();
     let cluster = builder().members(2).kind(Kind::with::<Named>(Arc::clone(&arrival))).start().await;

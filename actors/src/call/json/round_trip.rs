@@ -16,10 +16,11 @@ mod trace;
 
 use std::any::{TypeId, type_name};
 use std::mem::discriminant;
+use std::panic::catch_unwind;
 
 use serde_json::value::RawValue;
 
-use self::difference::{Comparison, Field, FieldId, Mismatch};
+use self::difference::{Changes, Comparison, Field, FieldId, Mismatch};
 pub(crate) use self::trace::hash;
 use self::trace::{Node, tree};
 use super::probe::{self, Expected, Step};
@@ -28,6 +29,9 @@ use crate::call::blob::Blob;
 
 /// No ordinary type reads both of these as the same value.
 const PROBE_VALUES: [&str; 2] = ["true", r#"[{"":0}]"#];
+
+/// Fits an `i32`, and is not 0 after a division by any usual factor.
+const PROBE_NUMBER: &str = "2000000000";
 
 /// Whether each value of a type that has JSON is known to be decoded unchanged. The compiler evaluates this.
 #[inline]
@@ -81,12 +85,14 @@ fn is_untagged_enum<T: Value>() -> bool {
 fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
     let codec = ErasedCodec { decode: decode::<T>, expected: probe::expected::<T> };
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
+    // A decoded value may have no JSON, as a `serde(other)` variant with `skip_serializing` does.
+    let Ok(decoded_json) = serde_json::to_string(decoded) else { return Ok(()) };
     let before = tree(value);
     let after = tree(decoded);
     if before.hash == after.hash && discriminant(value) != discriminant(decoded) {
-        return Err(Mismatch::of_root().to_string());
+        return Err(Mismatch::of_untagged_enum().to_string());
     }
-    RoundTrip { codec, json, before, after }.check()
+    RoundTrip { codec, json, decoded_json, before, after }.check()
 }
 
 /// The operations of a type, so that the code that uses them is compiled only once.
@@ -102,7 +108,8 @@ struct Decoded {
 }
 
 fn decode<T: Value>(json: &str) -> Option<Decoded> {
-    let value: T = serde_json::from_str(json).ok()?;
+    // A repeated conversion may overflow.
+    let value: T = catch_unwind(|| super::decode(json.as_bytes())).ok()?.ok()?;
     Some(Decoded { hash: hash(&value), json: serde_json::to_string(&value).ok()? })
 }
 
@@ -110,19 +117,22 @@ fn decode<T: Value>(json: &str) -> Option<Decoded> {
 struct RoundTrip {
     codec: ErasedCodec,
     json: String,
+    /// The JSON of the decoded value.
+    decoded_json: String,
     before: Node,
     after: Node,
 }
 
 impl RoundTrip {
     fn check(&self) -> Result<(), String> {
-        for field in self.changed_fields()? {
+        let changes = self.changes()?;
+        for field in changes.fields {
             if let Some(other) = self.name_when_read(&field) {
                 let name = field.id.name;
                 return Err(format!("a field is written as `{name}`, but read as `{other}`: use one name for both"));
             }
         }
-        if self.keeps_changing() && self.is_deterministic() {
+        if self.keeps_changing(&changes.scalars) && self.is_deterministic() {
             return Err("it changes in every round trip: its `Deserialize` must undo its `Serialize`, so replace a \
                         lone `serialize_with` or `deserialize_with` by `with`"
                 .into());
@@ -130,8 +140,8 @@ impl RoundTrip {
         Ok(())
     }
 
-    /// Returns one instance of each field whose value differs. Fails if the structure differs in a field that is read.
-    fn changed_fields(&self) -> Result<Vec<Field<'_>>, String> {
+    /// Fails if the structure differs in a field that is read.
+    fn changes(&self) -> Result<Changes<'_>, String> {
         let mut unread: Vec<FieldId<'_>> = Vec::new();
         loop {
             let mismatch = match Comparison::run(&self.before, &self.after, &unread) {
@@ -154,11 +164,13 @@ impl RoundTrip {
     }
 
     /// Returns the name under which the field would have kept its value, if it is not read under its own.
-    fn name_when_read(&self, field: &Field<'_>) -> Option<&'static str> {
-        let Expected::Struct(names) = (self.codec.expected)(&field.parent) else { return None };
-        if names.contains(&field.id.name) {
-            return None;
-        }
+    fn name_when_read(&self, field: &Field<'_>) -> Option<String> {
+        let names: Vec<String> = match (self.codec.expected)(&field.parent) {
+            Expected::Struct(names) if names.contains(&field.id.name) => return None,
+            Expected::Struct(names) => names.iter().copied().map(String::from).collect(),
+            // serde does not tell the fields inside a tagged enum, or beside a flattened one.
+            _ => vec![other_case(field.id.name)],
+        };
         let members = members_at(&self.json, &field.parent)?;
         let value = members.get(field.id.name)?.get();
         let restores = |name: &str| {
@@ -166,19 +178,49 @@ impl RoundTrip {
             let decoded = (self.codec.decode)(&renamed)?;
             Some(members_at(&decoded.json, &field.parent)?.get(field.id.name)?.get() == value)
         };
-        names.iter().copied().filter(|name| !members.contains_key(*name)).find(|name| restores(name) == Some(true))
+        names.into_iter().filter(|name| !members.contains_key(name)).find(|name| restores(name) == Some(true))
     }
 
-    /// Whether a second and a third round trip each change the value too. A normalization has settled by then.
-    fn keeps_changing(&self) -> bool {
-        let changed = |last: Decoded| (self.codec.decode)(&last.json).filter(|next| next.hash != last.hash);
-        (self.codec.decode)(&self.json).and_then(changed).and_then(changed).is_some()
+    /// Whether repeated round trips keep changing the value. A normalization settles after one or two.
+    fn keeps_changing(&self, scalars: &[Vec<Step>]) -> bool {
+        let Some(settled) = self.settled() else { return true };
+        // A repeated integer division settles too, at 0. A larger number shows it.
+        let is_divided = |path: &[Step]| {
+            let zero = part_at(&settled.json, path).filter(|number| *number == "0")?;
+            let first = (self.codec.decode)(&replace_part(&settled.json, zero, PROBE_NUMBER)?)?;
+            Some(first.hash != settled.hash && (self.codec.decode)(&first.json)?.hash != first.hash)
+        };
+        scalars.iter().any(|path| is_divided(path) == Some(true))
+    }
+
+    /// Returns the value after the first or the second round trip, if the next one does not change it.
+    fn settled(&self) -> Option<Decoded> {
+        let second = (self.codec.decode)(&self.decoded_json)?;
+        let has_settled = second.hash == self.after.hash || (self.codec.decode)(&second.json)?.hash == second.hash;
+        has_settled.then_some(second)
     }
 
     /// It is not if a default is random or the current time, or if a field is encrypted.
     fn is_deterministic(&self) -> bool {
         (self.codec.decode)(&self.json).is_some_and(|again| again.hash == self.after.hash)
     }
+}
+
+/// Converts a name from snake case to camel case, and from any other case to snake case.
+fn other_case(name: &str) -> String {
+    let mut other = String::new();
+    let mut previous = ' ';
+    for letter in name.chars() {
+        match letter {
+            '_' if previous.is_lowercase() => {}
+            '-' => other.push('_'),
+            'a'..='z' if previous == '_' => other.push(letter.to_ascii_uppercase()),
+            'A'..='Z' if previous.is_lowercase() => other.extend(['_', letter.to_ascii_lowercase()]),
+            _ => other.push(letter.to_ascii_lowercase()),
+        }
+        previous = letter;
+    }
+    other
 }
 
 /// Returns the part of `json` at a path.
@@ -203,6 +245,11 @@ fn replace_member(json: &str, path: &[Step], old: &str, new: (&str, &str)) -> Op
     let mut members: Members<'_> = serde_json::from_str(object).ok()?;
     members.remove(old);
     members.insert(key.into(), serde_json::from_str(value).ok()?);
-    let start = object.as_ptr().addr() - json.as_ptr().addr();
-    Some([json.get(..start)?, &serde_json::to_string(&members).ok()?, json.get(start + object.len()..)?].concat())
+    replace_part(json, object, &serde_json::to_string(&members).ok()?)
+}
+
+/// Returns `json` with `new` in place of `part`, which is a slice of it.
+fn replace_part(json: &str, part: &str, new: &str) -> Option<String> {
+    let start = part.as_ptr().addr() - json.as_ptr().addr();
+    Some([json.get(..start)?, new, json.get(start + part.len()..)?].concat())
 }

@@ -54,10 +54,14 @@ cases! {
     VariantNames: [VariantNames; 2] = [VariantNames::OneWay { due_at: 1 }, VariantNames::Other { due_at: 2 }] => Equal;
     OneSidedName: OneSided = OneSided { due_at: Some(1) } => Rejected("written as `dueAt`, but read as `due_at`");
     OneSidedInList: Vec<Option<OneSided>> = vec![None, Some(OneSided { due_at: Some(1) })] => Rejected("`dueAt`");
+    OneSidedInVariant: Tagged = Tagged::Written { due_at: Some(1) } => Rejected("`dueAt`, but read as `due_at`");
+    ReadInVariant: Tagged = Tagged::Read { due_at: Some(1) } => Rejected("`due_at`, but read as `dueAt`");
+    OneSidedFlattened: Flat<OneSided> = Flat { id: 1, rest: OneSided { due_at: Some(1) } } => Rejected("`dueAt`");
     OneSidedVariant: Variants = Variants::OneSided => Rejected("unknown variant `written`");
 
     Internal: Internal = Internal::Paid { cents: 5 } => Equal;
     InternalNumberKeys: Internal = Internal::Split { shares: [(1, 2)].into() } => Rejected("expected u32");
+    InternalWide: Tagged = Tagged::Wide { id: 1 } => Rejected("u128 is not supported");
     InternalList: Internal = Internal::List(vec![1]) => Rejected("tagged newtype variant");
     InternalOther: Internal = Internal::Retired { cents: 5 } => becomes!(InternalOther, Internal::Unknown);
     TaggedStruct: TaggedStruct = TaggedStruct { cents: 5 } => Equal;
@@ -68,6 +72,7 @@ cases! {
     Shadowed: Payment = REFUNDED => Rejected("`Payment` becomes another variant");
     ShadowedInList: Vec<Payment> = vec![REFUNDED, PLAIN] => Rejected("`Payment`");
     ShadowedInMap: BTreeMap<u8, Payment> = [(1, PLAIN), (2, REFUNDED)].into() => Rejected("`Payment`");
+    ShadowedKey: BTreeMap<Id, u8> = [(Id::Number(7), 1)].into() => Rejected("untagged");
     ShadowedNumber: Scalar = Scalar::Large(5) => Rejected("untagged");
     DistinctNumber: Scalar = Scalar::Large(500) => Equal;
     ShadowedNewtype: Scalar = Scalar::Order(OrderId("a".into())) => Rejected("`OrderId`");
@@ -77,6 +82,7 @@ cases! {
     Flattened: Flat<BTreeMap<String, u8>> = Flat { id: 1, rest: [("b".into(), 2)].into() } => Equal;
     FlattenedTwice: Flat<BTreeMap<String, u8>> = Flat { id: 1, rest: [("id".into(), 2)].into() } => Rejected("`id`");
     FlattenedShadowed: Flat<Payment> = Flat { id: 1, rest: REFUNDED } => Rejected("flatten");
+    FlattenedUnread: Flat<Unread> = flat_unread(Some(1)) => becomes!(FlattenedUnread, flat_unread(None));
     FlattenedNone: Flat<Option<Defaults>> = Flat { id: 1, rest: None } => Rejected("flatten");
 
     Defaults: Defaults = Defaults { size: 0, retries: 1 } => Equal;
@@ -91,6 +97,9 @@ cases! {
     With: Units = Units { both: 1_200, read: 0, written: 0 } => Equal;
     DeserializeWith: Units = Units { both: 0, read: 12, written: 0 } => Rejected("every round trip");
     SerializeWith: Units = Units { both: 0, read: 0, written: 12 } => Rejected("every round trip");
+    Divided: InEuros = InEuros(1_200) => Rejected("every round trip");
+    Overflowing: Units = Units { both: 0, read: u64::MAX / 100, written: 0 } => Rejected("every round trip");
+    Clamped: NotNegative = NotNegative(-5) => becomes!(Clamped, NotNegative(0));
     VariantWith: Variants = Variants::Both(1_200) => Equal;
     VariantDeserializeWith: Variants = Variants::Read(12) => Rejected("every round trip");
     VariantSerializeWith: Variants = Variants::Written(12) => Rejected("every round trip");
@@ -148,6 +157,24 @@ types! {
     pub(super) enum Scalar { Small(u8), Large(u64), Text(String), Order(OrderId) }
 
     pub(super) struct OrderId(String);
+
+    #[derive(Eq, PartialOrd, Ord)]
+    #[serde(untagged)]
+    pub(super) enum Id { Number(u8), Text(String) }
+
+    #[serde(tag = "type")]
+    pub(super) enum Tagged {
+        #[serde(rename_all(serialize = "camelCase"))] Written { due_at: Option<u8> },
+        #[serde(rename_all(deserialize = "camelCase"))] Read { due_at: Option<u8> },
+        Wide { id: u128 },
+    }
+
+    pub(super) struct Unread { #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")] etag: Option<u8> }
+
+    pub(super) struct InEuros(#[serde(serialize_with = "euros::serialize")] u64);
+
+    #[serde(from = "i64")]
+    pub(super) struct NotNegative(i64);
 
     pub(super) enum Open { Red, #[serde(untagged)] Other(String) }
 
@@ -217,6 +244,12 @@ impl From<String> for Trimmed {
     }
 }
 
+impl From<i64> for NotNegative {
+    fn from(number: i64) -> Self {
+        Self(number.max(0))
+    }
+}
+
 impl TryFrom<u8> for Percent {
     type Error = &'static str;
 
@@ -250,6 +283,10 @@ fn doubled<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
 fn labels(padding: &str) -> HashSet<Label> {
     let text = |number| Trimmed(format!("{padding}{number}"));
     (0..9).flat_map(|number| [Label::One(text(number)), Label::Many(vec![text(number)])]).collect()
+}
+
+const fn flat_unread(etag: Option<u8>) -> Flat<Unread> {
+    Flat { id: 1, rest: Unread { etag } }
 }
 
 const fn is_zero(number: &u8) -> bool {

@@ -11,6 +11,9 @@ use rustc_hash::FxHashMap;
 use super::trace::{Kind, Node};
 use crate::call::json::probe::Step;
 
+/// Bounds each list of [`Changes`], because the keys of a map are data, and each sample is decoded.
+const MAX_SAMPLES: usize = 16;
+
 /// A field in all instances of a struct.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FieldId<'a> {
@@ -39,20 +42,24 @@ pub(super) struct Mismatch<'a> {
 pub(super) struct Comparison<'a, 'b> {
     ignored: &'b [FieldId<'a>],
     path: Vec<Step>,
-    changed: Vec<Field<'a>>,
+    changed: Changes<'a>,
+}
+
+/// Samples of what differs between two values with the same structure.
+#[derive(Default)]
+pub(super) struct Changes<'a> {
+    /// One instance of each field.
+    pub(super) fields: Vec<Field<'a>>,
+    /// The paths of numbers and other scalars, one for each innermost key.
+    pub(super) scalars: Vec<Vec<Step>>,
 }
 
 type Compared<'a> = Result<(), Mismatch<'a>>;
 
 impl<'a, 'b> Comparison<'a, 'b> {
-    /// Returns one instance of each field whose value has changed, unless the structure has changed outside of the
-    /// `ignored` fields.
-    pub(super) fn run(
-        before: &'a Node,
-        after: &Node,
-        ignored: &'b [FieldId<'a>],
-    ) -> Result<Vec<Field<'a>>, Mismatch<'a>> {
-        let mut comparison = Self { ignored, path: Vec::new(), changed: Vec::new() };
+    /// Fails if the structure has changed outside of the `ignored` fields.
+    pub(super) fn run(before: &'a Node, after: &Node, ignored: &'b [FieldId<'a>]) -> Result<Changes<'a>, Mismatch<'a>> {
+        let mut comparison = Self { ignored, path: Vec::new(), changed: Changes::default() };
         comparison.compare(before, after)?;
         Ok(comparison.changed)
     }
@@ -66,7 +73,11 @@ impl<'a, 'b> Comparison<'a, 'b> {
         }
         let mut pairs = before.children.iter().zip(&after.children);
         match before.kind {
-            Kind::Omitted | Kind::Text | Kind::Scalar(_) => Ok(()),
+            Kind::Omitted | Kind::Text => Ok(()),
+            Kind::Scalar(_) => {
+                self.changed.add_scalar(&self.path);
+                Ok(())
+            }
             Kind::Option | Kind::Newtype(_) => pairs.try_for_each(|(before, after)| self.compare(before, after)),
             Kind::Variant { name, .. } => {
                 pairs.try_for_each(|(before, after)| self.compare_at(Step::Key(name.into()), before, after))
@@ -113,6 +124,9 @@ impl<'a, 'b> Comparison<'a, 'b> {
         let entries = by_key(after);
         for entry in &before.children {
             if let Some(after) = entries.get(&*entry.key) {
+                if entry.key_hash != after.key_hash {
+                    return Err(Mismatch::of_untagged_enum());
+                }
                 self.compare_at(Step::Key(entry.key.to_string()), entry, after)?;
             }
         }
@@ -121,16 +135,19 @@ impl<'a, 'b> Comparison<'a, 'b> {
 
     fn compare_structs(&mut self, of: &'static str, before: &'a Node, after: &Node) -> Compared<'a> {
         let fields = by_key(after);
-        let has_all = before.children.iter().all(|field| fields.contains_key(&*field.key));
-        if !has_all || before.children.len() != after.children.len() {
+        let lost: Vec<_> = before.children.iter().filter(|field| !fields.contains_key(&*field.key)).collect();
+        // With `flatten`, serde does not report the fields that `skip_serializing_if` leaves out.
+        let may_be_omitted = |field: &&Node| of.is_empty() && field.kind == Kind::Option;
+        if !lost.iter().all(may_be_omitted) || before.children.len() - lost.len() != after.children.len() {
             return Err(Mismatch::of(before));
+        }
+        for field in lost {
+            self.changed.add_field(FieldId { of, name: &field.key }, &self.path);
         }
         for field in &before.children {
             let Some(after) = fields.get(&*field.key).filter(|after| after.hash != field.hash) else { continue };
             let id = FieldId { of, name: &field.key };
-            if !of.is_empty() && !self.changed.iter().any(|changed| changed.id == id) {
-                self.changed.push(Field { id, parent: self.path.clone() });
-            }
+            self.changed.add_field(id, &self.path);
             if !self.ignored.contains(&id)
                 && let Err(mut mismatch) = self.compare_at(Step::Key(id.name.into()), field, after)
             {
@@ -139,6 +156,23 @@ impl<'a, 'b> Comparison<'a, 'b> {
             }
         }
         Ok(())
+    }
+}
+
+impl<'a> Changes<'a> {
+    fn add_field(&mut self, id: FieldId<'a>, parent: &[Step]) {
+        if self.fields.len() < MAX_SAMPLES && !self.fields.iter().any(|field| field.id == id) {
+            self.fields.push(Field { id, parent: parent.into() });
+        }
+    }
+
+    fn add_scalar(&mut self, path: &[Step]) {
+        fn last_key(path: &[Step]) -> Option<&String> {
+            path.iter().rev().find_map(|step| if let Step::Key(key) = step { Some(key) } else { None })
+        }
+        if self.scalars.len() < MAX_SAMPLES && !self.scalars.iter().any(|known| last_key(known) == last_key(path)) {
+            self.scalars.push(path.into());
+        }
     }
 }
 
@@ -190,8 +224,8 @@ impl Mismatch<'_> {
         Self { enclosing: Vec::new(), kind: node.kind }
     }
 
-    /// The value itself has become another variant of an untagged enum.
-    pub(super) const fn of_root() -> Self {
+    /// The value itself, or the key of a map, has become another variant.
+    pub(super) const fn of_untagged_enum() -> Self {
         Self { enclosing: Vec::new(), kind: Kind::Text }
     }
 }

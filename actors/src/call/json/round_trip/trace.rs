@@ -1,5 +1,7 @@
 //! Records what a value serializes, which is more than its JSON shows: the types of numbers, the names of structs, and
 //! the fields that are left out.
+//!
+//! Each change of a state is hashed twice. `inline(always)` lets the compiler hash the names, which halves that cost.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher as _, Hash};
@@ -21,6 +23,8 @@ pub(super) struct Node {
     pub(super) hash: u64,
     /// Its key, if its parent is a struct or a map.
     pub(super) key: Cow<'static, str>,
+    /// The hash of its key, if its parent is a map.
+    pub(super) key_hash: u64,
     pub(super) children: Vec<Node>,
 }
 
@@ -137,7 +141,7 @@ impl Tracer {
 #[cold]
 fn push(stack: &mut Vec<Node>, kind: Kind, hash: u64, children: usize) {
     let children = stack.drain(stack.len().saturating_sub(children)..).collect();
-    stack.push(Node { kind, hash, key: Cow::default(), children });
+    stack.push(Node { kind, hash, children, ..Node::default() });
 }
 
 impl Compound<'_> {
@@ -363,6 +367,7 @@ impl ser::SerializeMap for Compound<'_> {
         self.add(mix(self.key_hash, hash));
         if let Some(node) = self.tracer.last() {
             node.key = std::mem::take(&mut self.key).into();
+            node.key_hash = self.key_hash;
         }
         Ok(())
     }
