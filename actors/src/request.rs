@@ -188,7 +188,8 @@ impl GrainRef {
     /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored reply. The call is therefore
     /// retried until its deadline, and a client can safely repeat it later, even after a restart. A key belongs to one
     /// grain, one method and one message. Messages are compared regardless of the order of their map entries, except
-    /// with [`request_encoded`](Self::request_encoded), which compares bytes.
+    /// with [`request_encoded`](Self::request_encoded), which compares bytes. All callers share the keys of a grain,
+    /// unless they have a [scope](MetadataKey::idempotency_scope).
     ///
     /// The grain's member needs a storage backend that supports [transactions](crate::Turn).
     #[doc(alias = "idempotency key")]
@@ -315,6 +316,12 @@ impl GrainRef {
     /// Marks the calls as those of the grain to itself.
     pub(crate) fn own(mut self) -> Self {
         self.metadata.set_own();
+        self
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn without_idempotency_scope(mut self) -> Self {
+        self.metadata.clear_idempotency_scope();
         self
     }
 

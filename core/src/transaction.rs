@@ -47,6 +47,7 @@ mod stored;
 mod tests;
 
 pub use self::batch::idempotency::{IdempotencyKey, MAX_KEY_BYTES};
+pub use self::batch::key_scope::scoped_key;
 pub use self::batch::pipeline::{MAX_BYTES, MAX_ROWS, MAX_TURNS};
 pub use self::batch::turn::{Limit, MAX_CALLS, MAX_CHANGES, Outgoing, Transaction};
 pub use self::changes::{DurableCallStatus, Entry, MAX_DEATHS};
@@ -59,6 +60,6 @@ pub use self::slot::upkeep::{Census, Job, Upkeep};
 pub use self::snapshot::Snapshot;
 pub use self::stored::canonical::{encode_canonical, into_canonical, sort_maps};
 pub use self::stored::commit::{Appended, NewData, NewState, Order, Record, RowChange, Rows, StateChange, Write};
-pub use self::stored::format::{Due, DueCall, StoredAnswer, StoredCall, StoredJob, StoredTrace};
+pub use self::stored::format::{Due, DueCall, OriginalHashes, StoredAnswer, StoredCall, StoredJob, StoredTrace};
 pub use self::stored::index_scan::IndexScan;
 pub use self::stored::keys;

@@ -11,8 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::grains::{Chat, Tenant};
 
-/// The caller's tenant. Calls and jobs inherit it, so no method needs it as an argument.
-const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
+/// The caller's tenant. Calls and jobs inherit it, so no method needs it as an argument. Each tenant has its own
+/// idempotency keys; with several users in a tenant, scope them to the user too.
+const TENANT: MetadataKey<String> = MetadataKey::new("tenant").idempotency_scope();
 
 /// The only access check: a tenant may call its own grains.
 pub(crate) fn own_tenant(call: &IncomingCall<'_>) -> Result<(), GrainError> {

@@ -4,6 +4,7 @@ use axum::extract::{Json, Path, RawQuery, State};
 use axum::response::{ErrorResponse, Html, IntoResponse, Result, Sse, sse::Event};
 use axum::{Router, http::StatusCode, routing::get, routing::put};
 use futures_util::TryStreamExt as _;
+use gristmill::calls::MetadataKey;
 use gristmill::storage::{PostgresStorage, SqliteStorage};
 use gristmill::{CallError, ClusterActor, ClusterConfig, GrainClient, Kind};
 use serde_json::{Value, json};
@@ -11,6 +12,9 @@ use serde_json::{Value, json};
 use crate::house::{Auction, AuctionClient, Refused};
 
 const SALES: &str = "CREATE TABLE IF NOT EXISTS sales (lot TEXT, buyer TEXT, cents BIGINT)";
+
+/// Each bidder has their own idempotency keys. A real service takes the bidder from its authentication.
+const BIDDER: MetadataKey<String> = MetadataKey::new("bidder").idempotency_scope();
 
 type Cluster = State<gristmill::ClusterContext>;
 
@@ -61,7 +65,8 @@ async fn bid(cluster: Cluster, Path((name, key)): Path<(String, String)>, Json(b
     if bid.bidder.trim().is_empty() || bid.bidder.contains(char::is_control) {
         return Err((StatusCode::BAD_REQUEST, "the bidder needs a printable name").into());
     }
-    AuctionClient::new(&cluster, name).bid(bid.bidder, bid.cents).once(key).await.map_err(to_http)
+    let request = AuctionClient::new(&cluster, name).bid(bid.bidder.clone(), bid.cents);
+    request.with(BIDDER, bid.bidder).once(key).await.map_err(to_http)
 }
 
 async fn watch(cluster: Cluster, Path(name): Path<String>) -> Result<impl IntoResponse> {

@@ -61,6 +61,8 @@ async fn check(file: &str) -> Result<(), Failure> {
     }
     assert_eq!(put(second, "vase/bids/25", bid(25)).await?, "", "a retry gets the stored reply");
     assert_eq!(put(first, "vase/bids/another", bid(25)).await?, "the bid must be more than 25 cents");
+    let rival = put(first, "vase/bids/25", json!({ "bidder": "rival", "cents": 25 })).await?;
+    assert_eq!(rival, "the bid must be more than 25 cents", "each bidder has their own keys");
     for bidder in [" ", "\0"] {
         let answer = put(first, "vase/bids/nameless", json!({ "bidder": bidder, "cents": 26 })).await?;
         assert_eq!(answer, "the bidder needs a printable name");

@@ -41,6 +41,6 @@ func main() {
 func add(tally TallyClient, number int64) (*Total, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	ctx = metadata.AppendToOutgoingContext(ctx, "grain", "votes", "once", fmt.Sprint("vote-", number))
+	ctx = metadata.AppendToOutgoingContext(ctx, "grain", "votes", "user", "alice", "once", fmt.Sprint("vote-", number))
 	return tally.Add(ctx, &Amount{Value: 1})
 }

@@ -19,7 +19,8 @@ except grpc.RpcError as error:
 for number, _ in itertools.product(range(1, 301), range(2)):
     while True:
         try:
-            total = tally.Add(Amount(value=1), metadata=[("grain", "votes"), ("once", f"vote-{number}")], timeout=10)
+            metadata = [("grain", "votes"), ("user", "alice"), ("once", f"vote-{number}")]
+            total = tally.Add(Amount(value=1), metadata=metadata, timeout=10)
             break
         except grpc.RpcError as error:
             if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):

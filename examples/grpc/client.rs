@@ -30,6 +30,7 @@ pub(crate) async fn run(endpoints: &[String]) -> Result<(), Failure> {
 async fn add(channel: &Channel, number: i64) -> Result<(), Failure> {
     let (mut client, mut request) = (tonic::client::Grpc::new(channel.clone()), Request::new(Amount { value: 1 }));
     request.metadata_mut().insert("grain", "votes".parse()?);
+    request.metadata_mut().insert("user", "alice".parse()?);
     request.metadata_mut().insert("once", number.into());
     request.set_timeout(Duration::from_secs(10));
     client.ready().await?;

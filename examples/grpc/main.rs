@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use gristmill::calls::MetadataKey;
 use gristmill::storage::SqliteStorage;
 use gristmill::{ClusterContext, GrainContext, GrainError, State};
 use gristmill_grpc::Gateway;
@@ -35,6 +36,9 @@ type Failure = Box<dyn std::error::Error>;
 /// The number of calls. Each adds 1 to the tally "votes".
 const CALLS: i64 = 300;
 
+/// Each user has their own idempotency keys. A real service takes the user from its authentication, not from a header.
+const USER: MetadataKey<String> = MetadataKey::new("user").idempotency_scope();
+
 #[derive(Default)]
 struct Sum(State<i64>);
 
@@ -54,7 +58,7 @@ impl Tally for Sum {
 async fn serve(context: ClusterContext, folder: &Path) -> Result<(), Failure> {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?.with_nodelay(Some(true));
     std::fs::write(folder.join(context.id().to_string()), incoming.local_addr()?.to_string())?;
-    let routes = Gateway::new(&context).service::<TallyClient>().routes()?;
+    let routes = Gateway::new(&context).service::<TallyClient>().header(USER, "user").routes()?;
     Ok(Server::builder().add_routes(routes).serve_with_incoming(incoming).await?)
 }
 

@@ -114,14 +114,15 @@ impl Gateway {
     }
 
     /// Sets the metadata `key` of each call to what `value` returns for the request, unless that is `None`. Use it for
-    /// a value that an authentication layer has put into the request's extensions. `value` must not block.
+    /// a value that an authentication layer has put into the request's extensions. `value` must not block. Declare
+    /// the key that identifies the caller with [`MetadataKey::idempotency_scope`].
     ///
     /// ```
     /// use gristmill::calls::MetadataKey;
     /// use gristmill::ClusterContext;
     /// use gristmill_grpc::Gateway;
     ///
-    /// const TENANT: MetadataKey<String> = MetadataKey::new("tenant");
+    /// const TENANT: MetadataKey<String> = MetadataKey::new("tenant").idempotency_scope();
     ///
     /// struct Session {
     ///     tenant: String,
@@ -136,7 +137,7 @@ impl Gateway {
         key: MetadataKey<T>,
         value: impl Fn(&Parts) -> Option<T> + Send + Sync + 'static,
     ) -> Self {
-        self.mappings.add(key, move |request| Ok(value(request)));
+        self.mappings.add(key, value);
         self
     }
 
@@ -146,7 +147,7 @@ impl Gateway {
     /// A client can send any value. Base access rights on it only if a proxy that you trust sets the header.
     pub fn header<T: MetadataValue + 'static>(mut self, key: MetadataKey<T>, name: &str) -> Self {
         match HeaderName::try_from(name) {
-            Ok(name) => self.mappings.add(key, move |request| metadata::header(request, &name)),
+            Ok(name) => self.mappings.add_header(key, name),
             Err(_) => _ = self.invalid_header.get_or_insert_with(|| name.into()),
         }
         self

@@ -34,6 +34,7 @@ mod openapi;
 mod request;
 mod route;
 mod schemas;
+mod write_only;
 
 use std::fmt;
 use std::sync::Arc;
@@ -89,7 +90,8 @@ impl Api {
     /// request.
     ///
     /// The function sees the extensions that your authentication layer has inserted. A header is chosen by the client,
-    /// so use it for rights only if a proxy of yours sets it.
+    /// so use it for rights only if a proxy of yours sets it. Declare the key that identifies the caller with
+    /// [`MetadataKey::idempotency_scope`].
     pub fn metadata<T: MetadataValue + 'static>(
         mut self,
         key: MetadataKey<T>,

@@ -1,13 +1,15 @@
 //! A mounted method, as the contract of its grain describes it.
 
-use gristmill::generated::contract::{Access, Contract, Described, Endpoint, Visitor};
-use gristmill::generated::structure::name_text;
+use std::collections::BTreeSet;
+
+use gristmill::generated::contract::{Access, Contract, Described, Endpoint, Visitor, accept_name};
 use gristmill::hosting::GrainState;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde_json::Value;
 
 use crate::schemas::{Encoding, Schemas};
+use crate::write_only;
 
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -52,6 +54,8 @@ pub(crate) struct Method {
     pub(crate) endpoint: Endpoint,
     pub(crate) grain_name: GrainName,
     pub(crate) arguments: Vec<Parameter>,
+    /// The names of the fields in the arguments that are read, but not serialized.
+    pub(crate) write_only: BTreeSet<String>,
     /// The schema of the result, or of the items of a stream.
     pub(crate) result: Value,
     pub(crate) refusal: Option<Value>,
@@ -62,7 +66,7 @@ pub(crate) struct GrainName {
     pub(crate) segments: Vec<Parameter>,
     pub(crate) is_tuple: bool,
     /// Converts the JSON of a name to the text in the grain's identity.
-    pub(crate) to_text: fn(&str) -> serde_json::Result<String>,
+    pub(crate) to_text: fn(&str) -> Result<String, String>,
 }
 
 /// An argument, or a segment of a grain's name.
@@ -84,7 +88,8 @@ impl Method {
         let Some((access, result)) = result else { return Err(MountError::Unknown { kind, method: name }) };
         let Some(endpoint) = endpoint else { return Err(MountError::Internal { kind, method: name }) };
         let grain_name = GrainName::new::<G>(grain_name.unwrap_or_else(|| schemas.input::<String>()), schemas);
-        Ok(Self { kind, name, access, endpoint, grain_name, arguments, result, refusal })
+        let write_only = arguments.iter().flat_map(|it| write_only::fields(&it.name, &it.schema, schemas)).collect();
+        Ok(Self { kind, name, access, endpoint, grain_name, arguments, write_only, result, refusal })
     }
 
     /// The path template, which axum and OpenAPI write alike.
@@ -110,8 +115,7 @@ impl GrainName {
             Some(elements) => (1..).zip(elements).map(|(at, it)| segment(format!("name{at}"), it.clone())).collect(),
             None => vec![segment("name".to_owned(), schema.clone())],
         };
-        let to_text = |json: &str| serde_json::from_str::<G::Name>(json).map(|name| name_text(&name));
-        Self { segments, is_tuple: elements.is_some(), to_text }
+        Self { segments, is_tuple: elements.is_some(), to_text: accept_name::<G::Name> }
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn grain_name(request: &mut Parts, name: &GrainName) -> Result<
     let texts = captures.iter().skip(captures.iter().count().saturating_sub(name.segments.len()));
     let values = name.segments.iter().zip(texts).map(|(segment, (_, text))| json(segment, text));
     let values = values.collect::<Result<Vec<_>, _>>().map_err(invalid)?.join(",");
-    (name.to_text)(&if name.is_tuple { format!("[{values}]") } else { values }).map_err(|it| invalid(it.to_string()))
+    (name.to_text)(&if name.is_tuple { format!("[{values}]") } else { values }).map_err(invalid)
 }
 
 /// Several keys are rejected, because a layer or a proxy could have used another one.
@@ -61,7 +61,7 @@ pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes,
         }
         members.push(format!("{}:{}", Value::from(name), json(argument, &text).map_err(invalid_arguments)?));
     }
-    (method.endpoint.reencode)(format!("{{{}}}", members.join(",")).as_bytes()).map_err(invalid_arguments)
+    method.endpoint.accept(format!("{{{}}}", members.join(",")).as_bytes()).map_err(invalid_arguments)
 }
 
 pub(crate) async fn body_arguments(
@@ -89,7 +89,7 @@ pub(crate) async fn body_arguments(
     if json.is_empty() {
         return Err(invalid_arguments("the body must be a JSON object, which is `{}` if there are none"));
     }
-    (method.endpoint.reencode)(&json).map_err(invalid_arguments)
+    method.endpoint.accept(&json).map_err(invalid_arguments)
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

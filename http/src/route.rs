@@ -57,7 +57,7 @@ impl Route {
             request::query_arguments(&request, method)?
         };
         if !method.is_stream() {
-            let reply = grain.request_encoded(&method.name, arguments).await;
+            let reply = method.endpoint.request(&grain, &method.name, arguments, &method.write_only).await;
             let reply = reply.map_err(|error| Failure::of_call(&error, method))?;
             return Ok(([(CONTENT_TYPE, "application/json")], reply.data()).into_response());
         }

@@ -93,7 +93,7 @@ impl Schemas {
         types.max().or_else(|| parts.map(|part| self.encoding_within(part, depth)).max()).unwrap_or(Encoding::Json)
     }
 
-    fn referenced(&self, input: &Value) -> Option<&Value> {
+    pub(crate) fn referenced(&self, input: &Value) -> Option<&Value> {
         self.input.definitions().get(input.get("$ref")?.as_str()?.strip_prefix(INPUTS)?)
     }
 }

@@ -7,8 +7,12 @@ mod calls;
 mod document;
 #[path = "../examples/http_bank/grains.rs"]
 mod grains;
+#[path = "api/keys.rs"]
+mod keys;
 #[path = "api/streams.rs"]
 mod streams;
+#[path = "api/values.rs"]
+mod values;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};

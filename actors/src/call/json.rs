@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 /// serde_json's recursion limit, which it does not apply to raw values. Deeper values cannot be decoded anyway.
-const MAX_DEPTH: usize = 128;
+pub(crate) const MAX_DEPTH: usize = 128;
 
 /// A longer message keeps its buffer, instead of being copied from it.
 const MAX_REUSED_BYTES: usize = 4_096;

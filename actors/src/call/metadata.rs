@@ -2,7 +2,7 @@
 
 mod text;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -47,6 +47,7 @@ pub(crate) const MAX_METADATA_BYTES: usize = 4 * 1024;
 /// Any node can set any value, so metadata is as trustworthy as the nodes of the cluster.
 pub struct MetadataKey<T> {
     name: &'static str,
+    is_idempotency_scope: bool,
     value: PhantomData<fn(T) -> T>,
 }
 
@@ -65,7 +66,26 @@ impl<T: MetadataValue> MetadataKey<T> {
     /// Declares a key. Durable calls store its name, so do not change that.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name, value: PhantomData }
+        Self { name, is_idempotency_scope: false, value: PhantomData }
+    }
+
+    /// Gives each value its own [idempotency keys](crate::GrainRef::once), so that no caller receives the stored reply
+    /// of another.
+    ///
+    /// ```
+    /// use gristmill::calls::MetadataKey;
+    ///
+    /// const USER: MetadataKey<String> = MetadataKey::new("user").idempotency_scope();
+    /// ```
+    ///
+    /// It applies to each call for which `with` or a gateway sets the value, but not to calls that inherit it. Calls
+    /// without the value share their keys with each other.
+    ///
+    /// A retry in another scope **runs again**. Use a stable id, and not a token or a value that contains roles. For
+    /// the same reason, a retry runs again if its first attempt was sent before the program had this scope.
+    #[must_use]
+    pub const fn idempotency_scope(self) -> Self {
+        Self { is_idempotency_scope: true, ..self }
     }
 }
 
@@ -101,6 +121,8 @@ struct Contents {
     entries: BTreeMap<String, String>,
     /// The caller is the grain itself. This is not inherited.
     is_own: bool,
+    /// The names of the values that scope the idempotency key. This is neither sent nor inherited.
+    scope: BTreeSet<&'static str>,
     /// The values that would not arrive unchanged, with the reason.
     invalid: BTreeMap<&'static str, String>,
 }
@@ -150,7 +172,10 @@ impl Values {
     }
 
     pub(crate) fn set<T: MetadataValue>(&mut self, key: MetadataKey<T>, value: &T) {
-        let Contents { entries, invalid, .. } = Arc::make_mut(self.0.get_or_insert_default());
+        let Contents { entries, scope, invalid, .. } = Arc::make_mut(self.0.get_or_insert_default());
+        if key.is_idempotency_scope {
+            scope.insert(key.name);
+        }
         match value.__to_text() {
             Ok((text, notation)) => {
                 invalid.remove(key.name);
@@ -159,6 +184,20 @@ impl Values {
                 entries.extend(notation.map(|notation| notation.entry(key.name)));
             }
             Err(problem) => drop(invalid.insert(key.name, problem)),
+        }
+    }
+
+    /// Returns the entries that scope the idempotency key, sorted by name.
+    pub(crate) fn idempotency_scope(&self) -> Vec<(&str, &str)> {
+        let Some(contents) = &self.0 else { return Vec::new() };
+        let entries = contents.entries.iter().map(|(entry, text)| (entry.as_str(), text.as_str()));
+        entries.filter(|(entry, _)| contents.scope.contains(Notation::subject(entry).unwrap_or(entry))).collect()
+    }
+
+    #[cfg(feature = "serde")]
+    pub(crate) fn clear_idempotency_scope(&mut self) {
+        if let Some(contents) = &mut self.0 {
+            Arc::make_mut(contents).scope.clear();
         }
     }
 

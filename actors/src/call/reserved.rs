@@ -4,6 +4,7 @@
 //! begin with `+`, unlike those of methods and protobuf messages, so that a member of an older version rejects them.
 
 use bytes::Bytes;
+use gristmill_core::transaction::OriginalHashes;
 use prost::Message;
 
 /// A [`KeyedCall`].
@@ -44,8 +45,14 @@ pub(crate) struct KeyedCall {
     pub(crate) key: String,
     #[prost(string, tag = "2")]
     pub(crate) method: String,
+    /// The message by which calls are compared.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) message: Bytes,
+    /// The JSON from which `message` was re-encoded, and which the method receives instead. Version 0.1.2 ignores it.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub(crate) original: Option<Bytes>,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) original_hashes: Option<OriginalHashes>,
 }
 
 /// The kind of the grains that implement topics.

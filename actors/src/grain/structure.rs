@@ -20,6 +20,8 @@ mod context;
 #[cfg(feature = "contract")]
 pub mod contract;
 mod definition;
+#[cfg(feature = "contract")]
+mod endpoint;
 mod handle;
 mod job;
 mod job_call;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gristmill_core::request::Failure;
+use gristmill_core::transaction::scoped_key;
 use gristmill_messages::remote::RequestContext;
 use gristmill_messages::{ActivationId, Payload};
 use gristmill_transport::{CallError, Lane, Outcome, Request, Target};
@@ -18,7 +19,7 @@ use super::redeliver::serve_backlog;
 use crate::call::metadata::Values;
 use crate::call::reserved::WITH;
 use crate::call::{
-    ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, KeyedCall, Origin, Reply, ReplyTo, Unanswered,
+    ActivationHandle, Answered, Deadline, Envelope, GrainError, KEYED, Origin, Reply, ReplyTo, Unanswered,
 };
 use crate::node::{CachedPid, Dispatched, Node, Pid};
 
@@ -137,17 +138,17 @@ impl Attempts<'_> {
         }
     }
 
-    /// Encodes the message. A call with an idempotency key is wrapped in a [`KeyedCall`], and then with its metadata.
+    /// Encodes the message. A call with an idempotency key is wrapped in a `KeyedCall`, and then with its metadata.
     pub(super) fn encode(&self) -> Payload {
         if self.metadata.is_none() && self.grain.key.is_none() {
             return self.message.encode();
         }
-        let (mut name, mut data) = (self.message.name(), self.message.encode());
-        if let Some(key) = self.grain.key.as_deref() {
-            data = Payload::encode(&KeyedCall { key: key.into(), method: name.into(), message: (&data).into() });
-            name = KEYED;
-        }
-        if self.metadata.is_none() { data } else { self.metadata.wrap(name, &data) }
+        let Some(key) = &self.grain.key else {
+            return self.metadata.wrap(self.message.name(), &self.message.encode());
+        };
+        let key = scoped_key(&self.grain.metadata.idempotency_scope(), key);
+        let data = Payload::encode(&self.message.keyed(key));
+        if self.metadata.is_none() { data } else { self.metadata.wrap(KEYED, &data) }
     }
 }
 

@@ -2,6 +2,8 @@ use gristmill_messages::Payload;
 use prost::Message;
 use smol_str::SmolStr;
 
+use crate::call::KeyedCall;
+
 /// A message with its name. Each attempt encodes it again, because most calls need only one attempt.
 pub(crate) trait Outgoing: Sync {
     fn name(&self) -> &str;
@@ -11,6 +13,11 @@ pub(crate) trait Outgoing: Sync {
     /// Whether the grain answers it concurrently with its turns.
     fn is_read(&self) -> bool {
         false
+    }
+
+    /// Encodes it with an idempotency key.
+    fn keyed(&self, key: String) -> KeyedCall {
+        KeyedCall { key, method: self.name().into(), message: (&self.encode()).into(), ..KeyedCall::default() }
     }
 }
 

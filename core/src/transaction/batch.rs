@@ -3,5 +3,6 @@
 pub(super) mod deletion;
 pub(super) mod idempotency;
 pub(super) mod key_filter;
+pub(super) mod key_scope;
 pub(super) mod pipeline;
 pub(super) mod turn;

@@ -6,7 +6,8 @@ use futures_util::{Stream, stream};
 use gristmill::calls::MetadataKey;
 use gristmill::hosting::IncomingCall;
 use gristmill::{
-    Cluster, ClusterActor, ClusterConfig, GrainContext, GrainError, Kind, MemoryNetwork, MemoryStorage, ProtoService,
+    Cluster, ClusterActor, ClusterConfig, GrainClient as _, GrainContext, GrainError, Kind, MemoryNetwork,
+    MemoryStorage, ProtoService,
 };
 use gristmill_grpc::{Gateway, GatewayError};
 use tonic::Status;
@@ -115,6 +116,39 @@ async fn only_the_chosen_headers_become_metadata() {
             assert_eq!(first(&routes, method, headers).await.unwrap(), expected, "{method} {headers:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_header_reaches_the_grain_as_it_was_sent() {
+    // The grain reads the text. Encoding an `f32` again would change it.
+    let number = MetadataKey::<f32>::new(USER.name());
+    let (_nodes, routes) = start(|gateway| gateway.header(TENANT, "x-tenant").header(number, "user")).await;
+    assert_eq!(first(&routes.unwrap(), "Desk/Show", &[ACME, ("user", "12")]).await.unwrap(), "acme 12 -");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_its_own_caller_gets_a_stored_reply() {
+    const CALLER: MetadataKey<String> = USER.idempotency_scope();
+
+    let cluster = ClusterConfig::builder("test").network(Arc::new(MemoryNetwork::new().host("a"))).listen("a:7");
+    let cluster = cluster.storage(MemoryStorage::new()).kind(Clerk::kind(|| Clerk));
+    let (_member, context) = ClusterActor::start_member(cluster.build().unwrap()).await.unwrap();
+    let gateway = Gateway::new(&context).service::<DeskClient>().header(CALLER, "user").header(LEVEL, "level");
+    let gateway = gateway.metadata(CALLER, |request| request.headers.contains_key("session").then(|| "alice".into()));
+    let routes = gateway.routes().unwrap();
+    // The level in a reply shows which call has run.
+    for (caller, level, expected) in [
+        (("user", "alice"), "1", "- alice 1"),
+        (("user", "bob"), "2", "- bob 2"),
+        (("anonymous", "yes"), "3", "- - 3"),
+        (("user", "alice"), "4", "- alice 1"),
+        (("session", "s"), "5", "- alice 1"),
+    ] {
+        assert_eq!(first(&routes, "Desk/Show", &[caller, ("level", level), ("once", "k")]).await.unwrap(), expected);
+    }
+
+    let bob = DeskClient::from_grain(context.grain((DeskClient::KIND, "a")).with(CALLER, "bob".into()));
+    assert_eq!(bob.once("k").show().await.unwrap(), "- bob 2");
 }
 
 #[tokio::test(start_paused = true)]

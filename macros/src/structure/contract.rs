@@ -81,10 +81,10 @@ fn endpoint(method: &Method) -> Option<TokenStream> {
     let keys = method.arguments().map(|argument| &argument.key);
     let types = method.arguments().rfold(quote!(()), |rest, Argument { of, .. }| quote!((#of, #rest)));
     Some(quote! {
-        __visitor.endpoint(#name, ::gristmill::generated::contract::Endpoint {
-            docs: ::core::concat!(#(#lines, "\n"),*),
-            is_deprecated: #is_deprecated,
-            reencode: |__json| ::gristmill::generated::contract::reencode::<#types>(&[#(#keys),*], __json),
-        });
+        __visitor.endpoint(#name, ::gristmill::generated::contract::Endpoint::new::<#types>(
+            ::core::concat!(#(#lines, "\n"),*),
+            #is_deprecated,
+            &[#(#keys),*],
+        ));
     })
 }

@@ -140,7 +140,8 @@ impl<G: Grain> Cell<G> {
             lock(&self.work).get_or_insert_default().caller = caller;
             match runs {
                 KeyedStep::Runs => {
-                    let (name, data) = (SmolStr::new(call.method), Payload::from(call.message));
+                    let name = SmolStr::new(call.method);
+                    let data = Payload::from(call.original.unwrap_or(call.message));
                     let call =
                         Envelope { message: name, data, origin: message.origin.clone(), reply: ReplyTo::default() };
                     return Ok(InternalStep::Call(Box::new(call), false));

@@ -1,15 +1,14 @@
 //! Support for `#[grain(contract)]`, by which a grain lists its types for `gristmill_testkit::assert_contract` and
 //! `gristmill-http`.
 
-use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::collection::Collection;
+pub use super::endpoint::{Endpoint, accept_name};
 use crate::call::GrainError;
 use crate::call::call_error::REFUSAL;
-use crate::call::json::arguments::{self, Arguments, Names};
 use crate::node::index::Index;
 
 /// A grain with `#[grain(contract)]`.
@@ -58,17 +57,6 @@ pub enum Access {
     Job,
 }
 
-/// What a gateway needs to serve a method.
-#[derive(Debug, Clone, Copy)]
-pub struct Endpoint {
-    /// Its doc comments, one per line.
-    pub docs: &'static str,
-    /// It has `#[deprecated]`.
-    pub is_deprecated: bool,
-    /// [`reencode`] with its arguments.
-    pub reencode: fn(&[u8]) -> Result<Bytes, String>,
-}
-
 /// A type that can be part of a contract.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be part of a grain's contract",
@@ -88,14 +76,6 @@ pub fn collection<K: JsonSchema, V: Described>(visitor: &mut impl Visitor, colle
 /// Passes an index of the grain `G` to `visitor`.
 pub fn index<C, G: Contract, K: JsonSchema>(visitor: &mut impl Visitor, index: Index<C, G, K>) {
     visitor.index::<K>(&index.id(G::KIND).name);
-}
-
-/// Converts a JSON object of arguments to the message that the generated client would send.
-///
-/// # Errors
-/// The grain could not decode the arguments.
-pub fn reencode<A: Arguments>(names: Names, json: &[u8]) -> Result<Bytes, String> {
-    arguments::encode(names, &arguments::decode::<A>(names, json)?).map(|message| Bytes::from(&message))
 }
 
 /// Returns the JSON of the refusal, if the error is one.

@@ -91,7 +91,8 @@ impl<G: GrainState> Job<G> {
     /// The method has refused.
     pub async fn call<T: Value, E: Refusal>(&self, name: &str, request: Request<T, E>) -> Result<T, E> {
         let work = |step: StepContext| async move {
-            match request.once(step.key).await {
+            // The key of a step must be the same in each attempt, also after a deploy that adds a scope.
+            match request.with_options(|grain| grain.without_idempotency_scope().once(step.key)).await {
                 Ok(value) => Ok(Ok(value)),
                 Err(CallError::Refused(refusal)) => Ok(Err(refusal.encode()?)),
                 Err(error) if error.is_final() && !is_rate_limit(&error) => Err(StepError(invalid(error))),

@@ -117,7 +117,8 @@ impl<T, E> Request<T, E> {
     ///
     /// A duplicate sent within `idempotency_retention`, by default a day, gets the stored result or refusal. The call
     /// is therefore retried until its deadline, and can safely be repeated later, even after a restart. A key belongs
-    /// to one grain and one method, and fails with different arguments.
+    /// to one grain and one method, and fails with different arguments. All callers share the keys of a grain, unless
+    /// they have a [scope](MetadataKey::idempotency_scope).
     #[doc(alias = "idempotency key")]
     pub fn once(self, key: impl AsRef<str>) -> Self {
         self.with_options(|grain| grain.once(key))
@@ -151,7 +152,7 @@ impl<T, E> Request<T, E> {
         Ok(self.grain.tell(JsonCall { arguments, ..self.message }).await?)
     }
 
-    fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
+    pub(super) fn with_options(mut self, set: impl FnOnce(GrainRef) -> GrainRef) -> Self {
         self.grain = Arc::new(set(Arc::unwrap_or_clone(self.grain)));
         self
     }

@@ -117,6 +117,7 @@ impl Driver {
     pub(crate) fn key_of(&self, call: &KeyedCall) -> Result<IdempotencyKey, GrainError> {
         let canonical = self.structure.as_ref().map(|structure| (structure.canonical)(&call.message));
         IdempotencyKey::new(&self.grain, &call.method, &call.key, canonical.as_deref().unwrap_or(&call.message))
+            .map(|key| key.with_original(call.original_hashes))
             .ok_or_else(|| {
                 let problem =
                     format!("the idempotency key has {} bytes; the limit is about {MAX_KEY_BYTES}", call.key.len());

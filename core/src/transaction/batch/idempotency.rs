@@ -18,7 +18,7 @@ use prost::Message as _;
 use super::key_filter::KeyFilter;
 use crate::transaction::outcome::{Outcome, Rejection, Verdict};
 use crate::transaction::stored::commit::Rows;
-use crate::transaction::stored::format::{StoredAnswer, encoded, hash_128};
+use crate::transaction::stored::format::{OriginalHashes, StoredAnswer, encoded, hash_128};
 use crate::transaction::stored::keys::{self, Table};
 
 /// The maximum length of a key plus its method. A much longer row key would not fit into a PostgreSQL index.
@@ -30,6 +30,7 @@ pub struct IdempotencyKey {
     /// The key of the answer's row.
     pub(crate) row: Bytes,
     hash: u64,
+    original: Option<OriginalHashes>,
 }
 
 /// What an activation knows about the stored answers of its grain.
@@ -49,7 +50,14 @@ impl IdempotencyKey {
         (key.len() + method.len() <= MAX_KEY_BYTES).then(|| Self {
             row: Table::Answers.key(grain, &[method.as_bytes(), &[0], key.as_bytes()]),
             hash: StableHasher::mix(StableHasher::new().field(message).finish()),
+            original: None,
         })
+    }
+
+    /// Adds the hashes of the text from which the message was re-encoded.
+    #[must_use]
+    pub fn with_original(self, original: Option<OriginalHashes>) -> Self {
+        Self { original, ..self }
     }
 
     /// The id of the turn, which is the same in each attempt.
@@ -60,7 +68,8 @@ impl IdempotencyKey {
 
     /// The answer to store. None if the call may be attempted again.
     pub(crate) fn answer(&self, outcome: Outcome, now: u64) -> Option<Bytes> {
-        let answer = StoredAnswer { answered: now, hash: self.hash, ..StoredAnswer::default() };
+        let answer =
+            StoredAnswer { answered: now, hash: self.hash, original: self.original, ..StoredAnswer::default() };
         Some(encoded(&match outcome {
             Outcome::Returned { name, data } => StoredAnswer { reply: name, data: (&data).into(), ..answer },
             Outcome::Rejected(Rejection { code, message, details }) => {
@@ -75,7 +84,7 @@ impl IdempotencyKey {
     /// The reply to a duplicate.
     pub(crate) fn verdict<E>(&self, answer: Bytes) -> Verdict<E> {
         match StoredAnswer::decode(answer) {
-            Ok(answer) if answer.hash == self.hash => Verdict::Duplicate(Box::new(answer)),
+            Ok(answer) if self.is_same_call(&answer) => Verdict::Duplicate(Box::new(answer)),
             Ok(_) => Verdict::KeyReused,
             Err(error) => {
                 let problem = format!("the call has run, but its stored reply cannot be decoded: {error}");
@@ -86,6 +95,12 @@ impl IdempotencyKey {
                 }))
             }
         }
+    }
+
+    fn is_same_call(&self, answer: &StoredAnswer) -> bool {
+        let is_same_message = self.hash == answer.hash;
+        let Some((own, stored)) = self.original.zip(answer.original) else { return is_same_message };
+        own.text == stored.text || (is_same_message && own.hidden == stored.hidden)
     }
 }
 

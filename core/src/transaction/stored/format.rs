@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use gristmill_messages::{ClusterIdentity, StableHasher};
 use prost::Message;
+use sha2::{Digest as _, Sha256};
 
 /// A durable call as it is stored.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -140,6 +141,29 @@ pub struct StoredAnswer {
     /// The details of the error.
     #[prost(btree_map = "string, string", tag = "7")]
     pub details: BTreeMap<String, String>,
+    /// Present if the call came from an HTTP client. Version 0.1.2 ignores it.
+    #[prost(message, optional, tag = "8")]
+    pub original: Option<OriginalHashes>,
+}
+
+/// The hashes of a message as a client outside the program has written it, before it was re-encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct OriginalHashes {
+    /// That of its whole text. It is the same in a retry, even if a default is random or the current time.
+    #[prost(fixed64, tag = "1")]
+    pub text: u64,
+    /// That of the parts which the re-encoded message does not show.
+    #[prost(fixed64, tag = "2")]
+    pub hidden: u64,
+}
+
+impl OriginalHashes {
+    /// The hash is cryptographic, because the text may contain a secret.
+    #[must_use]
+    pub fn new(text: &[u8], hidden: &[u8]) -> Self {
+        let hash = |bytes| Sha256::digest(bytes).first_chunk().copied().map_or(0, u64::from_le_bytes);
+        Self { text: hash(text), hidden: hash(hidden) }
+    }
 }
 
 /// A wake-up message. It concerns the grain's schedule if calls are listed, and otherwise its inbox.

@@ -1,0 +1,191 @@
+//! Calls whose JSON was written by a client outside the program.
+//!
+//! The grain decodes the client's own JSON, because encoding need not undo decoding. A call with an idempotency key is
+//! also re-encoded, but only to compare it by value. Decision record 0038 has the reasons.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use gristmill_core::transaction::OriginalHashes;
+use gristmill_messages::Payload;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use smol_str::SmolStr;
+
+use crate::call::json::arguments::{self, Arguments, Names};
+use crate::call::json::name::{self, NameError};
+use crate::call::json::{self, MAX_DEPTH, Members, Value, round_trip};
+use crate::call::request_error::RequestError;
+use crate::call::{KeyedCall, Reply};
+use crate::request::{GrainRef, Outgoing};
+
+/// What a gateway needs to serve a method.
+#[derive(Debug, Clone, Copy)]
+pub struct Endpoint {
+    /// Its doc comments, one per line.
+    pub docs: &'static str,
+    /// It has `#[deprecated]`.
+    pub is_deprecated: bool,
+    names: Names,
+    check: fn(Names, &[u8]) -> Result<(), String>,
+    reencode: fn(Names, &[u8]) -> Option<Reencoded>,
+}
+
+/// Arguments as the generated client would send them.
+struct Reencoded {
+    json: Payload,
+    /// The [hash](round_trip::hash) of their values.
+    hash: u64,
+}
+
+/// A call with an idempotency key.
+struct ExternalCall<'a> {
+    method: &'a str,
+    original: Bytes,
+    /// `None` if the call is compared by its original.
+    reencoded: Option<Bytes>,
+    hashes: OriginalHashes,
+}
+
+impl Endpoint {
+    /// Describes a method with the arguments `A`.
+    #[must_use]
+    pub fn new<A: Arguments + Serialize>(docs: &'static str, is_deprecated: bool, names: Names) -> Self {
+        let check = |names, json: &[u8]| arguments::decode::<A>(names, json).map(drop);
+        Self { docs, is_deprecated, names, check, reencode: reencode::<A> }
+    }
+
+    /// Converts a JSON object of arguments to a message, in which the text of each value is unchanged.
+    ///
+    /// # Errors
+    /// The grain could not decode the arguments.
+    pub fn accept(&self, json: &[u8]) -> Result<Bytes, String> {
+        (self.check)(self.names, json)?;
+        let mut arguments: Members<'_> = serde_json::from_slice(json).map_err(|error| json::describe(&error))?;
+        // A missing argument is decoded from `null`, and a member with an older program may not know its name.
+        arguments.retain(|_, value| value.get() != "null");
+        serde_json::to_vec(&arguments).map(Bytes::from).map_err(|error| error.to_string())
+    }
+
+    /// Calls the method with an [accepted](Self::accept) message. `write_only` names the fields whose values are not
+    /// serialized.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn request(
+        &self,
+        grain: &GrainRef,
+        method: &str,
+        message: Bytes,
+        write_only: &BTreeSet<String>,
+    ) -> Result<Reply, RequestError> {
+        if !grain.has_key() {
+            return grain.request_encoded(method, message).await;
+        }
+        let mut call = self.external_call(method, message, write_only);
+        let reply = grain.call(&call, false).await;
+        if matches!(reply, Err(RequestError::TooLarge { .. })) && call.reencoded.is_some() {
+            // The original may fit into a frame by itself.
+            call.reencoded = None;
+            return grain.call(&call, false).await;
+        }
+        reply
+    }
+
+    fn external_call<'a>(&self, method: &'a str, original: Bytes, write_only: &BTreeSet<String>) -> ExternalCall<'a> {
+        let text = json::canonical(&original);
+        let reencoded = (self.reencode)(self.names, &original).filter(|it| json::canonical(&it.json) != text);
+
+        let mut hidden = String::new();
+        if reencoded.as_ref().is_some_and(|reencoded| self.is_ambiguous(reencoded)) {
+            hidden.push_str(&String::from_utf8_lossy(&text));
+        } else if !write_only.is_empty() {
+            append_fields(&String::from_utf8_lossy(&text), write_only, MAX_DEPTH, &mut hidden);
+        }
+
+        let hashes = OriginalHashes::new(&text, hidden.as_bytes());
+        ExternalCall { method, original, reencoded: reencoded.map(|it| Bytes::from(&it.json)), hashes }
+    }
+
+    /// Whether other values have the same encoding, as `None` and `Some(None)` do.
+    fn is_ambiguous(&self, reencoded: &Reencoded) -> bool {
+        let Some(other) = (self.reencode)(self.names, &reencoded.json) else { return false };
+        other.hash != reencoded.hash && json::canonical(&other.json) == json::canonical(&reencoded.json)
+    }
+}
+
+/// Converts the JSON of a typed name to the text in the grain's identity, which all spellings of a value share.
+///
+/// # Errors
+/// It is not an `N`, or the grain could not read that text.
+pub fn accept_name<N: Value>(json: &str) -> Result<String, String> {
+    let name: N = json::decode(json.as_bytes()).map_err(|error| error.to_string())?;
+    let text = json::name_to_text(&name);
+    match name::check(&name, &text) {
+        Ok(()) | Err(NameError::Ambiguous(_)) => Ok(text),
+        Err(NameError::Invalid(problem)) => Err(problem),
+    }
+}
+
+impl Outgoing for ExternalCall<'_> {
+    fn name(&self) -> &str {
+        self.method
+    }
+
+    fn owned_name(&self) -> SmolStr {
+        SmolStr::new(self.method)
+    }
+
+    fn encode(&self) -> Payload {
+        self.original.clone().into()
+    }
+
+    fn keyed(&self, key: String) -> KeyedCall {
+        KeyedCall {
+            key,
+            method: self.method.into(),
+            message: self.reencoded.as_ref().unwrap_or(&self.original).clone(),
+            original: self.reencoded.is_some().then(|| self.original.clone()),
+            original_hashes: Some(self.hashes),
+        }
+    }
+}
+
+/// Returns `None` for a value that can only be decoded, such as a variant with `skip_serializing`.
+fn reencode<A: Arguments + Serialize>(names: Names, json: &[u8]) -> Option<Reencoded> {
+    let values: A = arguments::decode(names, json).ok()?;
+    Some(Reencoded { json: arguments::encode(names, &values).ok()?, hash: round_trip::hash(&values) })
+}
+
+/// Appends the values of the fields with these names, each within the keys and indexes that lead to it.
+fn append_fields(json: &str, names: &BTreeSet<String>, depth: usize, to: &mut String) {
+    let Some(depth) = depth.checked_sub(1) else { return };
+    for (key, value) in parts(json) {
+        let mut found = String::new();
+        if !names.contains(&key) {
+            append_fields(value.get(), names, depth, &mut found);
+        } else if value.get() != "null" {
+            // Clients differ in which characters they escape.
+            found = serde_json::from_str(value.get()).map_or_else(|_| value.get().into(), quoted);
+        }
+        if !found.is_empty() {
+            to.extend([&quoted(key), "(", &found, ")"]);
+        }
+    }
+}
+
+/// Returns the members of an object, or the elements of an array by index.
+fn parts(json: &str) -> Members<'_> {
+    match json.as_bytes().first() {
+        Some(b'{') => serde_json::from_str(json).unwrap_or_default(),
+        Some(b'[') => {
+            let elements: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
+            elements.into_iter().enumerate().map(|(index, element)| (index.to_string(), element)).collect()
+        }
+        _ => Members::new(),
+    }
+}
+
+fn quoted(text: String) -> String {
+    serde_json::Value::String(text).to_string()
+}
