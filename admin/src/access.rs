@@ -140,13 +140,18 @@ fn bare(password: &[u8]) -> Option<String> {
 pub(crate) async fn guard(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let (mut request, body) = request.into_parts();
     let Some(user) = access.user(&request) else {
-        let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="Gristmill", charset="UTF-8""#)];
+        // RFC 9110 requires a challenge. With `Basic`, a browser would ask for a password even if there is none.
+        let challenge = if access.users.is_empty() {
+            r#"Bearer realm="Gristmill""#
+        } else {
+            r#"Basic realm="Gristmill", charset="UTF-8""#
+        };
         let why = if access.has_login() {
             "missing or invalid credentials"
         } else {
             "no authentication is configured, so the request's host must be localhost"
         };
-        return (access.users.first().map(|_| challenge), ApiError::new(StatusCode::UNAUTHORIZED, why)).into_response();
+        return ([(WWW_AUTHENTICATE, challenge)], ApiError::new(StatusCode::UNAUTHORIZED, why)).into_response();
     };
     if !request.method.is_safe()
         && let Err(why) = authorize_command(&user, &request.headers)

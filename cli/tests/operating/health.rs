@@ -89,6 +89,8 @@ async fn request_variants_get_the_expected_status() {
     ] {
         let (head, body) = server.exchange(&format!("{request} HTTP/1.1\nhost: {host}"));
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{request}: {head}");
+        assert_eq!(head.contains("www-authenticate: "), status == 401, "{request}: {head}");
+        assert_eq!(head.contains("allow: GET,HEAD"), status == 405, "{request}: {head}");
         assert!(body.is_empty() || !request.starts_with("HEAD"), "{request}: {body}");
     }
 }
