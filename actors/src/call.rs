@@ -5,6 +5,7 @@ mod activation;
 pub(crate) mod blob;
 #[cfg(feature = "serde")]
 pub(crate) mod call_error;
+pub(crate) mod classification;
 mod error;
 #[cfg(feature = "serde")]
 pub(crate) mod json;

@@ -58,7 +58,7 @@ impl Tally for Sum {
 async fn serve(context: ClusterContext, folder: &Path) -> Result<(), Failure> {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse()?)?.with_nodelay(Some(true));
     std::fs::write(folder.join(context.id().to_string()), incoming.local_addr()?.to_string())?;
-    let routes = Gateway::new(&context).service::<TallyClient>().header(USER, "user").routes()?;
+    let routes = Gateway::new(&context).service::<TallyClient>().header(USER, "user").redact_errors().routes()?;
     Ok(Server::builder().add_routes(routes).serve_with_incoming(incoming).await?)
 }
 

@@ -2,9 +2,9 @@
 
 use std::mem::take;
 
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::request::Parts;
-use axum::http::{self, StatusCode};
+use axum::http::{self, HeaderValue, StatusCode};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -19,7 +19,7 @@ use crate::codec::Encoded;
 use crate::deadline::Deadline;
 use crate::maps::Maps;
 use crate::metadata::Mappings;
-use crate::status::{complete, failed, not_run, timed_out};
+use crate::status::{Errors, complete, not_run, timed_out};
 use crate::stream::{Items, forward};
 
 /// A longer `traceparent` is ignored. Version `00` has 55 bytes.
@@ -35,6 +35,7 @@ pub(crate) struct Method {
     /// `None` if the request type contains no map.
     pub(crate) maps: Option<Maps>,
     pub(crate) message_limit: usize,
+    pub(crate) errors: Errors,
 }
 
 /// A call whose message tonic is reading.
@@ -59,6 +60,7 @@ impl Method {
         if !headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc")) {
             let mut response = not_run(Code::Internal, "the content-type must be application/grpc").into_http();
             *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            response.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/grpc"));
             return response;
         }
         let deadline = match Deadline::of(headers) {
@@ -124,10 +126,11 @@ impl UnaryService<Bytes> for PendingRequest<'_> {
             Some(maps) if has_key => maps.sort(message),
             _ => message,
         };
-        let Method { name, is_idempotent, .. } = *self.method;
+        let Method { name, is_idempotent, errors, .. } = *self.method;
         Box::pin(async move {
             let (grain, may_run_again) = (target?.grain, is_idempotent || has_key);
-            let reply = grain.request_encoded(name, message).await.map_err(|error| failed(&error, may_run_again))?;
+            let reply =
+                grain.request_encoded(name, message).await.map_err(|error| errors.failed(&error, may_run_again))?;
             Ok(Response::new(reply.data()))
         })
     }
@@ -140,11 +143,12 @@ impl ServerStreamingService<Bytes> for PendingRequest<'_> {
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
         let (target, message, deadline) = (self.take_target(), request.into_inner(), self.deadline);
-        let Method { name, is_idempotent, .. } = *self.method;
+        let Method { name, is_idempotent, errors, .. } = *self.method;
         Box::pin(async move {
             let grain = target?.grain;
-            let items = grain.stream_encoded(name, message).await.map_err(|error| failed(&error, is_idempotent))?;
-            Ok(Response::new(forward(items, deadline, is_idempotent)))
+            let items =
+                grain.stream_encoded(name, message).await.map_err(|error| errors.failed(&error, is_idempotent))?;
+            Ok(Response::new(forward(items, deadline, errors, is_idempotent)))
         })
     }
 }

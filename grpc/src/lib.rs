@@ -6,7 +6,7 @@
 //! # use gristmill::ClusterContext;
 //! # use gristmill::calls::ProtoService;
 //! # async fn serve<AccountClient: ProtoService>(context: ClusterContext) -> Result<(), Box<dyn std::error::Error>> {
-//! let routes = Gateway::new(&context).service::<AccountClient>().routes()?;
+//! let routes = Gateway::new(&context).service::<AccountClient>().redact_errors().routes()?;
 //! Server::builder().add_routes(routes).serve("127.0.0.1:50051".parse()?).await?;
 //! # Ok(())
 //! # }
@@ -44,6 +44,7 @@ use crate::call::Method;
 use crate::health::Health;
 use crate::maps::Schema;
 use crate::metadata::Mappings;
+use crate::status::Errors;
 
 /// Forwards gRPC calls to grains, from a member or a client. It does not decode the messages.
 ///
@@ -55,6 +56,7 @@ pub struct Gateway {
     cluster: ClusterContext,
     services: Vec<Service>,
     message_limit: usize,
+    redacts_errors: bool,
     mappings: Mappings,
     /// The first name given to [`header`](Self::header) that is not a header name.
     invalid_header: Option<String>,
@@ -95,6 +97,7 @@ impl Gateway {
             cluster: cluster.clone(),
             services: Vec::new(),
             message_limit: 4 << 20,
+            redacts_errors: false,
             mappings: Mappings::default(),
             invalid_header: None,
         }
@@ -160,6 +163,16 @@ impl Gateway {
         self
     }
 
+    /// Logs the messages and details of errors that may name members, tables or code, instead of sending them. Status
+    /// codes and the other trailers do not change. Use it unless all clients are trusted.
+    ///
+    /// A client still reads a grain's error with the code `InvalidArgument`, `NotFound`, `FailedPrecondition` or
+    /// `Other`, unless it is a violated SQL constraint.
+    pub const fn redact_errors(mut self) -> Self {
+        self.redacts_errors = true;
+        self
+    }
+
     /// Returns the routes of the services, the gRPC health service and both versions of server reflection.
     ///
     /// # Errors
@@ -185,6 +198,7 @@ impl Gateway {
                     mappings: self.mappings.clone(),
                     maps: schema.maps_of_request(service, path),
                     message_limit: self.message_limit,
+                    errors: Errors { kind, method: name, are_redacted: self.redacts_errors },
                 });
                 let handler = move |request: Request| async move { method.serve(request).await };
                 router = router.route(&format!("/{service}/{path}"), post(handler));

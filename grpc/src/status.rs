@@ -1,7 +1,9 @@
 //! Maps call errors to gRPC statuses. `docs/guide/grpc.md` has the table.
 
 use axum::http::{HeaderMap, HeaderValue};
-use gristmill::{ErrorCode, GrainError, RequestError, Undelivered};
+use gristmill::generated::{FailedCall, Ran, Text, classify};
+use gristmill::{ErrorCode, GrainError, RequestError};
+use gristmill_messages::logging;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -15,14 +17,62 @@ const MAX_DETAILS: usize = 16;
 const RAN: &str = "grain-ran";
 const SAFE: &str = "safe-to-repeat";
 
+/// Converts the errors of one method.
+#[derive(Clone, Copy)]
+pub(crate) struct Errors {
+    pub(crate) kind: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) are_redacted: bool,
+}
+
+impl Errors {
+    pub(crate) fn failed(self, error: &RequestError, may_run_again: bool) -> Status {
+        self.convert(error, FailedCall { is_change: true, may_run_again, is_open_stream: false })
+    }
+
+    /// Returns the status of a stream that had begun.
+    pub(crate) fn stream_failed(self, error: &RequestError, may_run_again: bool) -> Status {
+        self.convert(error, FailedCall { is_change: false, may_run_again, is_open_stream: true })
+    }
+
+    fn convert(self, error: &RequestError, call: FailedCall) -> Status {
+        let class = classify(error, call);
+        let code = Code::from_i32(class.grpc_code as i32);
+        let rejection = if let RequestError::Rejected(rejection) = error { Some(rejection) } else { None };
+
+        let text = if self.are_redacted { class.text } else { Text::Public };
+        let Self { kind, method, .. } = self;
+        let details = rejection.map(|rejection| &rejection.details);
+        match text {
+            Text::Public => {}
+            Text::Private => logging::warn!(kind, method, ?code, %error, ?details, "a gRPC call failed"),
+            Text::Routine => logging::debug!(kind, method, ?code, %error, "a gRPC call failed"),
+        }
+
+        let message = match rejection {
+            _ if text != Text::Public => code.description(),
+            Some(rejection) => &rejection.message,
+            None => &error.to_string(),
+        };
+        let mut status = status(code, message, class.ran, class.is_safe_to_repeat);
+        if let Some(rejection) = rejection {
+            add_code(&mut status, &rejection.code);
+            if text == Text::Public {
+                add_details(&mut status, rejection);
+            }
+        }
+        status
+    }
+}
+
 /// Returns the status of a request that the gateway rejects without calling the grain.
 pub(crate) fn not_run(code: Code, why: &str) -> Status {
-    status(code, why, "no", true)
+    status(code, why, Ran::No, true)
 }
 
 /// Returns the status of a call that did not complete before the client's deadline.
 pub(crate) fn timed_out(may_run_again: bool) -> Status {
-    status(Code::DeadlineExceeded, "no reply before the deadline", "maybe", may_run_again)
+    status(Code::DeadlineExceeded, "no reply before the deadline", Ran::Maybe, may_run_again)
 }
 
 /// Adds the trailers to a response with which tonic has rejected a request that it could not read.
@@ -36,79 +86,37 @@ pub(crate) fn complete(response: &mut HeaderMap) {
     response.insert(SAFE, HeaderValue::from_static("yes"));
 }
 
-pub(crate) fn failed(error: &RequestError, may_run_again: bool) -> Status {
-    let is_safe = may_run_again || !error.may_have_run();
-    let code = match error {
-        RequestError::Rejected(refusal) => {
-            return rejected(refusal, if error.may_have_run() { "yes" } else { "no" }, is_safe);
-        }
-        RequestError::InvalidIdentity(_) => Code::InvalidArgument,
-        RequestError::Overloaded | RequestError::TooLarge { .. } | RequestError::MetadataTooLarge { .. } => {
-            Code::ResourceExhausted
-        }
-        RequestError::DeadlineExceeded { .. }
-        | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => Code::DeadlineExceeded,
-        // Clients and proxies automatically retry calls that fail with this code.
-        _ if is_safe => Code::Unavailable,
-        _ => Code::Unknown,
-    };
-    status(code, &error.to_string(), if error.may_have_run() { "maybe" } else { "no" }, is_safe)
-}
-
 /// Returns the status of a stream that was still open at the client's deadline.
 pub(crate) fn stream_timed_out(is_idempotent: bool) -> Status {
-    status(Code::DeadlineExceeded, "the stream did not end before the deadline", "yes", is_idempotent)
+    status(Code::DeadlineExceeded, "the stream did not end before the deadline", Ran::Yes, is_idempotent)
 }
 
-/// Returns the status of a stream that had begun. gRPC never retries such a call automatically, so it can be
-/// `UNAVAILABLE` even if the method is not idempotent.
-pub(crate) fn stream_failed(error: &RequestError, is_idempotent: bool) -> Status {
-    match error {
-        RequestError::Rejected(error) => rejected(error, "yes", is_idempotent),
-        RequestError::UnexpectedReply { .. } => status(Code::Internal, &error.to_string(), "yes", is_idempotent),
-        _ => status(Code::Unavailable, &error.to_string(), "yes", is_idempotent),
-    }
-}
-
-fn rejected(error: &GrainError, ran: &'static str, is_safe: bool) -> Status {
-    let code = match &error.code {
-        ErrorCode::Unimplemented => Code::Unimplemented,
-        ErrorCode::InvalidArgument => Code::InvalidArgument,
-        ErrorCode::FailedPrecondition => Code::FailedPrecondition,
-        ErrorCode::NotFound => Code::NotFound,
-        ErrorCode::Aborted => Code::Aborted,
-        ErrorCode::Unknown => Code::Unknown,
-        ErrorCode::Unavailable => Code::Unavailable,
-        ErrorCode::ReplyTooLarge => Code::ResourceExhausted,
-        ErrorCode::Other(own) => match &**own {
-            "ALREADY_EXISTS" => Code::AlreadyExists,
-            "PERMISSION_DENIED" => Code::PermissionDenied,
-            "UNAUTHENTICATED" => Code::Unauthenticated,
-            "OUT_OF_RANGE" => Code::OutOfRange,
-            "RESOURCE_EXHAUSTED" => Code::ResourceExhausted,
-            "DATA_LOSS" => Code::DataLoss,
-            _ => Code::FailedPrecondition,
-        },
-        _ => Code::Internal,
-    };
-    let (mut status, mut room) = (status(code, &error.message, ran, is_safe), MAX_TEXT_BYTES);
+fn add_code(status: &mut Status, code: &ErrorCode) {
     // Clients may reset a stream whose metadata is not printable ASCII, or has leading or trailing spaces.
-    let code = shortened(error.code.as_str()).trim_ascii();
+    let code = shortened(code.as_str()).trim_ascii();
     if code.bytes().all(|byte| matches!(byte, b' '..=b'~'))
         && let Ok(code) = code.parse()
     {
         status.metadata_mut().insert("grain-code", code);
     }
+}
+
+fn add_details(status: &mut Status, error: &GrainError) {
+    let mut room = MAX_TEXT_BYTES;
     for detail in error.details.iter().take(MAX_DETAILS).map(|(key, value)| format!("{key}={value}")) {
         if let Some(left) = room.checked_sub(detail.len()) {
             status.metadata_mut().append_bin("grain-detail-bin", MetadataValue::from_bytes(detail.as_bytes()));
             room = left;
         }
     }
-    status
 }
 
-fn status(code: Code, text: &str, ran: &'static str, is_safe: bool) -> Status {
+fn status(code: Code, text: &str, ran: Ran, is_safe: bool) -> Status {
+    let ran = match ran {
+        Ran::No => "no",
+        Ran::Maybe => "maybe",
+        Ran::Yes => "yes",
+    };
     let mut status = Status::new(code, shortened(text));
     status.metadata_mut().insert(RAN, MetadataValue::from_static(ran));
     status.metadata_mut().insert(SAFE, MetadataValue::from_static(if is_safe { "yes" } else { "no" }));

@@ -13,12 +13,12 @@ use tokio::time::sleep_until;
 use tonic::Status;
 
 use crate::deadline::Deadline;
-use crate::status::{stream_failed, stream_timed_out};
+use crate::status::{Errors, stream_timed_out};
 
 pub(crate) type Items = BoxStream<'static, Result<Bytes, Status>>;
 
 /// In gRPC, the deadline covers the whole stream. tonic enforces it only until the response begins.
-pub(crate) fn forward(items: EncodedStream, deadline: Option<Deadline>, is_idempotent: bool) -> Items {
+pub(crate) fn forward(items: EncodedStream, deadline: Option<Deadline>, errors: Errors, is_idempotent: bool) -> Items {
     let mut expiry = deadline.map(|deadline| Box::pin(sleep_until(deadline.response)));
     let mut items = Some(items);
     Box::pin(poll_fn(move |context| {
@@ -27,6 +27,6 @@ pub(crate) fn forward(items: EncodedStream, deadline: Option<Deadline>, is_idemp
             items = None;
             return Poll::Ready(Some(Err(stream_timed_out(is_idempotent))));
         }
-        open.poll_next_unpin(context).map_err(|error| stream_failed(&error, is_idempotent))
+        open.poll_next_unpin(context).map_err(|error| errors.stream_failed(&error, is_idempotent))
     }))
 }

@@ -5,6 +5,8 @@
 mod metadata;
 #[path = "gateway/protocol.rs"]
 mod protocol;
+#[path = "gateway/redaction.rs"]
+mod redaction;
 #[path = "gateway/streams.rs"]
 mod streams;
 

@@ -68,10 +68,7 @@ impl<E> CallError<E> {
     pub const fn may_have_committed(&self) -> bool {
         match self {
             Self::Refused(_) => false,
-            Self::Failed(RequestError::Rejected(error)) => {
-                matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge)
-            }
-            Self::Failed(error) => error.may_have_run(),
+            Self::Failed(error) => error.may_have_committed(),
         }
     }
 

@@ -145,6 +145,13 @@ impl RequestError {
             ),
         }
     }
+
+    pub(crate) const fn may_have_committed(&self) -> bool {
+        match self {
+            Self::Rejected(error) => matches!(error.code, ErrorCode::Unknown | ErrorCode::ReplyTooLarge),
+            _ => self.may_have_run(),
+        }
+    }
 }
 
 impl From<RequestError> for GrainError {

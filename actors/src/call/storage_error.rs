@@ -5,6 +5,9 @@ use gristmill_storage::StorageError;
 use super::error::{ErrorCode, GrainError};
 use super::running::Running;
 
+/// The key of the detail that names a violated SQL constraint.
+pub(crate) const CONSTRAINT: &str = "constraint";
+
 /// Converts the error of a read, which cannot have changed anything, for the running grain.
 pub(crate) fn read_error(error: StorageError) -> StorageError {
     let error = changed_nothing(error);
@@ -25,7 +28,7 @@ impl From<StorageError> for GrainError {
     fn from(error: StorageError) -> Self {
         let code = match &error {
             StorageError::Constraint { name, .. } => {
-                return Self::new(ErrorCode::FailedPrecondition, error.to_string()).with("constraint", name);
+                return Self::new(ErrorCode::FailedPrecondition, error.to_string()).with(CONSTRAINT, name);
             }
             StorageError::StateTooLarge { limit, .. } => {
                 return Self::internal(&error).with("max_state_size", limit.to_string());
