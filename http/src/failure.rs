@@ -1,16 +1,18 @@
 //! The error responses. `docs/guide/http.md` has the table.
 
 use axum::Json;
-use axum::http::header::RETRY_AFTER;
-use axum::http::{HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER, VARY, WWW_AUTHENTICATE};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use gristmill::generated::contract::refusal;
-use gristmill::{CallError, ErrorCode, GrainError, RequestError};
+use gristmill::generated::{FailedCall, Text, classify};
+use gristmill::{GrainError, RequestError};
 use gristmill_messages::logging;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::method::Method;
+use crate::problem::{ErrorFormat, PROBLEM_JSON};
 
 /// An error may quote the request, so its length is limited.
 const MAX_MESSAGE_BYTES: usize = 1_000;
@@ -24,13 +26,28 @@ pub(crate) struct Failure {
     may_have_committed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     refusal: Option<Box<RawValue>>,
+    /// The header that says what to send instead of unsupported content.
+    #[serde(skip)]
+    supported: Option<Box<(HeaderName, HeaderValue)>>,
+}
+
+/// The problem details of RFC 9457. The members of the default format are its extensions, so that a client which lists
+/// both media types can read either.
+#[derive(Serialize)]
+struct Problem<'a> {
+    r#type: &'static str,
+    title: &'static str,
+    status: u16,
+    detail: &'a str,
+    #[serde(flatten)]
+    extensions: &'a Failure,
 }
 
 impl Failure {
     pub(crate) fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let mut message = message.into();
         message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
-        Self { status, code: code.to_owned(), message, may_have_committed: false, refusal: None }
+        Self { status, code: code.to_owned(), message, may_have_committed: false, refusal: None, supported: None }
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
@@ -41,30 +58,47 @@ impl Failure {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "TOO_LARGE", format!("the request exceeds the limit of {limit} bytes"))
     }
 
+    pub(crate) fn unsupported_type() -> Self {
+        Self::unsupported("the Content-Type must be application/json", ACCEPT, "application/json")
+    }
+
+    pub(crate) fn unsupported_encoding() -> Self {
+        Self::unsupported("send the body without a Content-Encoding", ACCEPT_ENCODING, "identity")
+    }
+
     pub(crate) fn unavailable() -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the service is unavailable: try again")
     }
 
     /// Texts that may name members, tables or code are logged instead of sent.
     pub(crate) fn of_call(error: &RequestError, method: &Method) -> Self {
-        let may_have_committed = method.is_change() && <CallError>::Failed(error.clone()).may_have_committed();
+        if let RequestError::Rejected(rejection) = error
+            && let Some(refused) = Self::refused(rejection)
+        {
+            return refused;
+        }
+        let is_change = method.is_change();
+        let class = classify(error, FailedCall { is_change, may_run_again: !is_change, is_open_stream: false });
+
+        let kind = method.kind;
+        let status = class.http_status;
+        match class.text {
+            Text::Public => {}
+            Text::Private => logging::warn!(kind, method = method.name, status, %error, "an HTTP request failed"),
+            Text::Routine => logging::debug!(kind, method = method.name, status, %error, "an HTTP request failed"),
+        }
+
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let failure = match error {
-            RequestError::InvalidIdentity(problem) => return Self::invalid(format!("invalid name: {problem}")),
-            RequestError::TooLarge { limit, .. } => return Self::too_large(*limit),
-            RequestError::MetadataTooLarge { limit, .. } => return Self::too_large(*limit),
-            // Both are routine, and come in large numbers.
-            RequestError::Overloaded | RequestError::StreamInterrupted { .. } => return Self::unavailable(),
-            RequestError::Rejected(rejection) => match Self::for_caller(rejection) {
-                Some(failure) => return failure,
-                None => Self::redacted(&rejection.code, may_have_committed),
-            },
-            RequestError::InvalidArguments { .. } | RequestError::UnexpectedReply { .. } => Self::internal(),
-            _ if may_have_committed => Self::unknown_outcome(),
-            _ => Self::unavailable(),
+            _ if class.text != Text::Public => Self::redacted(status),
+            RequestError::Rejected(rejection) => Self::new(status, rejection.code.as_str(), &rejection.message),
+            RequestError::InvalidIdentity(problem) => Self::invalid(format!("invalid name: {problem}")),
+            RequestError::TooLarge { limit, .. } | RequestError::MetadataTooLarge { limit, .. } => {
+                Self::too_large(*limit)
+            }
+            _ => Self::redacted(status),
         };
-        let (kind, status) = (method.kind, failure.status.as_u16());
-        logging::warn!(kind, method = method.name, status, %error, "an HTTP request failed");
-        Self { may_have_committed, ..failure }
+        Self { status, may_have_committed: class.may_have_committed, ..failure }
     }
 
     /// Returns `true` if the same request may succeed later.
@@ -76,58 +110,54 @@ impl Failure {
         self.status == StatusCode::INTERNAL_SERVER_ERROR
     }
 
-    /// Returns a refusal, or another rejection whose text is meant for the caller.
-    fn for_caller(rejection: &GrainError) -> Option<Self> {
-        if let Some(refusal) = refusal(rejection).and_then(|json| serde_json::from_str(json).ok()) {
-            let failure = Self::new(StatusCode::CONFLICT, "REFUSED", &rejection.message);
-            return Some(Self { refusal: Some(refusal), ..failure });
-        }
-        let status = match &rejection.code {
-            // Usually a reused idempotency key, for which the IETF's draft of the header has this status.
-            ErrorCode::InvalidArgument => StatusCode::UNPROCESSABLE_ENTITY,
-            ErrorCode::NotFound => StatusCode::NOT_FOUND,
-            ErrorCode::Other(code) => match code.as_str() {
-                "UNAUTHENTICATED" => StatusCode::UNAUTHORIZED,
-                "PERMISSION_DENIED" => StatusCode::FORBIDDEN,
-                "RESOURCE_EXHAUSTED" => StatusCode::TOO_MANY_REQUESTS,
-                _ => StatusCode::UNPROCESSABLE_ENTITY,
-            },
-            _ => return None,
+    /// Adds the headers that RFC 9110 specifies for the status, except for `Allow`, which axum adds.
+    pub(crate) fn into_response(self, format: ErrorFormat, challenge: &HeaderValue) -> Response {
+        let mut response = match format {
+            ErrorFormat::Default => (self.status, Json(&self)).into_response(),
+            ErrorFormat::Problem => (self.status, [(CONTENT_TYPE, PROBLEM_JSON)], Json(self.problem())).into_response(),
         };
-        Some(Self::new(status, rejection.code.as_str(), &rejection.message))
-    }
-
-    fn redacted(code: &ErrorCode, may_have_committed: bool) -> Self {
-        match code {
-            // The text of a violated SQL constraint names tables and may quote rows.
-            ErrorCode::FailedPrecondition => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, code.as_str(), "the request violates a constraint")
-            }
-            ErrorCode::Unknown if may_have_committed => Self::unknown_outcome(),
-            // The arguments were checked here, so `Unimplemented` comes from a member with another version.
-            ErrorCode::Unknown | ErrorCode::Unavailable | ErrorCode::Aborted | ErrorCode::Unimplemented => {
-                Self::unavailable()
-            }
-            _ => Self::internal(),
-        }
-    }
-
-    fn internal() -> Self {
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL", "internal error")
-    }
-
-    fn unknown_outcome() -> Self {
-        let message = "the outcome is unknown: repeat the request only if it has an Idempotency-Key";
-        Self::new(StatusCode::GATEWAY_TIMEOUT, "UNKNOWN", message)
-    }
-}
-
-impl IntoResponse for Failure {
-    fn into_response(self) -> Response {
-        let mut response = (self.status, Json(&self)).into_response();
-        if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        }
+        let header = match self.status {
+            StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, challenge.clone())),
+            StatusCode::SERVICE_UNAVAILABLE => Some((RETRY_AFTER, HeaderValue::from_static("1"))),
+            _ => self.supported.map(|header| *header),
+        };
+        response.headers_mut().extend(header);
+        response.headers_mut().insert(VARY, ACCEPT.into());
         response
+    }
+
+    fn problem(&self) -> Problem<'_> {
+        Problem {
+            r#type: "about:blank",
+            title: self.status.canonical_reason().unwrap_or_default(),
+            status: self.status.as_u16(),
+            detail: &self.message,
+            extensions: self,
+        }
+    }
+
+    fn refused(rejection: &GrainError) -> Option<Self> {
+        let refusal = serde_json::from_str(refusal(rejection)?).ok()?;
+        Some(Self { refusal: Some(refusal), ..Self::new(StatusCode::CONFLICT, "REFUSED", &rejection.message) })
+    }
+
+    fn unsupported(message: &str, header: HeaderName, supported: &'static str) -> Self {
+        let failure = Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", message);
+        Self { supported: Some(Box::new((header, HeaderValue::from_static(supported)))), ..failure }
+    }
+
+    fn redacted(status: StatusCode) -> Self {
+        match status {
+            StatusCode::UNPROCESSABLE_ENTITY => {
+                Self::new(status, "FAILED_PRECONDITION", "the request violates a constraint")
+            }
+            StatusCode::SERVICE_UNAVAILABLE => Self::unavailable(),
+            StatusCode::GATEWAY_TIMEOUT => Self::new(
+                status,
+                "UNKNOWN",
+                "the outcome is unknown: repeat the request only if it has an Idempotency-Key",
+            ),
+            _ => Self::new(status, "INTERNAL", "internal error"),
+        }
     }
 }

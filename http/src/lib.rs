@@ -31,15 +31,18 @@ mod events;
 mod failure;
 mod method;
 mod openapi;
+mod problem;
 mod request;
 mod route;
 mod schemas;
+mod validation;
 mod write_only;
 
 use std::fmt;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::HeaderValue;
 use axum::http::request::Parts;
 use futures_util::FutureExt as _;
 use gristmill::ClusterContext;
@@ -63,7 +66,8 @@ pub struct Api {
 impl Api {
     /// Creates an API without methods.
     pub fn new() -> Self {
-        let settings = Settings { body_limit: 1 << 20, metadata: Vec::new(), shutdown: None };
+        let challenge = HeaderValue::from_static(r#"Bearer realm="api""#);
+        let settings = Settings { body_limit: 1 << 20, challenge, metadata: Vec::new(), shutdown: None };
         Self { methods: Vec::new(), schemas: Schemas::new(), settings }
     }
 
@@ -108,6 +112,14 @@ impl Api {
     /// `DefaultBodyLimit` has no effect on these routes.
     pub const fn body_limit(mut self, bytes: usize) -> Self {
         self.settings.body_limit = bytes;
+        self
+    }
+
+    /// Sets the header `WWW-Authenticate` of the status 401, which an interceptor causes with the code
+    /// `UNAUTHENTICATED`. Default `Bearer realm="api"`.
+    #[doc(alias = "WWW-Authenticate")]
+    pub fn challenge(mut self, challenge: HeaderValue) -> Self {
+        self.settings.challenge = challenge;
         self
     }
 

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde_json::Value;
 
 use crate::schemas::{Encoding, Schemas};
+use crate::validation::{ArgumentConstraints, Constraints};
 use crate::write_only;
 
 /// All but the unreserved characters of RFC 3986.
@@ -54,6 +55,7 @@ pub(crate) struct Method {
     pub(crate) endpoint: Endpoint,
     pub(crate) grain_name: GrainName,
     pub(crate) arguments: Vec<Parameter>,
+    pub(crate) constraints: ArgumentConstraints,
     /// The names of the fields in the arguments that are read, but not serialized.
     pub(crate) write_only: BTreeSet<String>,
     /// The schema of the result, or of the items of a stream.
@@ -65,6 +67,8 @@ pub(crate) struct Method {
 pub(crate) struct GrainName {
     pub(crate) segments: Vec<Parameter>,
     pub(crate) is_tuple: bool,
+    /// `None` for the default name, which is any string.
+    pub(crate) constraints: Option<Constraints>,
     /// Converts the JSON of a name to the text in the grain's identity.
     pub(crate) to_text: fn(&str) -> Result<String, String>,
 }
@@ -80,16 +84,26 @@ pub(crate) struct Parameter {
 impl Method {
     /// Adds only the types of this method to `schemas`, so that the document reveals no others.
     pub(crate) fn mount<G: GrainState + Contract>(name: &str, schemas: &mut Schemas) -> Result<Self, MountError> {
-        let (grain_name, arguments, result, endpoint, refusal) = Default::default();
-        let mut finder = Finder { wanted: name, schemas, grain_name, arguments, result, endpoint, refusal };
+        let mut finder = Finder {
+            wanted: name,
+            schemas,
+            grain_name: None,
+            name_constraints: None,
+            arguments: Vec::new(),
+            constraints: ArgumentConstraints::default(),
+            result: None,
+            endpoint: None,
+            refusal: None,
+        };
         G::describe(&mut finder);
-        let Finder { grain_name, arguments, result, endpoint, refusal, .. } = finder;
+        let Finder { grain_name, name_constraints, arguments, constraints, result, endpoint, refusal, .. } = finder;
         let (kind, name) = (G::KIND, name.to_owned());
         let Some((access, result)) = result else { return Err(MountError::Unknown { kind, method: name }) };
         let Some(endpoint) = endpoint else { return Err(MountError::Internal { kind, method: name }) };
-        let grain_name = GrainName::new::<G>(grain_name.unwrap_or_else(|| schemas.input::<String>()), schemas);
+        let name_schema = grain_name.unwrap_or_else(|| schemas.input::<String>());
+        let grain_name = GrainName::new::<G>(name_schema, name_constraints, schemas);
         let write_only = arguments.iter().flat_map(|it| write_only::fields(&it.name, &it.schema, schemas)).collect();
-        Ok(Self { kind, name, access, endpoint, grain_name, arguments, write_only, result, refusal })
+        Ok(Self { kind, name, access, endpoint, grain_name, arguments, constraints, write_only, result, refusal })
     }
 
     /// The path template, which axum and OpenAPI write alike.
@@ -108,14 +122,14 @@ impl Method {
 }
 
 impl GrainName {
-    fn new<G: GrainState>(schema: Value, schemas: &Schemas) -> Self {
+    fn new<G: GrainState>(schema: Value, constraints: Option<Constraints>, schemas: &Schemas) -> Self {
         let segment = |name, schema| Parameter { name, encoding: schemas.encoding(&schema), schema, is_required: true };
         let elements = schemas.tuple_elements(&schema);
         let segments = match elements {
             Some(elements) => (1..).zip(elements).map(|(at, it)| segment(format!("name{at}"), it.clone())).collect(),
             None => vec![segment("name".to_owned(), schema.clone())],
         };
-        Self { segments, is_tuple: elements.is_some(), to_text: accept_name::<G::Name> }
+        Self { segments, is_tuple: elements.is_some(), constraints, to_text: accept_name::<G::Name> }
     }
 }
 
@@ -124,7 +138,9 @@ struct Finder<'a> {
     wanted: &'a str,
     schemas: &'a mut Schemas,
     grain_name: Option<Value>,
+    name_constraints: Option<Constraints>,
     arguments: Vec<Parameter>,
+    constraints: ArgumentConstraints,
     result: Option<(Access, Value)>,
     endpoint: Option<Endpoint>,
     refusal: Option<Value>,
@@ -133,6 +149,7 @@ struct Finder<'a> {
 impl Visitor for Finder<'_> {
     fn name<T: Described>(&mut self) {
         self.grain_name = Some(self.schemas.input::<T>());
+        self.name_constraints = Some(Constraints::of::<T>());
     }
 
     fn state<T: Described>(&mut self, _: u32, _: u32) {}
@@ -153,6 +170,7 @@ impl Visitor for Finder<'_> {
             let (schema, is_required) = (self.schemas.input::<T>(), serde_json::from_str::<T>("null").is_err());
             let encoding = self.schemas.encoding(&schema);
             self.arguments.push(Parameter { name: name.to_owned(), schema, encoding, is_required });
+            self.constraints.add::<T>(name);
         }
     }
 

@@ -5,21 +5,32 @@ use std::sync::Arc;
 use serde_json::{Map, Value, json};
 
 use crate::method::{Method, Parameter};
+use crate::problem::PROBLEM_JSON;
 use crate::schemas::{COMPONENTS, Encoding, Schemas};
 
 /// No Rust type has a dot in its name.
 const ERROR: &str = "gristmill.Error";
+const PROBLEM: &str = "gristmill.Problem";
 
 /// Each status is listed, because some generators of clients ignore ranges and `default`.
-const ERRORS: [(&str, &str); 8] = [
+const ERRORS: [(&str, &str); 9] = [
     ("400", "The name, the arguments or the idempotency key are invalid."),
     ("401", "The caller is not authenticated."),
     ("403", "The caller is not allowed to make this call."),
     ("404", "Not found."),
+    ("413", "The body or the metadata is too large."),
     ("422", "The call was rejected, for example because its idempotency key was used with other arguments."),
     ("429", "The caller has exceeded a quota."),
     ("500", "The call has failed."),
     ("503", "Nothing has changed. Try again."),
+];
+
+/// The status, the name and the description of each header of an error.
+const HEADERS: [(&str, &str, &str); 4] = [
+    ("401", "WWW-Authenticate", "How to authenticate."),
+    ("415", "Accept", "The supported media type, if the request has another one."),
+    ("415", "Accept-Encoding", "The supported content coding, if the request has another one."),
+    ("503", "Retry-After", "The seconds to wait before the next attempt."),
 ];
 
 const EVENTS: &str = "Server-sent events. Each `message` has the JSON of an item. The last event is `end` if the \
@@ -31,16 +42,16 @@ pub(crate) fn document(title: &str, version: &str, methods: &[Arc<Method>], sche
         (method.path(), object([("post", post(method))].into_iter().chain(get)))
     }));
     let mut document = json!({ "openapi": "3.1.0", "info": { "title": title, "version": version }, "paths": paths });
-    schemas.complete(&mut document, Map::from_iter([(ERROR.to_owned(), error_schema())]));
+    let errors = [(ERROR.to_owned(), error_schema()), (PROBLEM.to_owned(), problem_schema())];
+    schemas.complete(&mut document, Map::from_iter(errors));
     document
 }
 
 fn post(method: &Method) -> Value {
-    let mut responses =
-        vec![("413", error("The body is too large.")), ("415", error("The `Content-Type` is not `application/json`."))];
+    let mut responses = vec![error("415", "The `Content-Type` is not `application/json`, or the body is compressed.")];
     let mut parameters = Vec::new();
     if method.is_change() {
-        responses.push(("504", error("The change may have been committed.")));
+        responses.push(error("504", "The change may have been committed."));
         parameters.push(json!({
             "name": "Idempotency-Key",
             "in": "header",
@@ -72,7 +83,7 @@ fn operation(
     parameters: Vec<Value>,
     mut responses: Vec<(&str, Value)>,
 ) -> Vec<(&'static str, Value)> {
-    responses.extend(ERRORS.map(|(status, description)| (status, error(description))));
+    responses.extend(ERRORS.map(|(status, description)| error(status, description)));
     responses.extend(method.refusal.as_ref().map(|refusal| ("409", refused(refusal))));
     responses.push(("200", success(method)));
     responses.sort_by_key(|(status, _)| *status);
@@ -120,7 +131,7 @@ fn success(method: &Method) -> Value {
         json!({ "type": "object", "properties": { "event": { "const": name }, "data": data }, "required": ["data"] })
     };
     let events =
-        [("message", method.result.clone()), ("end", json!({ "type": "null" })), ("failure", error_reference())];
+        [("message", method.result.clone()), ("end", json!({ "type": "null" })), ("failure", reference(ERROR))];
     // OpenAPI 3.1 has no rule for streams: some tools apply the schema to each event, and others to the whole body.
     let cases: Value = events.into_iter().map(event).chain([json!({ "type": "string" })]).collect();
     json!({ "description": EVENTS, "content": { "text/event-stream": { "schema": { "anyOf": cases } } } })
@@ -128,16 +139,43 @@ fn success(method: &Method) -> Value {
 
 fn refused(refusal: &Value) -> Value {
     let own = json!({ "type": "object", "properties": { "refusal": refusal }, "required": ["refusal"] });
-    let schema = json!({ "allOf": [error_reference(), own] });
-    json!({ "description": "The method has refused, and has changed nothing.", "content": content(&schema) })
+    let content = error_content(|format| json!({ "allOf": [reference(format), own] }));
+    json!({ "description": "The method has refused, and has changed nothing.", "content": content })
 }
 
-fn error(description: &str) -> Value {
-    json!({ "description": description, "content": content(&error_reference()) })
+fn error(status: &'static str, description: &str) -> (&'static str, Value) {
+    let mut response = vec![("description", description.into()), ("content", error_content(reference))];
+    let mut headers = Vec::new();
+    for (_, name, description) in HEADERS.into_iter().filter(|(of, ..)| *of == status) {
+        headers.push((name, json!({ "description": description, "schema": { "type": "string" } })));
+    }
+    if !headers.is_empty() {
+        response.push(("headers", object(headers)));
+    }
+    (status, object(response))
 }
 
-fn error_reference() -> Value {
-    json!({ "$ref": format!("{COMPONENTS}{ERROR}") })
+fn error_content(schema: impl Fn(&str) -> Value) -> Value {
+    json!({ "application/json": { "schema": schema(ERROR) }, PROBLEM_JSON: { "schema": schema(PROBLEM) } })
+}
+
+fn reference(component: &str) -> Value {
+    json!({ "$ref": format!("{COMPONENTS}{component}") })
+}
+
+fn problem_schema() -> Value {
+    let standard = json!({
+        "type": "object",
+        "properties": {
+            "type": { "type": "string", "format": "uri-reference" },
+            "title": { "type": "string" },
+            "status": { "type": "integer" },
+            "detail": { "type": "string" },
+        },
+        "required": ["type", "title", "status", "detail"],
+    });
+    let description = "Problem details (RFC 9457), if `Accept` asks for them.";
+    json!({ "description": description, "allOf": [reference(ERROR), standard] })
 }
 
 fn error_schema() -> Value {

@@ -2,9 +2,9 @@
 
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts as _, Query, RawPathParams};
-use axum::http::header::CONTENT_TYPE;
+use axum::http::HeaderMap;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
 use futures_util::StreamExt as _;
 use gristmill::GrainRef;
 use serde::de::IgnoredAny;
@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::failure::Failure;
 use crate::method::{GrainName, Method, Parameter};
 use crate::schemas::Encoding;
+use crate::validation::Constraints;
 
 /// A longer `traceparent` is ignored. Version `00` has 55 bytes.
 const MAX_TRACEPARENT_BYTES: usize = 256;
@@ -23,9 +24,15 @@ pub(crate) async fn grain_name(request: &mut Parts, name: &GrainName) -> Result<
     let captures = RawPathParams::from_request_parts(request, &()).await.map_err(|it| invalid(it.body_text()))?;
     // The captures of outer routers come first.
     let texts = captures.iter().skip(captures.iter().count().saturating_sub(name.segments.len()));
-    let values = name.segments.iter().zip(texts).map(|(segment, (_, text))| json(segment, text));
+    let segment_type = name.constraints.as_ref().filter(|_| !name.is_tuple);
+    let values = name.segments.iter().zip(texts).map(|(segment, (_, text))| json(segment, segment_type, text));
     let values = values.collect::<Result<Vec<_>, _>>().map_err(invalid)?.join(",");
-    (name.to_text)(&if name.is_tuple { format!("[{values}]") } else { values }).map_err(invalid)
+    let json = if name.is_tuple { format!("[{values}]") } else { values };
+    let text = (name.to_text)(&json).map_err(invalid)?;
+    if let Some(constraints) = &name.constraints {
+        constraints.check(&json).map_err(|violation| invalid(violation.in_member("name").to_string()))?;
+    }
+    Ok(text)
 }
 
 /// Several keys are rejected, because a layer or a proxy could have used another one.
@@ -59,9 +66,10 @@ pub(crate) fn query_arguments(request: &Parts, method: &Method) -> Result<Bytes,
         if argument.encoding == Encoding::Literal && text == "null" {
             return Err(invalid_arguments(format!("leave `{name}` out instead of sending null")));
         }
-        members.push(format!("{}:{}", Value::from(name), json(argument, &text).map_err(invalid_arguments)?));
+        let value = json(argument, method.constraints.get(&name), &text).map_err(invalid_arguments)?;
+        members.push(format!("{}:{value}", Value::from(name)));
     }
-    method.endpoint.accept(format!("{{{}}}", members.join(",")).as_bytes()).map_err(invalid_arguments)
+    accept(method, format!("{{{}}}", members.join(",")).as_bytes())
 }
 
 pub(crate) async fn body_arguments(
@@ -72,8 +80,7 @@ pub(crate) async fn body_arguments(
 ) -> Result<Bytes, Failure> {
     // A page of another site cannot send this content type unless CORS allows it, not even without a body.
     if !is_json(&request.headers) {
-        let message = "the Content-Type must be application/json";
-        return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", message));
+        return Err(Failure::unsupported_type());
     }
     if request.uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(invalid_arguments("a POST has them in its body, not in the query"));
@@ -89,7 +96,27 @@ pub(crate) async fn body_arguments(
     if json.is_empty() {
         return Err(invalid_arguments("the body must be a JSON object, which is `{}` if there are none"));
     }
-    method.endpoint.accept(&json).map_err(invalid_arguments)
+    // Some clients name a charset in this header, and a layer may have left it after decompressing the body.
+    if is_encoded(&request.headers) && serde_json::from_slice::<IgnoredAny>(&json).is_err() {
+        return Err(Failure::unsupported_encoding());
+    }
+    accept(method, &json)
+}
+
+/// Returns the message for the grain, if it can decode the arguments and they satisfy their constraints.
+fn accept(method: &Method, json: &[u8]) -> Result<Bytes, Failure> {
+    let text = String::from_utf8_lossy(json);
+    let message =
+        method.endpoint.accept(json).map_err(|problem| match method.constraints.undecodable_field(&text) {
+            Some(violation) => invalid_arguments(violation),
+            None => invalid_arguments(problem),
+        })?;
+    method.constraints.check(&text).map_err(invalid_arguments)?;
+    Ok(message)
+}
+
+fn is_encoded(headers: &HeaderMap) -> bool {
+    headers.get_all(CONTENT_ENCODING).iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity"))
 }
 
 fn is_json(headers: &HeaderMap) -> bool {
@@ -98,9 +125,13 @@ fn is_json(headers: &HeaderMap) -> bool {
 }
 
 /// Converts the text in a URL to exactly one JSON value, so that it cannot add other arguments or segments.
-fn json(parameter: &Parameter, text: &str) -> Result<String, String> {
+fn json(parameter: &Parameter, of_type: Option<&Constraints>, text: &str) -> Result<String, String> {
     if parameter.encoding == Encoding::Text {
-        return Ok(Value::from(text).to_string());
+        let quoted = Value::from(text).to_string();
+        // An untagged enum may have numbers as well as words.
+        let is_literal = (text.parse::<bool>().is_ok() || text.parse::<serde_json::Number>().is_ok())
+            && of_type.is_some_and(|of_type| !of_type.can_decode(&quoted) && of_type.can_decode(text));
+        return Ok(if is_literal { text.to_owned() } else { quoted });
     }
     match serde_json::from_str(text) {
         Ok(IgnoredAny) => Ok(text.to_owned()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
-use axum::http::{self, StatusCode};
+use axum::http::{self, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 use futures_util::StreamExt as _;
@@ -14,11 +14,13 @@ use gristmill::{ClusterContext, GrainRef};
 use crate::events::{self, Shutdown};
 use crate::failure::Failure;
 use crate::method::Method;
+use crate::problem::ErrorFormat;
 use crate::request;
 
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) body_limit: usize,
+    pub(crate) challenge: HeaderValue,
     pub(crate) metadata: Vec<Arc<SetMetadata>>,
     pub(crate) shutdown: Option<Shutdown>,
 }
@@ -36,17 +38,30 @@ where
     S: Clone + Send + Sync + 'static,
 {
     let route = Arc::new(Route { method: Arc::clone(method), settings: settings.clone(), cluster: cluster.clone() });
-    // A result may depend on the caller's rights, which a cache does not know.
-    let handler = move |request| async move { ([(CACHE_CONTROL, "no-store")], route.serve(request).await) };
-    let (handlers, advice) = if method.is_change() {
-        (post(handler), "use POST")
-    } else {
-        (post(handler.clone()).get(handler), "use GET or POST")
-    };
-    handlers.fallback(move || async move { Failure::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", advice) })
+    let handler = move |request| async move { route.respond(request).await };
+    let mut handlers = post(handler.clone());
+    if !method.is_change() {
+        handlers = handlers.get(handler.clone());
+    }
+    // axum adds the header `Allow` to the response of a fallback.
+    handlers.fallback(handler)
 }
 
 impl Route {
+    async fn respond(&self, request: Request) -> Response {
+        let format = ErrorFormat::requested(request.headers());
+        let not_allowed = |advice| Failure::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", advice);
+        let response = match *request.method() {
+            http::Method::POST => self.serve(request).await,
+            _ if self.method.is_change() => Err(not_allowed("use POST")),
+            http::Method::GET | http::Method::HEAD => self.serve(request).await,
+            _ => Err(not_allowed("use GET or POST")),
+        };
+        let response = response.unwrap_or_else(|failure| failure.into_response(format, &self.settings.challenge));
+        // A result may depend on the caller's rights, which a cache does not know.
+        ([(CACHE_CONTROL, "no-store")], response).into_response()
+    }
+
     async fn serve(&self, request: Request) -> Result<Response, Failure> {
         let (method, (mut request, body)) = (&self.method, request.into_parts());
         let is_post = request.method == http::Method::POST;

@@ -156,7 +156,7 @@ fn variant_name(case: &Value) -> Option<&str> {
     (is_plain && name.starts_with(char::is_alphabetic)).then_some(name)
 }
 
-fn refined(mut schema: Value) -> Value {
+pub(crate) fn refined(mut schema: Value) -> Value {
     if let Ok(schema) = <&mut Schema>::try_from(&mut schema) {
         refine(schema);
     }

@@ -3,8 +3,12 @@
 
 #[path = "api/calls.rs"]
 mod calls;
+#[path = "api/constraints.rs"]
+mod constraints;
 #[path = "api/document.rs"]
 mod document;
+#[path = "api/errors.rs"]
+mod errors;
 #[path = "../examples/http_bank/grains.rs"]
 mod grains;
 #[path = "api/keys.rs"]

@@ -23,6 +23,7 @@ pub(crate) struct Entry {
 
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Note {
+    #[schemars(length(min = 1, max = 140))]
     text: String,
     #[serde(default)]
     labels: BTreeMap<String, bool>,

@@ -19,7 +19,10 @@ fn the_document_reveals_only_what_is_mounted() {
     let document = Api::new().grain::<Account>(["withdraw"]).unwrap().openapi("Bank", "1");
     assert_eq!(keys(&document["paths"]), ["/account/{name}/withdraw"]);
     assert_eq!(keys(&document["paths"]["/account/{name}/withdraw"]), ["post"]);
-    assert_eq!(keys(&document["components"]["schemas"]), ["Declined", "Declined.TooLittle", "gristmill.Error"]);
+    assert_eq!(
+        keys(&document["components"]["schemas"]),
+        ["Declined", "Declined.TooLittle", "gristmill.Error", "gristmill.Problem"]
+    );
 }
 
 #[test]
@@ -62,7 +65,10 @@ fn a_type_that_is_read_differently_has_two_schemas() {
 
     let document = Api::new().grain::<Echo>(["echo"]).unwrap().openapi("Echo", "1");
     let schemas = &document["components"]["schemas"];
-    assert_eq!(keys(schemas), ["Note", "Note-Input", "Order", "Outer", "Outer-Input", "gristmill.Error"]);
+    assert_eq!(
+        keys(schemas),
+        ["Note", "Note-Input", "Order", "Outer", "Outer-Input", "gristmill.Error", "gristmill.Problem"]
+    );
     assert_eq!(schemas["Note"]["required"], json!(["text", "labels"]));
     assert_eq!(schemas["Note-Input"]["required"], json!(["text"]));
     assert_eq!(schemas["Outer-Input"]["prefixItems"][0]["items"], reference("Note-Input"));

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::collection::Collection;
-pub use super::endpoint::{Endpoint, accept_name};
+pub use super::endpoint::{Endpoint, accept_name, reencode_value};
 use crate::call::GrainError;
 use crate::call::call_error::REFUSAL;
 use crate::node::index::Index;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use gristmill_core::transaction::OriginalHashes;
 use gristmill_messages::Payload;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 
@@ -125,6 +126,14 @@ pub fn accept_name<N: Value>(json: &str) -> Result<String, String> {
         Ok(()) | Err(NameError::Ambiguous(_)) => Ok(text),
         Err(NameError::Invalid(problem)) => Err(problem),
     }
+}
+
+/// Decodes a value as the grain would, and encodes it again. Returns `None` for a value that can only be decoded.
+///
+/// # Errors
+/// It is not a `T`.
+pub fn reencode_value<T: Serialize + DeserializeOwned>(json: &str) -> serde_json::Result<Option<String>> {
+    json::decode::<T>(json.as_bytes()).map(|value| serde_json::to_string(&value).ok())
 }
 
 impl Outgoing for ExternalCall<'_> {

@@ -1,0 +1,119 @@
+//! Enforces the constraints that the OpenAPI document publishes for names and arguments.
+//!
+//! serde decides which spellings of a value are accepted, and the schema decides which values are. A part of a request
+//! that the schema describes is checked as it was sent. Any other part, such as a field under an alias, is checked as
+//! its type writes it after decoding. Decision 39 has the reasons.
+
+mod check;
+mod reader;
+mod schema;
+mod violation;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use gristmill::generated::contract::{Described, reencode_value};
+use schemars::generate::Contract;
+use serde_json::value::RawValue;
+use serde_path_to_error::Segment;
+
+use self::schema::Schema;
+pub(crate) use self::violation::Violation;
+
+/// The constraints of one type.
+pub(crate) struct Constraints {
+    input: Schema,
+    /// For a type that writes other names than it reads, and has these as aliases.
+    output: LazyLock<Schema>,
+    reencode: fn(&str) -> Result<Option<String>, Violation>,
+}
+
+/// The constraints of the arguments of a method, by name.
+#[derive(Default)]
+pub(crate) struct ArgumentConstraints(BTreeMap<String, Constraints>);
+
+impl Constraints {
+    pub(crate) fn of<T: Described>() -> Self {
+        Self {
+            input: Schema::of::<T>(Contract::Deserialize),
+            output: LazyLock::new(|| Schema::of::<T>(Contract::Serialize)),
+            reencode: reencode::<T>,
+        }
+    }
+
+    /// Checks JSON that the type can decode.
+    pub(crate) fn check(&self, json: &str) -> Result<(), Violation> {
+        self.check_value(&reader::read(json)?, || Some(json))
+    }
+
+    pub(crate) fn can_decode(&self, json: &str) -> bool {
+        (self.reencode)(json).is_ok()
+    }
+
+    fn check_value<'a>(
+        &self,
+        sent: &serde_json::Value,
+        json: impl FnOnce() -> Option<&'a str>,
+    ) -> Result<(), Violation> {
+        if let Some(verdict) = check::as_sent(&self.input, sent) {
+            return verdict;
+        }
+        let written = json().map(self.reencode).transpose()?.flatten();
+        let decoded = written.and_then(|json| reader::read(&json).ok());
+        match check::with_decoded(&self.input, sent, decoded.as_ref()) {
+            Err(violation) if violation.is_unknown_name() => {
+                check::with_decoded(&self.output, sent, decoded.as_ref()).map_err(|_| violation)
+            }
+            verdict => verdict,
+        }
+    }
+}
+
+impl ArgumentConstraints {
+    pub(crate) fn add<T: Described>(&mut self, name: &str) {
+        self.0.insert(name.to_owned(), Constraints::of::<T>());
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Constraints> {
+        self.0.get(name)
+    }
+
+    /// Checks an object of arguments that the grain can decode.
+    pub(crate) fn check(&self, json: &str) -> Result<(), Violation> {
+        let arguments = reader::read(json)?;
+        for (name, constraints) in &self.0 {
+            let Some(sent) = arguments.get(name) else { continue };
+            constraints.check_value(sent, || member(json, name)).map_err(|violation| violation.in_member(name))?;
+        }
+        Ok(())
+    }
+
+    /// Finds the field that keeps the grain from decoding an object of arguments.
+    pub(crate) fn undecodable_field(&self, json: &str) -> Option<Violation> {
+        self.0.iter().find_map(|(name, it)| Some((it.reencode)(member(json, name)?).err()?.in_member(name)))
+    }
+}
+
+fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+    let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(object).ok()?;
+    members.remove(name).map(RawValue::get)
+}
+
+/// Returns `None` for a value that can be decoded, but not encoded.
+fn reencode<T: Described>(json: &str) -> Result<Option<String>, Violation> {
+    reencode_value::<T>(json).map_err(|error| {
+        let located = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
+        located.err().map_or_else(|| Violation::new(error), |located| undecodable(&located))
+    })
+}
+
+fn undecodable(error: &serde_path_to_error::Error<serde_json::Error>) -> Violation {
+    // The position would be relative to the argument, and not to the body.
+    let position = format!(" at line {} column {}", error.inner().line(), error.inner().column());
+    let violation = Violation::new(error.inner().to_string().trim_end_matches(&position));
+    error.path().iter().rev().fold(violation, |violation, segment| match segment {
+        Segment::Seq { index } => violation.in_item(*index),
+        Segment::Map { key } | Segment::Enum { variant: key } => violation.in_member(key),
+        Segment::Unknown => violation,
+    })
+}

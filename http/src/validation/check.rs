@@ -1,0 +1,351 @@
+//! Applies each subschema to its part of a request: as it was sent if the schema describes that, and else as decoded.
+//!
+//! The check stops at the first violation, and enters only the variant that a tag names.
+
+use jsonschema::Validator;
+use serde_json::{Map, Value};
+
+use super::reader;
+use super::schema::{Node, NodeId, Schema};
+use super::violation::Violation;
+
+type Verdict = Result<(), Violation>;
+
+/// Returns `None` if the verdict depends on how the value is decoded.
+pub(super) fn as_sent(schema: &Schema, sent: &Value) -> Option<Verdict> {
+    part_as_sent(schema, Schema::ROOT, sent)
+}
+
+pub(super) fn with_decoded(schema: &Schema, sent: &Value, decoded: Option<&Value>) -> Verdict {
+    Check { schema, needs_decoded: false, has_other_type: false }
+        .part(Schema::ROOT, Part { value: sent, decoded, is_sent: true })
+}
+
+fn part_as_sent(schema: &Schema, id: NodeId, sent: &Value) -> Option<Verdict> {
+    let mut check = Check { schema, needs_decoded: false, has_other_type: false };
+    let verdict = check.part(id, Part { value: sent, decoded: None, is_sent: true });
+    (!check.needs_decoded).then_some(verdict)
+}
+
+/// A part of a request.
+#[derive(Clone, Copy)]
+struct Part<'a> {
+    value: &'a Value,
+    /// What its type writes after decoding it.
+    decoded: Option<&'a Value>,
+    /// Otherwise, `value` is the decoded one, which includes defaults.
+    is_sent: bool,
+}
+
+impl<'a> Part<'a> {
+    const fn from_decoded(value: &'a Value) -> Self {
+        Self { value, decoded: Some(value), is_sent: false }
+    }
+
+    fn decoded_member(self, key: &str) -> Option<&'a Value> {
+        self.decoded?.get(key)
+    }
+}
+
+struct Check<'a> {
+    schema: &'a Schema,
+    /// The check has met something that the schema does not describe.
+    needs_decoded: bool,
+    /// The check has tolerated a value that does not have the published type.
+    has_other_type: bool,
+}
+
+impl Check<'_> {
+    fn part(&mut self, id: NodeId, mut part: Part<'_>) -> Verdict {
+        let node = self.schema.node(id);
+        self.has_other_type |= !passes(&node.types, part.decoded.unwrap_or(part.value));
+        if !is_described(node, part.value) {
+            self.needs_decoded = true;
+            match part.decoded {
+                Some(decoded) if is_described(node, decoded) => part = Part::from_decoded(decoded),
+                _ => return undescribed(node, part),
+            }
+        }
+        if part.is_sent && self.has_unpaired_items(node, part) {
+            part = part.decoded.map_or(part, Part::from_decoded);
+        }
+        validate(&node.limits, part.value)?;
+        match part.value {
+            Value::Object(members) => {
+                self.properties(node, members, part)?;
+                self.other_members(node, members, part)?;
+            }
+            Value::Array(items) => self.items(node, items, part)?,
+            _ => {}
+        }
+        for id in &node.all_of {
+            self.part(*id, part)?;
+        }
+        self.any_of(&node.any_of, part)?;
+        self.any_of(&node.one_of, part)?;
+        self.at_most_one(&node.one_of, part)
+    }
+
+    /// Whether an item needs its decoded value, but a collection such as a set has moved that.
+    fn has_unpaired_items(&self, node: &Node, part: Part<'_>) -> bool {
+        let Some(id) = node.items else { return false };
+        let Value::Array(sent) = part.value else { return false };
+        let Some(Value::Array(decoded)) = part.decoded else { return false };
+        !keeps_positions(node, sent, decoded) && sent.iter().any(|item| part_as_sent(self.schema, id, item).is_none())
+    }
+
+    fn items(&mut self, node: &Node, items: &[Value], part: Part<'_>) -> Verdict {
+        let decoded = part.decoded.and_then(Value::as_array);
+        let decoded = decoded.filter(|decoded| !part.is_sent || keeps_positions(node, items, decoded));
+        for (index, value) in items.iter().enumerate() {
+            let Some(id) = node.prefix_items.get(index).copied().or(node.items) else { break };
+            let item = Part { value, decoded: decoded.and_then(|decoded| decoded.get(index)), ..part };
+            self.part(id, item).map_err(|violation| violation.in_item(index))?;
+        }
+        Ok(())
+    }
+
+    fn properties(&mut self, node: &Node, members: &Map<String, Value>, part: Part<'_>) -> Verdict {
+        let mut absent = Vec::new();
+        for (name, id) in &node.properties {
+            match members.get(name) {
+                Some(value) if !part.is_sent && self.is_default(*id, value) => {}
+                Some(value) => self.member(*id, name, value, part)?,
+                None => absent.push((name.as_str(), *id)),
+            }
+        }
+        // The values of aliases and of ignored fields.
+        let mut unknown = Vec::new();
+        if !absent.is_empty() {
+            let undeclared = members.iter().filter(|(key, _)| !node.properties.contains_key(*key));
+            unknown.extend(undeclared.filter(|(key, _)| part.decoded_member(key).is_none()).map(|(_, value)| value));
+        }
+        if !unknown.is_empty() {
+            self.aliases(absent, &unknown, part)?;
+        }
+        node.required.iter().try_for_each(|name| self.required(node, name, &unknown, part))
+    }
+
+    /// Checks the absent properties that have a decoded value nevertheless.
+    fn aliases(&mut self, mut absent: Vec<(&str, NodeId)>, unknown: &[&Value], part: Part<'_>) -> Verdict {
+        self.needs_decoded = true;
+        absent.retain(|(name, id)| part.decoded_member(name).is_some_and(|value| !self.is_default(*id, value)));
+        // If the alias is unambiguous, its value is checked as sent. A default may differ each time, like a random id.
+        if let [(name, id)] = absent.as_slice()
+            && let [value] = unknown
+            && self.schema.node(*id).default.as_ref().is_none_or(Value::is_null)
+        {
+            return self.member(*id, name, value, part);
+        }
+        for (name, id) in absent {
+            let Some(decoded) = part.decoded_member(name) else { continue };
+            self.part(id, Part::from_decoded(decoded)).map_err(|violation| violation.in_member(name))?;
+        }
+        Ok(())
+    }
+
+    fn required(&mut self, node: &Node, name: &str, unknown: &[&Value], part: Part<'_>) -> Verdict {
+        let id = node.properties.get(name).copied();
+        let schema = self.schema;
+        let is_given = |value: &Value| !value.is_null() || id.is_some_and(|id| fits(schema, id, value, Fit::Type));
+        if part.value.get(name).is_some_and(is_given) {
+            return Ok(());
+        }
+        self.needs_decoded = true;
+        if part.decoded_member(name).is_some_and(is_given) {
+            return Ok(());
+        }
+        // The decoded value does not show which of the unknown keys is the alias.
+        if let Some(id) = id.filter(|id| schema.node(*id).is_write_only && !unknown.is_empty()) {
+            return unknown.iter().try_for_each(|value| self.member(id, name, value, part));
+        }
+        let violation = Violation::new("a value is required").in_member(name);
+        let mut written = part.decoded.and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        Err(if written.all(|key| node.properties.contains_key(key)) { violation } else { violation.by_unknown_name() })
+    }
+
+    /// Checks the entries of a map, and the unknown fields of a struct that denies them.
+    fn other_members(&mut self, node: &Node, members: &Map<String, Value>, part: Part<'_>) -> Verdict {
+        if node.other_properties.is_none() && node.pattern_properties.is_empty() && !node.is_closed {
+            return Ok(());
+        }
+        let schema = self.schema;
+        let decoded = part.decoded.and_then(Value::as_object);
+        // A flattened map does not receive the alias of a field.
+        let may_have_alias =
+            node.parts().next().is_some() || node.properties.keys().any(|it| !members.contains_key(it));
+        let is_map = node.other_properties.is_some() || !node.pattern_properties.is_empty();
+        let mut has_respelled_key = false;
+        for (key, value) in members.iter().filter(|(key, _)| !declares(schema, node, key)) {
+            self.needs_decoded |= may_have_alias;
+            if (is_map || may_have_alias) && decoded.is_some_and(|decoded| !decoded.contains_key(key)) {
+                has_respelled_key = true;
+            } else if is_map || part.is_sent {
+                self.entry(node, key, Part { value, decoded: part.decoded_member(key), ..part })?;
+            }
+        }
+        for (key, value) in decoded.filter(|_| is_map && has_respelled_key).into_iter().flatten() {
+            if !members.contains_key(key) && !declares(schema, node, key) {
+                self.entry(node, key, Part::from_decoded(value))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self, node: &Node, key: &str, value: Part<'_>) -> Verdict {
+        let matching = node.pattern_properties.iter().filter(|(pattern, _)| passes(pattern, &key.into()));
+        let mut ids: Vec<_> = matching.map(|(_, id)| *id).collect();
+        if ids.is_empty() {
+            if node.is_closed {
+                self.needs_decoded = true;
+                return Err(Violation::new("this key is not allowed").in_member(key).by_unknown_name());
+            }
+            ids.extend(node.other_properties);
+        }
+        ids.into_iter().try_for_each(|id| self.part(id, value)).map_err(|violation| violation.in_member(key))
+    }
+
+    fn member(&mut self, id: NodeId, name: &str, value: &Value, object: Part<'_>) -> Verdict {
+        let member = Part { value, decoded: object.decoded_member(name), ..object };
+        self.part(id, member).map_err(|violation| violation.in_member(name))
+    }
+
+    /// A default need not satisfy the constraints, because a valid request also results in it.
+    fn is_default(&self, id: NodeId, value: &Value) -> bool {
+        value.is_null() || self.schema.node(id).default.as_ref() == Some(value)
+    }
+
+    /// Checks the cases that fit best. The decoded value shows which variant serde has chosen.
+    fn any_of(&mut self, cases: &[NodeId], part: Part<'_>) -> Verdict {
+        if cases.is_empty() {
+            return Ok(());
+        }
+        for fit in [Fit::Fields, Fit::Tag, Fit::Type] {
+            for value in part.decoded.into_iter().chain([part.value]) {
+                let candidates = self.fitting(cases, value, fit);
+                let Some(first) = candidates.first() else { continue };
+                return match self.schema.node(*first).tags.first() {
+                    Some((tag, _)) if fit == Fit::Type => unpublished_variant(tag, part),
+                    _ => self.best_verdict(&candidates, part),
+                };
+            }
+            self.needs_decoded = true;
+        }
+        cases.iter().try_for_each(|id| self.part(*id, part))
+    }
+
+    /// The variants of an untagged enum may differ only in the types of their fields.
+    fn best_verdict(&mut self, candidates: &[NodeId], part: Part<'_>) -> Verdict {
+        let mut outcomes = Vec::new();
+        for id in candidates {
+            let mut check = Check { has_other_type: false, ..*self };
+            let verdict = check.part(*id, part);
+            self.needs_decoded = check.needs_decoded;
+            if verdict.is_ok() && !check.has_other_type {
+                return verdict;
+            }
+            outcomes.push((check.has_other_type, verdict));
+        }
+        let best = outcomes.into_iter().min_by_key(|(has_other_type, verdict)| (*has_other_type, verdict.is_err()));
+        let Some((has_other_type, verdict)) = best else { return Ok(()) };
+        self.has_other_type |= has_other_type;
+        verdict
+    }
+
+    fn at_most_one(&self, cases: &[NodeId], part: Part<'_>) -> Verdict {
+        let candidates = self.fitting(cases, part.value, Fit::Fields);
+        let is_valid = |id: &&NodeId| matches!(part_as_sent(self.schema, **id, part.value), Some(Ok(())));
+        if part.is_sent && candidates.len() > 1 && candidates.iter().filter(is_valid).count() > 1 {
+            return Err(Violation::new("the value matches more than one alternative"));
+        }
+        Ok(())
+    }
+
+    fn fitting(&self, cases: &[NodeId], value: &Value, fit: Fit) -> Vec<NodeId> {
+        cases.iter().copied().filter(|id| fits(self.schema, *id, value, fit)).collect()
+    }
+}
+
+/// How much of a value agrees with a subschema. Each level includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fit {
+    Type,
+    /// The name of the variant.
+    Tag,
+    /// The required fields are present.
+    Fields,
+}
+
+fn fits(schema: &Schema, id: NodeId, value: &Value, fit: Fit) -> bool {
+    let node = schema.node(id);
+    let has_tag =
+        || passes(&node.names, value) && node.tags.iter().all(|(name, tag)| value.get(name).is_none_or(|it| it == tag));
+    let has_fields = || !value.is_object() || node.required.iter().all(|name| value.get(name).is_some());
+    let fits_any = |cases: &[NodeId]| cases.is_empty() || cases.iter().any(|id| fits(schema, *id, value, fit));
+    passes(&node.types, value)
+        && (fit == Fit::Type || has_tag())
+        && (fit != Fit::Fields || has_fields())
+        && node.all_of.iter().all(|id| fits(schema, *id, value, fit))
+        && fits_any(&node.any_of)
+        && fits_any(&node.one_of)
+}
+
+fn declares(schema: &Schema, node: &Node, key: &str) -> bool {
+    node.properties.contains_key(key) || node.parts().any(|id| declares(schema, schema.node(id), key))
+}
+
+/// Whether a value satisfies the keywords that its type may be more lenient about.
+fn is_described(node: &Node, value: &Value) -> bool {
+    let has_type = passes(&node.types, value) || (value.is_number() && passes(&node.types, &0.into()));
+    has_type
+        && passes(&node.names, value)
+        && passes(&node.format, value)
+        && (passes(&node.unique_items, value) || has_rounded_number(value))
+}
+
+/// Checks a part that the schema describes neither as sent nor as decoded.
+fn undescribed(node: &Node, part: Part<'_>) -> Verdict {
+    let value = part.decoded.filter(|_| !passes(&node.types, part.value)).unwrap_or(part.value);
+    if !passes(&node.types, value) {
+        // The schema has the wrong type, usually for a number that is read and written as a string.
+        let number = value.as_str().and_then(reader::number);
+        return validate(&node.limits, number.as_ref().unwrap_or(value));
+    }
+    // The variant with `serde(other)` may be unpublished, or impossible to encode.
+    let is_other_variant = !node.is_restricted_field && part.decoded != Some(value);
+    if !is_other_variant {
+        validate(&node.names, value).map_err(Violation::by_unknown_name)?;
+    }
+    validate(node.format.iter().chain(&node.unique_items).chain(&node.limits), value)
+}
+
+/// Accepts only the variant with `serde(other)`, which has another tag than the one that was sent.
+fn unpublished_variant(tag: &str, part: Part<'_>) -> Verdict {
+    if part.value.get(tag) == part.decoded_member(tag) {
+        return Err(Violation::new("this variant is not allowed").in_member(tag).by_unknown_name());
+    }
+    Ok(())
+}
+
+fn keeps_positions(node: &Node, sent: &[Value], decoded: &[Value]) -> bool {
+    node.unique_items.is_none() && sent.len() == decoded.len()
+}
+
+/// Different integers of more than 64 bits may be equal as a `Value`.
+fn has_rounded_number(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_rounded_number),
+        Value::Object(members) => members.values().any(has_rounded_number),
+        _ => value.is_f64() && value.as_f64().is_some_and(|number| number.abs() >= i64::MAX as f64),
+    }
+}
+
+fn passes<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: &Value) -> bool {
+    validators.into_iter().all(|validator| validator.is_valid(value))
+}
+
+/// The message does not quote the value, which may be long or secret.
+fn validate<'a>(validators: impl IntoIterator<Item = &'a Validator>, value: &Value) -> Verdict {
+    let verdict = validators.into_iter().try_for_each(|validator| validator.validate(value));
+    verdict.map_err(|error| Violation::new(error.masked_with("the value")))
+}
