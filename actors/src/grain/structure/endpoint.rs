@@ -4,6 +4,7 @@
 //! also re-encoded, but only to compare it by value. Decision record 0038 has the reasons.
 
 use std::collections::BTreeSet;
+use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use gristmill_core::transaction::OriginalHashes;
@@ -110,8 +111,10 @@ impl Endpoint {
 
     /// Whether other values have the same encoding, as `None` and `Some(None)` do.
     fn is_ambiguous(&self, reencoded: &Reencoded) -> bool {
-        let Some(other) = (self.reencode)(self.names, &reencoded.json) else { return false };
-        other.hash != reencoded.hash && json::canonical(&other.json) == json::canonical(&reencoded.json)
+        let json: &[u8] = &reencoded.json;
+        // The client has not sent this JSON, so a conversion that overflows on it must not fail the call.
+        let Ok(Some(other)) = catch_unwind(|| (self.reencode)(self.names, json)) else { return false };
+        other.hash != reencoded.hash && json::canonical(&other.json) == json::canonical(json)
     }
 }
 
