@@ -8,6 +8,7 @@ mod method;
 mod options;
 mod output;
 mod rejected;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -53,7 +53,7 @@ mod wire;
 
 pub use cluster::{TestCluster, TestClusterBuilder};
 #[cfg(feature = "contract")]
-pub use contract::assert_contract;
+pub use contract::{ContractCheck, assert_contract};
 pub use grain::{Probe, TestGrain};
 pub use message::{Add, Fail, Forward, Panic, Said, Say, Stop, Total, Wait};
 pub use node::TestNode;

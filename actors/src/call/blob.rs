@@ -134,8 +134,13 @@ impl schemars::JsonSchema for Blob {
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        // Many generators of clients know only the `format` of OpenAPI 3.0.
-        schemars::json_schema!({ "type": "string", "contentEncoding": "base64", "format": "byte" })
+        // Many generators of clients know only the `format` of OpenAPI 3.0. The contract check reads the comment.
+        schemars::json_schema!({
+            "type": "string",
+            "contentEncoding": "base64",
+            "format": "byte",
+            "$comment": "gristmill::Blob",
+        })
     }
 }
 

@@ -24,6 +24,7 @@ pub(super) struct Block {
     pub(super) services: Option<Type>,
     pub(super) indexes: Vec<Constant>,
     pub(super) collections: Vec<Constant>,
+    pub(super) topics_and_metadata: Vec<Constant>,
 }
 
 /// An associated constant.
@@ -38,12 +39,18 @@ impl Block {
     pub(super) fn parse(options: TokenStream, item: &mut ItemImpl, errors: &mut Vec<Error>) -> Option<Self> {
         let this = (*item.self_ty).clone();
         let (mut parsed, mut indexes, mut collections) = (Vec::new(), Vec::new(), Vec::new());
+        let mut topics_and_metadata = Vec::new();
         for item in &mut item.items {
             match item {
                 ImplItem::Fn(item) => parsed.push((Method::parse(item, &this), item)),
                 ImplItem::Const(item) if arguments_of(&item.ty, "Index").is_some() => indexes.push(Constant::new(item)),
                 ImplItem::Const(item) if arguments_of(&item.ty, "Collection").is_some() => {
                     collections.push(Constant::new(item));
+                }
+                ImplItem::Const(item)
+                    if ["Topic", "MetadataKey"].iter().any(|it| arguments_of(&item.ty, it).is_some()) =>
+                {
+                    topics_and_metadata.push(Constant::new(item));
                 }
                 ImplItem::Macro(item) => {
                     errors.push(Error::new_spanned(item, "#[grain] cannot see the methods that a macro generates"));
@@ -71,7 +78,18 @@ impl Block {
         let kind = options.kind.clone().unwrap_or_else(|| name.to_string().to_snake_case());
         let client = options.client.clone().unwrap_or_else(|| format_ident!("{name}Client", span = name.span()));
         let (methods, rejected, services) = Default::default();
-        let mut block = Self { this, kind, client, options, methods, rejected, services, indexes, collections };
+        let mut block = Self {
+            this,
+            kind,
+            client,
+            options,
+            methods,
+            rejected,
+            services,
+            indexes,
+            collections,
+            topics_and_metadata,
+        };
         for (method, item) in parsed {
             match method.and_then(|method| block.add(method)) {
                 Ok(()) => {}

@@ -9,7 +9,8 @@ use super::method::{Argument, Method, Shape};
 use super::options::Options;
 use super::types::arguments_of;
 
-pub(super) fn expand(Block { this, kind, options, methods, collections, indexes, .. }: &Block) -> TokenStream {
+pub(super) fn expand(block: &Block) -> TokenStream {
+    let Block { this, kind, options, methods, collections, indexes, .. } = block;
     let Options { contract: Some(span), name_type, memory, schema, reads_schema, .. } = options else {
         return TokenStream::new();
     };
@@ -22,6 +23,7 @@ pub(super) fn expand(Block { this, kind, options, methods, collections, indexes,
     let collections = collections.iter().map(|it| constant(it, &quote!(collection)));
     let indexes = indexes.iter().map(|it| constant(it, &quote!(index)));
     let methods = methods.iter().filter(|method| !method.is_prost).map(method);
+    let declarations = block.topics_and_metadata.iter().map(declaration);
     quote! {
         #[automatically_derived]
         #[allow(deprecated, clippy::all, clippy::pedantic)]
@@ -34,6 +36,7 @@ pub(super) fn expand(Block { this, kind, options, methods, collections, indexes,
                 #(#collections)*
                 #(#indexes)*
                 #(#methods)*
+                #(#declarations)*
             }
         }
     }
@@ -44,8 +47,19 @@ fn constant(Constant { ident, conditions }: &Constant, function: &TokenStream) -
     quote!(#(#conditions)* ::gristmill::generated::contract::#function(__visitor, #constant);)
 }
 
+fn declaration(Constant { ident, conditions }: &Constant) -> TokenStream {
+    quote! {
+        #(#conditions)*
+        {
+            #[allow(unused_imports)]
+            use ::gristmill::generated::contract::WithoutSchema as _;
+            ::gristmill::generated::contract::Declaration(Self::#ident).__describe(__visitor);
+        }
+    }
+}
+
 fn method(method: &Method) -> TokenStream {
-    let Method { name, conditions, shape, value, refusal, .. } = method;
+    let Method { name, conditions, shape, value, refusal, steps, .. } = method;
     let access = match shape {
         Shape::Change => quote!(Change),
         Shape::Read => quote!(Read),
@@ -55,6 +69,7 @@ fn method(method: &Method) -> TokenStream {
     let arguments = method.arguments().map(|Argument { key, of, .. }| quote!(__visitor.argument::<#of>(#name, #key);));
     // `Never` is not a serde type.
     let refusal = arguments_of(refusal, "Never").is_none().then(|| quote!(__visitor.refusal::<#refusal>(#name);));
+    let self_only = method.is_self_only.then(|| quote!(__visitor.self_only(#name);));
     let endpoint = endpoint(method);
     quote! {
         #(#conditions)*
@@ -62,6 +77,8 @@ fn method(method: &Method) -> TokenStream {
             __visitor.method::<#value>(#name, ::gristmill::generated::contract::Access::#access);
             #(#arguments)*
             #refusal
+            #self_only
+            #(__visitor.step(#name, #steps);)*
             #endpoint
         }
     }

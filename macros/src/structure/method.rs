@@ -10,6 +10,7 @@ use syn::{
 
 use super::options::CallOptions;
 use super::output::{Output, Returns};
+use super::steps::step_names;
 use super::types::{arguments_of, bare, contains, owned, split, text, without_self};
 
 const HELPERS: &str = "put helper functions into another `impl` block";
@@ -46,6 +47,8 @@ pub(super) struct Method {
     pub(super) returns: Returns,
     /// The form of a stream's items.
     pub(super) item: Returns,
+    /// The literal names of a job's steps.
+    pub(super) steps: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -138,6 +141,7 @@ impl Method {
             refusal,
             returns,
             item: items.unwrap_or(Returns::Value),
+            steps: if shape == Shape::Job { step_names(item) } else { Vec::new() },
         };
         method.check_arguments().map(|()| method)
     }

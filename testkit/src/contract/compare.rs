@@ -1,9 +1,12 @@
 //! Decides whether one shape reads everything that another one writes, following the rules of serde.
 
+mod variants;
+
 use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
+use self::variants::Attempt;
 use super::shape::{ANY_VARIANT, Field, Object, Others, Presence, Scalar, Shape, Side, Types};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -15,6 +18,12 @@ pub(super) struct Mismatch {
     origin: Option<(Pair, usize)>,
 }
 
+impl Mismatch {
+    pub(super) const fn new(cause: Cause) -> Self {
+        Self { path: Vec::new(), cause, origin: None }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Cause {
     /// The types are unrelated.
@@ -24,6 +33,20 @@ pub(super) enum Cause {
     },
     /// The reader accepts some of the written values.
     Range {
+        written: String,
+        read: String,
+    },
+    /// The same, but only because of a format or a minimum of 1, which a schema may state without enforcing it.
+    Format {
+        written: String,
+        read: String,
+    },
+    /// The reader's schema allows the value, but its `Deserialize` does not.
+    RejectedValue(String),
+    /// The reader's tuple has the same types in another order.
+    Reordered,
+    /// Values of one variant are read as another.
+    OtherVariant {
         written: String,
         read: String,
     },
@@ -39,6 +62,10 @@ pub(super) enum Cause {
     MissingField {
         sometimes: bool,
     },
+    /// The reader takes the field for a second name of this one.
+    DuplicateField(String),
+    /// The reader has `skip_deserializing` on the field.
+    UnreadField,
     /// The reader does not know a field. It is `optional` if it may be omitted.
     DroppedField {
         optional: bool,
@@ -80,11 +107,11 @@ impl<'a> Comparison<'a> {
         let (cases, readers) = (self.writer.cases(written, Side::Written), self.reader.cases(read, Side::Read));
         let overlaps = cases.iter().any(|case| readers.iter().any(|reader| is_candidate(case, reader)));
         let mut mismatches = Vec::new();
-        for case in cases {
+        for &case in &cases {
             let candidates = readers.iter().filter(|reader| is_candidate(case, reader));
-            let outcomes = candidates.map(|reader| compare(self, case, reader));
-            // An untagged enum takes the first variant that parses.
-            let best = outcomes.min_by_key(|all| all.iter().filter(|it| !it.cause.is_loss()).count());
+            let attempts =
+                candidates.map(|reader| Attempt { reader, mismatches: compare(self, case, reader) }).collect();
+            let best = self.choose(case, &cases, attempts);
             let found = best.unwrap_or_else(|| {
                 here(unknown_variant(case, &readers).unwrap_or_else(|| self.other_type(written, read, overlaps)))
             });
@@ -92,6 +119,13 @@ impl<'a> Comparison<'a> {
         }
         mismatches.dedup();
         mismatches
+    }
+
+    /// The mismatches of the variant that reads `case`. An untagged enum takes the first one that parses.
+    fn choose(&self, case: &Shape, cases: &[&Shape], attempts: Vec<Attempt<'_>>) -> Option<Vec<Mismatch>> {
+        let shadowed = variants::shadowed(self.writer, case, cases, self.reader, &attempts);
+        let best = attempts.into_iter().min_by_key(Attempt::failures)?;
+        Some(variants::merged(case, cases, best.reader).or(shadowed).map_or(best.mismatches, here))
     }
 
     fn nested(&mut self, step: &str, written: &'a Shape, read: &'a Shape) -> Vec<Mismatch> {
@@ -118,18 +152,28 @@ impl<'a> Comparison<'a> {
         match (written, read) {
             (_, Shape::Scalar(Scalar::Any)) | (Shape::Literal(_), _) => Vec::new(),
             (Shape::Scalar(w), Shape::Scalar(r)) if contains(r, w) => Vec::new(),
-            (Shape::Object(w), Shape::Object(r)) => {
-                let mismatches = self.objects(w, r);
-                let variants = w.tags().filter_map(|(_, tag)| tag.tag_value().and(tag.shape.variant()));
-                variants.fold(mismatches, |mismatches, variant| within(&format!("::{variant}"), mismatches))
+            (Shape::Scalar(w), Shape::Scalar(r)) if contains(&without_format(r), w) => {
+                here(Cause::Format { written: w.to_string(), read: r.to_string() })
             }
+            (Shape::Object(w), Shape::Object(r)) => match w.variant_step().as_str() {
+                "" => self.objects(w, r),
+                step => within(step, self.objects(w, r)),
+            },
+            (Shape::Tuple(w), Shape::Tuple(r)) if is_reordered(w, r) => here(Cause::Reordered),
             (Shape::Tuple(items), _) => {
                 let reader = |index| if let Shape::Tuple(read) = read { read.get(index) } else { read.element() };
                 let pairs = items.iter().enumerate().filter_map(|(index, item)| Some((index, item, reader(index)?)));
                 pairs.flat_map(|(index, w, r)| self.nested(&format!(".{index}"), w, r)).collect()
             }
             _ => match (written.element(), read.element()) {
-                (Some(w), Some(r)) => self.nested("[]", w, r),
+                (Some(w), Some(r)) => {
+                    let mut mismatches = self.nested("[]", w, r);
+                    // A set loses the order and the duplicates of a list.
+                    if matches!(written, Shape::List(_)) && !matches!(read, Shape::List(_)) {
+                        mismatches.push(Mismatch::new(self.other_type(written, read, true)));
+                    }
+                    mismatches
+                }
                 _ => here(self.other_type(written, read, true)),
             },
         }
@@ -141,6 +185,9 @@ impl<'a> Comparison<'a> {
             let step = field.step(name);
             let is_optional = field.written == Presence::Optional;
             let cause = if let Some((own, reader)) = read.reader_of(name) {
+                if provided.contains(&own) {
+                    mismatches.extend(within(&step, here(Cause::DuplicateField(own.clone()))));
+                }
                 provided.push(own);
                 mismatches.extend(self.nested(&step, &field.shape, &reader.shape));
                 (is_optional && reader.read == Presence::Required).then_some(Cause::MissingField { sometimes: true })
@@ -154,7 +201,8 @@ impl<'a> Comparison<'a> {
                         None
                     }
                     // The writer does not read the field either.
-                    Others::Ignored if field.read == Presence::Skipped => None,
+                    Others::Ignored if field.read == Presence::Skipped => renamed_for_writing(name, written, read),
+                    Others::Ignored if read.fields.contains_key(name) => Some(Cause::UnreadField),
                     Others::Ignored => Some(Cause::DroppedField { optional: is_optional }),
                     _ => Some(Cause::DeniedField { optional: is_optional }),
                 }
@@ -263,6 +311,27 @@ fn is_fallback(case: &Shape, reader: &Shape, readers: &[&Shape]) -> bool {
     }
 }
 
+/// Detects `rename(serialize = name)`, which looks like a new unread field and an old unwritten one.
+fn renamed_for_writing(name: &str, written: &Object, read: &Object) -> Option<Cause> {
+    let is_unwritten = |own: &String| written.fields.get(own).is_some_and(|field| field.written == Presence::Skipped);
+    let (own, _) = read.fields(Side::Written).find(|(own, _)| is_unwritten(own))?;
+    (!read.fields.contains_key(name)).then(|| Cause::Renamed { written: name.to_owned(), read: own.clone() })
+}
+
+/// This compares the names of the Rust types, which are all that distinguishes two newtypes of one type.
+fn is_reordered(written: &[Shape], read: &[Shape]) -> bool {
+    let count = |items: &[Shape], item| items.iter().filter(|other| *other == item).count();
+    written != read && written.iter().all(|item| count(written, item) == count(read, item))
+}
+
+fn without_format(scalar: &Scalar) -> Scalar {
+    match *scalar {
+        Scalar::Integer { signed, bits, .. } => Scalar::Integer { signed, bits, nonzero: false },
+        Scalar::String { .. } => Scalar::String { format: None },
+        _ => scalar.clone(),
+    }
+}
+
 /// Whether every value of `inner` is a value of `outer`.
 fn contains(outer: &Scalar, inner: &Scalar) -> bool {
     match (outer, inner) {
@@ -280,7 +349,7 @@ fn contains(outer: &Scalar, inner: &Scalar) -> bool {
 }
 
 fn here(cause: Cause) -> Vec<Mismatch> {
-    vec![Mismatch { path: Vec::new(), cause, origin: None }]
+    vec![Mismatch::new(cause)]
 }
 
 fn within(step: &str, mut mismatches: Vec<Mismatch>) -> Vec<Mismatch> {

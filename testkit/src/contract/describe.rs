@@ -2,36 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gristmill::generated::contract::{self, Contract, Described, Visitor};
+use gristmill::generated::contract::{self, Contract, Described, Endpoint, Visitor};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 
+use super::constraints::{Constraints, constraints};
 use super::json_schema::{convert, merge};
-use super::probe::{is_plain_struct, probe};
+use super::probe::behaviour::observe;
+use super::probe::{is_plain_struct, probe, round_trip};
 use super::shape::{Shape, Types};
-use super::version::{Access, Collection, Method, State, Version};
+use super::version::{
+    Access, Collection, Details, Method, NAME, STATE, State, Step, Topic, Version, metadata_path, step_path, topic_path,
+};
 
-pub(super) fn describe<G: Contract>() -> Version {
-    let mut describer = Describer {
-        version: Version {
-            kind: G::KIND.to_owned(),
-            name: Shape::STRING,
-            state: None,
-            collections: BTreeMap::new(),
-            indexes: BTreeMap::new(),
-            methods: BTreeMap::new(),
-            types: Types::default(),
-        },
-        written: SchemaSettings::draft2020_12().for_serialize().into_generator(),
-        read: SchemaSettings::draft2020_12().for_deserialize().into_generator(),
-        complete: BTreeSet::new(),
-    };
-    G::describe(&mut describer);
-    describer.version
-}
-
-struct Describer {
-    version: Version,
+#[derive(Debug)]
+pub(super) struct Describer {
+    pub(super) version: Version,
+    /// Those of the arguments of the current method. They count if it is an endpoint.
+    constraints: Constraints,
     written: SchemaGenerator,
     read: SchemaGenerator,
     /// The named types that have been converted from both generators. A skipped field reaches only one of them.
@@ -39,10 +27,57 @@ struct Describer {
 }
 
 impl Describer {
-    fn probed<T: Described>(&mut self) -> Shape {
+    /// Describes a grain. Without `details` to fill in, the result is what 0.1.2 has recorded.
+    pub(super) fn of<G: Contract>(details: Option<Details>) -> Self {
+        let mut describer = Self {
+            version: Version {
+                kind: G::KIND.to_owned(),
+                name: Shape::STRING,
+                state: None,
+                collections: BTreeMap::new(),
+                indexes: BTreeMap::new(),
+                methods: BTreeMap::new(),
+                types: Types::default(),
+                details,
+                without_schema: BTreeSet::new(),
+            },
+            constraints: Constraints::new(),
+            written: SchemaSettings::draft2020_12().for_serialize().into_generator(),
+            read: SchemaSettings::draft2020_12().for_deserialize().into_generator(),
+            complete: BTreeSet::new(),
+        };
+        describer.add_detail(|details| details.constraints.insert(NAME.to_owned(), BTreeMap::new()));
+        G::describe(&mut describer);
+        describer
+    }
+
+    pub(super) fn step_result<T: Described>(&mut self, job: &str, name: &str) {
+        let result = Some(self.probed::<T>(&step_path(job, name)));
+        self.add_step(job, name, Step { result });
+    }
+
+    fn add_step(&mut self, job: &str, name: &str, step: Step) {
+        self.add_detail(|details| details.steps.entry(job.to_owned()).or_default().insert(name.to_owned(), step));
+    }
+
+    fn add_detail<R>(&mut self, add: impl FnOnce(&mut Details) -> R) {
+        if let Some(details) = &mut self.version.details {
+            add(details);
+        }
+    }
+
+    fn probed<T: Described>(&mut self, path: &str) -> Shape {
         let mut shape = self.shape::<T>();
         probe::<T>(&mut shape, &mut self.version.types);
+        if let Some(details) = &mut self.version.details {
+            observe(&self.version.types, &shape, path, round_trip::<T>, &mut details.behaviour);
+        }
         shape
+    }
+
+    fn constraints_of<T: JsonSchema>(&mut self, path: &str) -> Constraints {
+        let schema = self.read.subschema_for::<T>();
+        constraints(schema.as_value(), self.read.definitions(), path)
     }
 
     fn shape<T: JsonSchema>(&mut self) -> Shape {
@@ -71,16 +106,19 @@ impl Describer {
 
 impl Visitor for Describer {
     fn name<T: Described>(&mut self) {
-        self.version.name = self.probed::<T>();
+        self.version.name = self.probed::<T>(NAME);
+        let constraints = self.constraints_of::<T>(NAME);
+        self.add_detail(|details| details.constraints.extend(constraints));
     }
 
     fn state<T: Described>(&mut self, schema: u32, reads_schema: u32) {
-        let (shape, keeps_unknown_fields) = (self.probed::<T>(), is_plain_struct::<T>());
+        let shape = self.probed::<T>(STATE);
+        let keeps_unknown_fields = is_plain_struct::<T>();
         self.version.state = Some(State { shape, schema, reads_schema, keeps_unknown_fields });
     }
 
     fn collection<K: JsonSchema, V: Described>(&mut self, name: &str) {
-        let collection = Collection { key: self.shape::<K>(), row: self.probed::<V>() };
+        let collection = Collection { key: self.shape::<K>(), row: self.probed::<V>(&format!("Self[{name}]")) };
         self.version.collections.insert(name.to_owned(), collection);
     }
 
@@ -96,21 +134,58 @@ impl Visitor for Describer {
             contract::Access::Stream => Access::Stream,
             contract::Access::Job => Access::Job,
         };
-        let (result, refusal) = (self.probed::<T>(), Shape::NEVER);
+        self.constraints.clear();
+        let result = self.probed::<T>(&format!("Self::{name}.result"));
+        let refusal = Shape::NEVER;
         self.version.methods.insert(name.to_owned(), Method { access, arguments: BTreeMap::new(), result, refusal });
     }
 
     fn argument<T: Described>(&mut self, method: &str, name: &str) {
-        let shape = self.probed::<T>();
+        let path = format!("Self::{method}({name})");
+        let shape = self.probed::<T>(&path);
+        let constraints = self.constraints_of::<T>(&path);
+        self.constraints.extend(constraints);
         if let Some(method) = self.version.methods.get_mut(method) {
             method.arguments.insert(name.to_owned(), shape);
         }
     }
 
     fn refusal<E: Described>(&mut self, method: &str) {
-        let shape = self.probed::<E>();
+        let shape = self.probed::<E>(&format!("Self::{method}.refusal"));
         if let Some(method) = self.version.methods.get_mut(method) {
             method.refusal = shape;
         }
+    }
+
+    fn endpoint(&mut self, _: &str, _: Endpoint) {
+        let constraints = std::mem::take(&mut self.constraints);
+        self.add_detail(|details| details.constraints.extend(constraints));
+    }
+
+    fn self_only(&mut self, method: &str) {
+        self.add_detail(|details| details.self_only.insert(method.to_owned()));
+    }
+
+    fn step(&mut self, job: &str, name: &str) {
+        self.add_step(job, name, Step::default());
+    }
+
+    fn topic<M: Described>(&mut self, name: &str, is_durable: bool) {
+        // 0.1.2 has not recorded the named types of topics and metadata either.
+        if self.version.details.is_some() {
+            let message = self.probed::<M>(&topic_path(name));
+            self.add_detail(|details| details.topics.insert(name.to_owned(), Topic { message, is_durable }));
+        }
+    }
+
+    fn metadata<T: Described>(&mut self, name: &str) {
+        if self.version.details.is_some() {
+            let shape = self.probed::<T>(&metadata_path(name));
+            self.add_detail(|details| details.metadata.insert(name.to_owned(), shape));
+        }
+    }
+
+    fn without_schema(&mut self, type_name: &str) {
+        self.version.without_schema.insert(type_name.to_owned());
     }
 }

@@ -7,6 +7,7 @@ use gristmill_messages::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::coverage::not_covered;
 use super::shape::is_default;
 use super::version::Version;
 
@@ -30,6 +31,9 @@ pub(super) struct Record {
 struct File {
     format: u32,
     last: Value,
+    /// Of the last version, for the reader.
+    #[serde(skip_deserializing)]
+    not_covered: Vec<String>,
     /// Newest first.
     previous: Vec<Value>,
 }
@@ -51,9 +55,10 @@ pub(super) fn parse(bytes: impl AsRef<[u8]>) -> Result<Vec<Record>, String> {
 
 /// Formats `records`, which begin with the newest.
 pub(super) fn format(records: &[Record]) -> serde_json::Result<String> {
+    let not_covered = records.first().map(|last| not_covered(&last.version)).unwrap_or_default();
     let records = records.iter().map(serde_json::to_value).collect::<Result<Vec<_>, _>>()?;
     let previous = records.iter().zip(records.iter().skip(1)).map(|(newer, older)| patch(newer, older)).collect();
-    let file = File { format: FORMAT, last: records.into_iter().next().unwrap_or_default(), previous };
+    let file = File { format: FORMAT, last: records.into_iter().next().unwrap_or_default(), not_covered, previous };
     Ok(layout(&serde_json::to_value(file)?, "") + "\n")
 }
 

@@ -46,9 +46,16 @@ pub(super) fn explain(cause: &Cause, direction: Direction) -> (String, &'static 
         Direction::Own => ("this code", "it"),
     };
     let problem = match cause {
-        Cause::Type { written, read } | Cause::Range { written, read } => {
+        Cause::Type { written, read } | Cause::Range { written, read } | Cause::Format { written, read } => {
             format!("{writer} writes {written}, but {reader} reads {read}")
         }
+        Cause::RejectedValue(value) => format!("{writer} accepts {value}, which {reader} rejects"),
+        Cause::Reordered => "the elements of the tuple have another order".to_owned(),
+        Cause::OtherVariant { written, read } => {
+            format!("{writer} writes the variant `{written}`, which {reader} may read as `{read}`")
+        }
+        Cause::DuplicateField(other) => format!("{writer} writes two fields that {reader} reads as `{other}`"),
+        Cause::UnreadField => format!("{writer} writes this field, but {reader} replaces it with its default"),
         Cause::UnknownVariant(name) => format!("{writer} writes the variant `{name}`, which {reader} cannot read"),
         Cause::ReplacedVariant(name) => {
             format!("{writer} writes the variant `{name}`, which {reader} replaces with its `other` variant")
@@ -69,8 +76,18 @@ fn remedy(cause: &Cause, direction: Direction) -> &'static str {
         (Cause::Renamed { .. }, _) => {
             "Keep the stored name with `#[serde(rename)]`: an alias does not survive a rollback"
         }
-        (Cause::Type { .. } | Cause::Range { .. }, Direction::Own) => "Serialize and deserialize the same type",
-        (Cause::Type { .. } | Cause::Range { .. }, _) => "Keep the old type, and add the new one under another name",
+        (Cause::Type { .. } | Cause::Range { .. } | Cause::Format { .. }, Direction::Own) => {
+            "Serialize and deserialize the same type"
+        }
+        (Cause::Type { .. } | Cause::Range { .. } | Cause::Format { .. } | Cause::RejectedValue(_), _) => {
+            "Keep the old type, and add the new one under another name"
+        }
+        (Cause::Reordered, _) => "Keep their order",
+        (Cause::OtherVariant { .. }, _) => {
+            "Keep the variants. In an untagged enum, keep their order and add new ones last"
+        }
+        (Cause::DuplicateField(_), _) => "Do not use the name of one field as an alias of another",
+        (Cause::UnreadField, _) => "Keep `skip_deserializing` as it was, and add a field with another name",
         (Cause::MissingField { .. }, Direction::Forward) => {
             "Keep writing it under this name. To stop, first release a version that has `#[serde(default)]` on it"
         }

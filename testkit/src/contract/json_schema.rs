@@ -1,6 +1,6 @@
 //! Converts the two JSON Schemas of a type, for serializing and for deserializing, into one [`Shape`].
 //!
-//! Validation keywords such as `maximum` are ignored, because serde does not enforce them.
+//! Validation keywords such as `maximum` are left to `constraints`, because serde does not enforce them.
 
 use std::collections::BTreeSet;
 
@@ -88,6 +88,9 @@ impl Converter<'_> {
 
     /// The part of a schema that refers to no other schema.
     fn own(&mut self, schema: &Value) -> Option<Shape> {
+        if schema["$comment"] == "gristmill::Blob" {
+            return Some(blob());
+        }
         if let Some(value) = schema.get("const") {
             return Some(Shape::literal(value.clone()));
         }
@@ -196,6 +199,13 @@ fn one_of(cases: Vec<Shape>) -> Shape {
     Shape::OneOf(cases)
 }
 
+/// A `Blob` also reads the JSON of a `Vec<u8>`, which its schema does not publish.
+fn blob() -> Shape {
+    let text = Shape::Scalar(Scalar::String { format: Some("Blob".into()) });
+    let bytes = Shape::List(Shape::Scalar(Scalar::Integer { signed: false, bits: 8, nonzero: false }).into());
+    Shape::Asymmetric { written: text.clone().into(), read: Shape::OneOf(vec![text, bytes]).into() }
+}
+
 fn key(pattern: &str) -> Shape {
     Shape::Scalar(match pattern {
         r"^\d+$" | r"^-?\d+$" => Scalar::Integer { signed: pattern.contains('-'), bits: 64, nonzero: false },
@@ -204,7 +214,7 @@ fn key(pattern: &str) -> Shape {
 }
 
 /// Decodes the last segment of a JSON Pointer in a URI fragment.
-fn definition_name(reference: &str) -> String {
+pub(super) fn definition_name(reference: &str) -> String {
     let mut pieces = reference.rsplit('/').next().unwrap_or_default().split('%');
     let mut bytes = Vec::from(pieces.next().unwrap_or_default());
     for (hex, rest) in pieces.filter_map(|piece| piece.split_at_checked(2)) {
@@ -213,6 +223,6 @@ fn definition_name(reference: &str) -> String {
     String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
 }
 
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
     array.as_array().into_iter().flatten()
 }

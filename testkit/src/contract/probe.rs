@@ -3,10 +3,12 @@
 //!
 //! If the type rejects the generated values, the shape stays as it is: it has no aliases, and its sets are unordered.
 
-mod field_names;
-mod sample;
+pub(super) mod behaviour;
+pub(super) mod field_names;
+pub(super) mod sample;
 
 use std::collections::BTreeSet;
+use std::panic::catch_unwind;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,9 +23,18 @@ const SET_TRIALS: usize = 64;
 
 /// Completes `shape`, which describes `T`, and the named types that it refers to.
 pub(super) fn probe<T: Serialize + DeserializeOwned>(shape: &mut Shape, types: &mut Types) {
-    let round_trip = |value: &Value| serde_json::to_value(serde_json::from_str::<T>(&value.to_string())?);
-    let mut probe = Probe { types, seen: BTreeSet::new(), round_trip, field_names: field_names::<T> };
+    let mut probe = Probe { types, seen: BTreeSet::new(), round_trip: round_trip::<T>, field_names: field_names::<T> };
     probe.shape(shape, &Site::default());
+}
+
+/// Reads a document as a `T`, and writes it again.
+pub(super) fn round_trip<T: Serialize + DeserializeOwned>(document: &Value) -> serde_json::Result<Value> {
+    contain_panic(|json| serde_json::to_value(serde_json::from_str::<T>(json)?), &document.to_string())
+}
+
+/// A type may panic on a generated value that its program never meets.
+fn contain_panic(run: fn(&str) -> serde_json::Result<Value>, json: &str) -> serde_json::Result<Value> {
+    catch_unwind(|| run(json)).unwrap_or_else(|_| Err(serde::de::Error::custom("it has panicked")))
 }
 
 /// Whether `T` is read as a struct with a fixed list of fields: it is no enum or map, and nothing is flattened into it.
@@ -31,10 +42,12 @@ pub(super) fn is_plain_struct<T: DeserializeOwned>() -> bool {
     field_names::<T>(&json!({}), "").is_some()
 }
 
+type RoundTrip = fn(&Value) -> serde_json::Result<Value>;
+
 struct Probe<'a> {
     types: &'a mut Types,
     seen: BTreeSet<String>,
-    round_trip: fn(&Value) -> serde_json::Result<Value>,
+    round_trip: RoundTrip,
     field_names: fn(&Value, &str) -> Option<Names>,
 }
 
@@ -160,7 +173,7 @@ impl Probe<'_> {
             **key = Shape::Scalar(scalar);
         }
         if let Some(key) = sample(self.types, key, 0) {
-            self.shape(value, &site.member(siblings, &key.as_str().map_or_else(|| key.to_string(), Into::into)));
+            self.shape(value, &site.member(siblings, &key_text(&key)));
         }
     }
 
@@ -194,6 +207,10 @@ fn key_types() -> impl Iterator<Item = (String, Scalar)> {
     });
     let strings = strings.map(|(key, format)| (key.to_owned(), Scalar::String { format: format.map(Into::into) }));
     strings.into_iter().chain(integers)
+}
+
+fn key_text(key: &Value) -> String {
+    key.as_str().map_or_else(|| key.to_string(), Into::into)
 }
 
 fn with_member(members: &Map<String, Value>, name: &str, value: Value) -> Value {

@@ -3,34 +3,46 @@
 //! Stored data outlives a version, so states, rows and the arguments of changes and jobs are compared with every
 //! recorded version. Only the last one runs alongside this code, in a rolling upgrade or its rollback.
 
+mod behaviour;
+mod declarations;
+mod identities;
 mod methods;
 
 use super::compare::{Cause, Mismatch, compare};
 use super::finding::{Direction, Finding, explain};
-use super::shape::{Shape, Side};
-use super::version::{State, Version};
+use super::shape::Shape;
+use super::version::{Details, NAME, STATE, State, Version};
 
 /// Lists why `new` cannot follow the `recorded` versions, which are numbered and begin with the last one. `grain` is
 /// the first segment of each path.
 pub(super) fn check(grain: &str, new: &Version, recorded: &[(u32, &Version)]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut own = Check { grain, new, old: new, number: None, findings: &mut findings };
+    let mut own = Check { new, old: new, number: None, findings: &mut findings };
     own.own_data();
     own.unordered_arguments();
     for (index, (number, old)) in recorded.iter().enumerate() {
-        let mut check = Check { grain, new, old, number: Some(*number), findings: &mut findings };
+        let mut check = Check { new, old, number: Some(*number), findings: &mut findings };
         check.stored();
         check.stored_calls();
+        check.declared_types(Direction::Backward);
         if index == 0 {
             check.rolling_upgrade();
             check.concurrent_calls();
+            check.declared_types(Direction::Forward);
+            check.declared_names();
+            check.constraints();
         }
+        if let Some((_, last)) = recorded.first() {
+            check.behaviour(last);
+        }
+    }
+    for finding in &mut findings {
+        finding.path = finding.path.replacen(STATE, grain, 1);
     }
     findings
 }
 
 struct Check<'a> {
-    grain: &'a str,
     new: &'a Version,
     old: &'a Version,
     number: Option<u32>,
@@ -47,52 +59,42 @@ enum Tolerate {
     AnyLoss,
 }
 
-impl Check<'_> {
+impl<'a> Check<'a> {
     fn own_data(&mut self) {
-        let (grain, new) = (self.grain, self.new);
-        let mut shapes = Vec::from_iter(new.state.as_ref().map(|state| (grain.to_owned(), &state.shape)));
-        shapes.extend(new.collections.iter().map(|(name, collection)| (format!("{grain}[{name}]"), &collection.row)));
-        for (name, method) in &new.methods {
-            shapes.extend(method.arguments.iter().map(|(own, shape)| (format!("{grain}::{name}({own})"), shape)));
-            shapes.push((format!("{grain}::{name}.result"), &method.result));
-            shapes.push((format!("{grain}::{name}.refusal"), &method.refusal));
-        }
-        for (path, shape) in shapes {
-            self.flow(&path, shape, shape, Direction::Own, Tolerate::AnyLoss);
+        for root in self.new.roots() {
+            self.flow(&root.path, root.shape, root.shape, Direction::Own, Tolerate::AnyLoss);
         }
     }
 
     fn stored(&mut self) {
-        let (grain, old, new) = (self.grain, self.old, self.new);
+        let Self { old, new, .. } = *self;
         if old.kind != new.kind {
             let problem = format!("the kind `{}` is now `{}`, which has none of its data", old.kind, new.kind);
-            self.report(grain, problem, format!("Write `#[grain(kind = {:?})]`", old.kind));
+            self.report(STATE, problem, format!("Write `#[grain(kind = {:?})]`", old.kind));
         }
-        if !self.is_same_type(&old.name, &new.name) {
-            self.report(&format!("{grain}.name()"), self.type_change(&old.name, &new.name), "Keep the `name_type`");
-        }
+        self.stored_names();
         match (&old.state, &new.state) {
-            (Some(_), None) => self.report(grain, "the stored state is no longer loaded", "Remove `memory`"),
+            (Some(_), None) => self.report(STATE, "the stored state is no longer loaded", "Remove `memory`"),
             (Some(old), Some(new)) => {
                 if old.schema > new.reads_schema {
                     let problem = format!(
                         "states with schema {} are stored, but `reads_schema` is {}",
                         old.schema, new.reads_schema
                     );
-                    self.report(grain, problem, format!("Write `#[grain(reads_schema = {})]`", old.schema));
+                    self.report(STATE, problem, format!("Write `#[grain(reads_schema = {})]`", old.schema));
                 }
-                self.flow(grain, &old.shape, &new.shape, Direction::Backward, tolerated_by(new));
+                self.flow(STATE, &old.shape, &new.shape, Direction::Backward, tolerated_by(new));
             }
             (None, _) => {}
         }
         for (name, before) in &old.collections {
-            let path = format!("{grain}[{name}]");
+            let path = format!("Self[{name}]");
             let Some(now) = new.collections.get(name) else {
                 let remedy = format!("Keep `Collection::new({name:?})` in the `#[grain]` block until it has no rows");
                 self.report(&path, "the collection was removed, but its rows may be stored", remedy);
                 continue;
             };
-            if !self.is_same_type(&before.key, &now.key) {
+            if !self.is_same_key(&before.key, &now.key) {
                 let remedy = "Keep the key type, and add a collection with another name";
                 self.report(&format!("{path}{{key}}"), self.type_change(&before.key, &now.key), remedy);
             }
@@ -101,51 +103,60 @@ impl Check<'_> {
     }
 
     fn rolling_upgrade(&mut self) {
-        let (grain, old, new) = (self.grain, self.old, self.new);
+        let Self { old, new, .. } = *self;
         if let (Some(old), Some(new)) = (&old.state, &new.state) {
             if new.schema > old.reads_schema {
                 let problem =
                     format!("`schema` is {}, but the recorded version reads up to {}", new.schema, old.reads_schema);
                 let remedy =
                     format!("First release `#[grain(schema = {}, reads_schema = {})]`", old.schema, new.schema);
-                self.report(grain, problem, remedy);
+                self.report(STATE, problem, remedy);
             }
-            self.flow(grain, &old.shape, &new.shape, Direction::Forward, tolerated_by(old));
-            self.renamed_fields(&old.shape, &new.shape);
+            self.flow(STATE, &old.shape, &new.shape, Direction::Forward, tolerated_by(old));
+            let collection = self.new.collections.keys().find(|name| !self.old.collections.contains_key(*name));
+            self.renamed_fields(STATE, &old.shape, &new.shape, collection);
+        }
+        if !self.has_finding(NAME) {
+            self.flow(NAME, &old.name, &new.name, Direction::Forward, Tolerate::Nothing);
         }
         for (name, now) in &new.collections {
             if let Some(before) = old.collections.get(name) {
-                self.flow(&format!("{grain}[{name}]"), &before.row, &now.row, Direction::Forward, Tolerate::Nothing);
+                self.flow(&format!("Self[{name}]"), &before.row, &now.row, Direction::Forward, Tolerate::Nothing);
             }
         }
         for (name, now) in &new.indexes {
-            if let Some(before) = old.indexes.get(name).filter(|before| !self.is_same_type(before, now)) {
+            let path = format!("Self index {name:?}");
+            if let Some(before) = old.indexes.get(name).filter(|before| !self.is_same_key(before, now)) {
                 let remedy = format!("Give the index a new name, such as \"{name}-2\"");
-                self.report(&format!("{grain} index {name:?}"), self.type_change(before, now), remedy);
+                self.report(&path, self.type_change(before, now), remedy);
             }
         }
     }
 
-    /// A renamed top-level field stays in the stored state, but its value is no longer seen.
-    fn renamed_fields(&mut self, old: &Shape, new: &Shape) {
-        let (before, now) = (self.old.types.cases(old, Side::Written), self.new.types.cases(new, Side::Read));
-        let ([Shape::Object(before)], [Shape::Object(now)]) = (before.as_slice(), now.as_slice()) else { return };
-        for (name, removed) in before.fields(Side::Written).filter(|(name, _)| now.reader_of(name).is_none()) {
-            let mut added = now.fields(Side::Read).filter(|(name, _)| !before.fields.contains_key(*name));
-            if let Some((other, _)) = added.find(|(_, added)| self.is_same_type(&removed.shape, &added.shape)) {
-                let problem = format!("the field seems to be renamed to `{other}`, which does not get its value");
-                let remedy = format!(
-                    "Write `#[serde(rename = {name:?})]`. If they are unrelated, keep `{name}` with \
-                     `#[serde(default, skip_serializing)]`"
-                );
-                self.report(&format!("{}.{name}", self.grain), problem, remedy);
-            }
+    /// Where a field may be removed and one may be added, doing both at once is most likely a rename or a move.
+    fn renamed_fields(&mut self, path: &str, old: &Shape, new: &Shape, new_collection: Option<&String>) {
+        let dropped = |direction| {
+            let mut mismatches = self.mismatches(path, old, new, direction);
+            mismatches.retain(|mismatch| matches!(mismatch.cause, Cause::DroppedField { .. }));
+            mismatches
+        };
+        let added = dropped(Direction::Forward).first().map(|added| added.path.concat());
+        let Some(added) = added.as_ref().or(new_collection) else { return };
+        let added = added.trim_start_matches('.');
+        for removed in dropped(Direction::Backward) {
+            let Some(name) = removed.path.last().and_then(|step| step.strip_prefix('.')) else { continue };
+            let problem = format!("the field seems to be renamed or moved to `{added}`, which does not get its value");
+            let remedy = format!(
+                "Write `#[serde(rename = {name:?})]`. If they are unrelated, keep `{name}` with \
+                 `#[serde(default, skip_serializing)]`"
+            );
+            self.report(&format!("{path}{}", removed.path.concat()), problem, remedy);
         }
     }
 
     /// Reports what goes wrong when data flows in `direction` between the two shapes.
     fn flow(&mut self, path: &str, old: &Shape, new: &Shape, direction: Direction, tolerate: Tolerate) {
-        for mismatch in self.mismatches(old, new, direction) {
+        for mismatch in self.mismatches(path, old, new, direction) {
             let is_harmless = match tolerate {
                 Tolerate::Nothing => false,
                 Tolerate::TopLevelFields => is_top_level_field(&mismatch),
@@ -157,9 +168,18 @@ impl Check<'_> {
         }
     }
 
-    fn mismatches(&self, old: &Shape, new: &Shape, direction: Direction) -> Vec<Mismatch> {
-        let (old, new) = ((&self.old.types, old), (&self.new.types, new));
-        if direction == Direction::Forward { compare(new, old) } else { compare(old, new) }
+    fn mismatches(&self, path: &str, old: &Shape, new: &Shape, direction: Direction) -> Vec<Mismatch> {
+        let mut sides = [(self.old, old), (self.new, new)];
+        if direction == Direction::Forward {
+            sides.reverse();
+        }
+        let [(writer, written), (reader, read)] = sides;
+        let mut mismatches = compare((&writer.types, written), (&reader.types, read));
+        mismatches.retain(|mismatch| {
+            !matches!(mismatch.cause, Cause::Format { .. })
+                || !behaviour::is_unenforced(reader, path, read, &format!("{path}{}", mismatch.path.concat()))
+        });
+        mismatches
     }
 
     fn report_mismatch(&mut self, path: &str, mismatch: &Mismatch, direction: Direction) {
@@ -188,13 +208,13 @@ impl Check<'_> {
         }
     }
 
-    fn is_same_type(&self, old: &Shape, new: &Shape) -> bool {
-        [Direction::Backward, Direction::Forward].iter().all(|it| self.mismatches(old, new, *it).is_empty())
+    fn has_finding(&self, path: &str) -> bool {
+        self.findings.iter().any(|finding| finding.path == path && finding.version.is_some())
     }
 
-    fn type_change(&self, old: &Shape, new: &Shape) -> String {
-        let (old, new) = (self.old.types.summary(old, Side::Read), self.new.types.summary(new, Side::Read));
-        if old == new { format!("the {old} has changed") } else { format!("the type has changed from {old} to {new}") }
+    /// Those of the old and the new version.
+    fn details(&self) -> Option<(&'a Details, &'a Details)> {
+        self.old.details.as_ref().zip(self.new.details.as_ref())
     }
 }
 
@@ -211,6 +231,9 @@ fn can_stay_unused(cause: &Cause) -> bool {
     matches!(
         cause,
         Cause::Range { .. }
+            | Cause::Format { .. }
+            | Cause::RejectedValue(_)
+            | Cause::UnreadField
             | Cause::UnknownVariant(_)
             | Cause::ReplacedVariant(_)
             | Cause::DroppedField { .. }

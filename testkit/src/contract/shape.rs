@@ -136,6 +136,7 @@ impl Types {
             Shape::Tuple(items) => format!("tuple of {}", items.len()),
             Shape::Object(Object { others: Others::Map { .. }, .. }) => "map".to_owned(),
             Shape::Object(_) => "struct".to_owned(),
+            Shape::Set(_) | Shape::UnorderedSet(_) => "set".to_owned(),
             _ => "list".to_owned(),
         };
         let mut cases: Vec<_> = self.cases(shape, side).into_iter().map(summary).collect();
@@ -190,6 +191,12 @@ impl Object {
 
     pub(super) fn tags(&self) -> impl Iterator<Item = (&String, &Field)> {
         self.fields.iter().filter(|(_, field)| field.tag)
+    }
+
+    /// The segment of a path that leads into an internally or adjacently tagged variant. Empty for other objects.
+    pub(super) fn variant_step(&self) -> String {
+        let variants = self.tags().filter_map(|(_, tag)| tag.tag_value().and(tag.shape.variant()));
+        variants.fold(String::new(), |step, variant| format!("::{variant}{step}"))
     }
 
     /// The field into which the member `name` is read.

@@ -1,10 +1,16 @@
 //! What one version of a grain stores and exchanges. Its serialized form is part of the contract file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::constraints::Constraints;
 use super::shape::{Shape, Types, is_default};
+
+/// The path of the state, with which all paths begin. Findings show the name of the grain instead.
+pub(super) const STATE: &str = "Self";
+pub(super) const NAME: &str = "Self.name()";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Version {
@@ -20,6 +26,75 @@ pub(super) struct Version {
     pub(super) indexes: BTreeMap<String, Shape>,
     pub(super) methods: BTreeMap<String, Method>,
     pub(super) types: Types,
+    /// `None` if 0.1.2 has recorded the version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) details: Option<Details>,
+    /// The Rust types of the topics and metadata keys that cannot be described.
+    #[serde(skip)]
+    pub(super) without_schema: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Details {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) topics: BTreeMap<String, Topic>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) metadata: BTreeMap<String, Shape>,
+    /// By job and name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) steps: BTreeMap<String, BTreeMap<String, Step>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) self_only: BTreeSet<String>,
+    /// Of the name, and of the arguments of the methods that a gateway may serve.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) constraints: Constraints,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) behaviour: Behaviour,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Topic {
+    pub(super) message: Shape,
+    pub(super) is_durable: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Step {
+    /// `None` unless the test states it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) result: Option<Shape>,
+}
+
+/// What the types do with generated values, by path. Values are JSON texts, because a merge patch has no `null`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Behaviour {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) defaults: BTreeMap<String, DefaultValue>,
+    /// The values that are not written as they were read.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) conversions: BTreeMap<String, BTreeMap<String, Outcome>>,
+    /// The places that accept none of the values, so that nothing is known about their parts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) rejected: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum DefaultValue {
+    Varies,
+    /// The field omits its default, which is none of the values that were tried.
+    Uncommon,
+    #[serde(untagged)]
+    Json(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Rejected,
+    Becomes(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -58,11 +133,76 @@ pub(super) enum Access {
     Job,
 }
 
+/// A type that is stored or sent as JSON.
+pub(super) struct Root<'a> {
+    pub(super) path: String,
+    pub(super) shape: &'a Shape,
+    /// Whether its values may outlive the next version.
+    pub(super) is_stored: bool,
+}
+
+impl Version {
+    pub(super) fn roots(&self) -> Vec<Root<'_>> {
+        let stored = |path, shape| Root { path, shape, is_stored: true };
+        let mut roots = vec![stored(NAME.to_owned(), &self.name)];
+        roots.extend(self.state.as_ref().map(|state| stored(STATE.to_owned(), &state.shape)));
+        roots.extend(self.collections.iter().map(|(name, it)| stored(format!("Self[{name}]"), &it.row)));
+        for (name, method) in &self.methods {
+            let is_stored = method.access.is_stored();
+            for (argument, shape) in &method.arguments {
+                roots.push(Root { path: format!("Self::{name}({argument})"), shape, is_stored });
+            }
+            roots.push(Root { path: format!("Self::{name}.result"), shape: &method.result, is_stored: false });
+            roots.push(Root { path: format!("Self::{name}.refusal"), shape: &method.refusal, is_stored: false });
+        }
+        roots.extend(self.details.iter().flat_map(Details::roots));
+        roots
+    }
+
+    /// The parts that are the same in every run. A default may depend on the environment.
+    pub(super) fn reproducible(&self) -> Self {
+        let details = self.details.clone().map(|details| Details { behaviour: Behaviour::default(), ..details });
+        Self { details, without_schema: BTreeSet::new(), ..self.clone() }
+    }
+}
+
+impl Details {
+    pub(super) fn roots(&self) -> Vec<Root<'_>> {
+        let stored = |path, shape| Root { path, shape, is_stored: true };
+        let mut roots = Vec::from_iter(self.topics.iter().map(|(name, it)| stored(topic_path(name), &it.message)));
+        roots.extend(self.metadata.iter().map(|(name, shape)| stored(metadata_path(name), shape)));
+        for (job, steps) in &self.steps {
+            for (name, step) in steps {
+                roots.extend(step.result.as_ref().map(|result| stored(step_path(job, name), result)));
+            }
+        }
+        roots
+    }
+}
+
+impl Behaviour {
+    pub(super) fn outcome(&self, path: &str, input: &Value) -> Option<&Outcome> {
+        self.conversions.get(path)?.get(&input.to_string())
+    }
+}
+
 impl Access {
     /// Whether calls of such a method, with their arguments, may outlive the version that has made them.
     pub(super) const fn is_stored(self) -> bool {
         matches!(self, Self::Change | Self::Job)
     }
+}
+
+pub(super) fn topic_path(name: &str) -> String {
+    format!("Self topic `{name}`")
+}
+
+pub(super) fn metadata_path(name: &str) -> String {
+    format!("Self metadata `{name}`")
+}
+
+pub(super) fn step_path(job: &str, name: &str) -> String {
+    format!("Self::{job} step `{name}`")
 }
 
 fn never() -> Shape {

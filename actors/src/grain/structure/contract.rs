@@ -9,6 +9,7 @@ use super::collection::Collection;
 pub use super::endpoint::{Endpoint, accept_name, reencode_value};
 use crate::call::GrainError;
 use crate::call::call_error::REFUSAL;
+use crate::call::metadata::MetadataKey;
 use crate::node::index::Index;
 
 /// A grain with `#[grain(contract)]`.
@@ -42,6 +43,40 @@ pub trait Visitor {
     fn refusal<E: Described>(&mut self, method: &str);
     /// Marks a method that may be served to callers outside the program.
     fn endpoint(&mut self, _method: &str, _endpoint: Endpoint) {}
+    /// Marks a method that only its own grain may call.
+    fn self_only(&mut self, _method: &str) {}
+    /// A step of a job, if its name is a literal in the job's body.
+    fn step(&mut self, _job: &str, _name: &str) {}
+    /// A topic with the type of its messages.
+    fn topic<M: Described>(&mut self, _name: &str, _is_durable: bool) {}
+    /// A metadata key with the type of its value.
+    fn metadata<T: Described>(&mut self, _name: &str) {}
+    /// The Rust type of a topic or a metadata key that cannot be described.
+    fn without_schema(&mut self, _type_name: &str) {}
+}
+
+/// A topic or a metadata key, whose type need not implement `JsonSchema`. `__describe` resolves to an inherent method
+/// if it does, and otherwise to [`WithoutSchema`].
+#[derive(Debug)]
+pub struct Declaration<T>(pub T);
+
+impl<T: Described> Declaration<MetadataKey<T>> {
+    /// Passes the key to `visitor`.
+    pub fn __describe(&self, visitor: &mut impl Visitor) {
+        visitor.metadata::<T>(self.0.name());
+    }
+}
+
+/// See [`Declaration`].
+pub trait WithoutSchema {
+    /// Passes the name of the type to `visitor`.
+    fn __describe(&self, visitor: &mut impl Visitor);
+}
+
+impl<T> WithoutSchema for Declaration<T> {
+    fn __describe(&self, visitor: &mut impl Visitor) {
+        visitor.without_schema(std::any::type_name::<T>());
+    }
 }
 
 /// How a method runs.

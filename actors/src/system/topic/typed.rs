@@ -19,6 +19,8 @@ use crate::call::{DecodeError, GrainError};
 use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
 use crate::grain::durable::turn::Turn;
 use crate::grain::structure::GrainState;
+#[cfg(feature = "contract")]
+use crate::grain::structure::contract::{Declaration, Described, Visitor};
 use crate::grain::structure::support::Handles;
 use crate::node::Published;
 use crate::node::context::ClusterContext;
@@ -164,6 +166,14 @@ impl<M> Clone for Topic<M> {
 impl<M> fmt::Debug for Topic<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Topic").field("name", &self.name).field("is_durable", &self.is_durable).finish()
+    }
+}
+
+#[cfg(feature = "contract")]
+impl<M: Described> Declaration<Topic<M>> {
+    /// Passes the topic to `visitor`.
+    pub fn __describe(&self, visitor: &mut impl Visitor) {
+        visitor.topic::<M>(&self.0.name, self.0.is_durable);
     }
 }
 

@@ -7,11 +7,11 @@ use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::{Error, Map, Value};
 
-pub(super) type Names = &'static [&'static str];
+pub(in crate::contract) type Names = &'static [&'static str];
 
 /// The names of the struct that reads the value at `pointer`. Returns `None` if serde reads it as a map or from a
 /// buffer, which it does for `flatten` and for enums that are not externally tagged.
-pub(super) fn field_names<T: DeserializeOwned>(document: &Value, pointer: &str) -> Option<Names> {
+pub(in crate::contract) fn field_names<T: DeserializeOwned>(document: &Value, pointer: &str) -> Option<Names> {
     let names = Cell::new(None);
     // The names are valid even if a later part of the document is rejected.
     drop(T::deserialize(Recorder { value: document, target: document.pointer(pointer)?, names: &names }));

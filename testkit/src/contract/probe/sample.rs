@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 use crate::contract::shape::{Object, Presence, Scalar, Shape, Side, Types};
 
 /// Returns a small value, or `None` if the type has none. Different seeds give different values where possible.
-pub(super) fn sample(types: &Types, shape: &Shape, seed: u8) -> Option<Value> {
+pub(in crate::contract) fn sample(types: &Types, shape: &Shape, seed: u8) -> Option<Value> {
     Sampler { types, seed, enclosing: Vec::new() }.value(shape)
 }
 
@@ -68,6 +68,7 @@ fn scalar_value(scalar: &Scalar, digit: u8) -> Value {
             "ip" | "ipv4" => format!("192.0.2.{digit}"),
             "ipv6" => format!("2001:db8::{digit}"),
             "uri" => format!("https://example.com/{digit}"),
+            "Blob" => format!("AAA{digit}"),
             "email" => format!("{digit}@example.com"),
             _ => digit.to_string(),
         }),

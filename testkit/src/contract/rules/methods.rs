@@ -14,7 +14,7 @@ impl Check<'_> {
     pub(super) fn unordered_arguments(&mut self) {
         for (name, method) in self.new.methods.iter().filter(|(_, method)| method.access.is_stored()) {
             for (argument, shape) in &method.arguments {
-                let path = format!("{}::{name}({argument})", self.grain);
+                let path = format!("Self::{name}({argument})");
                 for path in unordered_sets(&self.new.types, shape, path, &mut BTreeSet::new()) {
                     let problem = format!("the order of this set is not reproducible, but {HASH}");
                     self.report(&path, problem, "Use a `BTreeSet` or a `Vec`");
@@ -37,7 +37,7 @@ impl Check<'_> {
                 self.old_call(name, old, "old nodes still call it during the upgrade");
             }
             let Some(new) = self.new.methods.get(name) else { continue };
-            let path = format!("{}::{name}", self.grain);
+            let path = format!("Self::{name}");
             for (argument, before) in &old.arguments {
                 if let Some(now) = new.arguments.get(argument) {
                     self.new_argument(&format!("{path}({argument})"), before, now, new.access);
@@ -47,15 +47,21 @@ impl Check<'_> {
                 self.flow(&format!("{path}.result"), &old.result, &new.result, direction, Tolerate::AnyLoss);
                 self.flow(&format!("{path}.refusal"), &old.refusal, &new.refusal, direction, Tolerate::AnyLoss);
             }
+            self.renamed_fields(&format!("{path}.result"), &old.result, &new.result, None);
+            self.renamed_fields(&format!("{path}.refusal"), &old.refusal, &new.refusal, None);
         }
     }
 
     /// Checks that this code accepts a call of the old version.
     fn old_call(&mut self, name: &str, old: &Method, reason: &str) {
-        let path = format!("{}::{name}", self.grain);
+        let path = format!("Self::{name}");
         let Some(new) = self.new.methods.get(name) else {
             return self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
         };
+        if self.details().is_some_and(|(old, new)| new.self_only.contains(name) && !old.self_only.contains(name)) {
+            let problem = format!("the method is now `self_only`, but {reason}");
+            self.report(&path, problem, "Accept this change once no other caller uses it");
+        }
         if old.access != new.access {
             let ((before, signature), (now, _)) = (words(old.access), words(new.access));
             let reason = match (old.access, new.access) {
@@ -87,7 +93,7 @@ impl Check<'_> {
 
     /// Checks what the old version makes of an argument that this code sends.
     fn new_argument(&mut self, path: &str, old: &Shape, new: &Shape, access: Access) {
-        for mismatch in self.mismatches(old, new, Direction::Forward) {
+        for mismatch in self.mismatches(path, old, new, Direction::Forward) {
             // The old member answers `UNIMPLEMENTED` without running the method.
             if matches!(mismatch.cause, Cause::UnknownVariant(_)) {
                 continue;
@@ -98,6 +104,13 @@ impl Check<'_> {
                 let remedy = r#"Make it an `Option` with `#[serde(default, skip_serializing_if = "Option::is_none")]`"#;
                 self.report(&format!("{path}{}", mismatch.path.concat()), problem, remedy);
             }
+        }
+        if access.is_stored()
+            && !self.findings.iter().any(|finding| finding.path.starts_with(path))
+            && let Some(path) = self.written_differently(path, old, new)
+        {
+            let problem = format!("the same value now has other JSON, but {HASH}");
+            self.report(&path, problem, "Keep the names that are written, and `skip_serializing_if` as it was");
         }
     }
 }

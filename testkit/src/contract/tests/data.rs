@@ -33,17 +33,6 @@ fn rewrite<T: Described>(value: &Value) -> Option<Value> {
     serde_json::to_value(serde_json::from_str::<T>(&value.to_string()).ok()?).ok()
 }
 
-struct Rows<T>(PhantomData<T>);
-
-impl<T: Described> Contract for Rows<T> {
-    const KIND: &'static str = "g";
-
-    fn describe(visitor: &mut impl Visitor) {
-        visitor.state::<()>(1, 1);
-        visitor.collection::<u8, T>("c");
-    }
-}
-
 const UUID: &str = "67e55044-10b1-426f-9247-bb680e5fe0c8";
 
 #[test]
@@ -72,12 +61,27 @@ fn strings_are_compared_by_their_format() {
 }
 
 #[test]
+fn a_blob_reads_a_list_but_does_not_write_one() {
+    change::<Vec<u8>, gristmill::calls::Blob>(json!([[1]]), &[": this code writes string (Blob)"]);
+    assert!(describe::<Stored<Of<gristmill::calls::Blob>>>().details.unwrap().behaviour.rejected.is_empty());
+}
+
+#[test]
+fn a_field_that_rejects_generated_values_can_get_a_default() {
+    fn loopback() -> std::net::SocketAddr {
+        ([127, 0, 0, 1], 1).into()
+    }
+    types! { struct Defaulted { #[serde(default = "loopback")] x: std::net::SocketAddr } }
+    change::<Of<std::net::SocketAddr>, Defaulted>(json!([{"x": "127.0.0.1:2"}]), &[]);
+}
+
+#[test]
 fn options_lists_and_tuples_are_compared_by_element() {
     change::<Option<Of<u8>>, Option<Box<Of<u8>>>>(json!([null, {"x": 1}]), &[]);
     change::<u8, Option<u8>>(json!([null]), &[": two steps"]);
     change::<Option<u8>, u8>(json!([null]), &[": writes u8 or null"]);
     change::<[u8; 2], (u8, u8)>(json!([[1, 2]]), &[]);
-    change::<Vec<u8>, BTreeSet<u8>>(json!([[1, 2]]), &[]);
+    change::<Vec<u8>, BTreeSet<u8>>(json!([[2, 1]]), &[": reads set"]);
     change::<[u8; 2], Vec<u8>>(json!([[1]]), &[": writes list"]);
     change::<(u8, u8), (u8, u8, u8)>(json!([[1, 2]]), &[": tuple of 2", ": tuple of 3"]);
     change::<Vec<(u8, u16)>, Vec<(u8, u8)>>(json!([[[1, 256]]]), &["[].1: reads u8"]);
@@ -196,7 +200,7 @@ fn an_enum_keeps_its_representation_and_its_forms() {
     change::<External, Internal>(json!([{"A": {"x": 1}}]), &[": another form", ": another form"]);
     change::<Unit, External>(json!(["A"]), &[": another form", ": another form"]);
     change::<Fallback, More>(json!([{"t": "B"}]), &[": replaces with its `other` variant"]);
-    change::<Specific, Shadowed>(json!([{"x": 1, "y": 2}]), &[".y: this code drops it"]);
+    change::<Specific, Shadowed>(json!([{"x": 1, "y": 2}]), &[": may read as `struct (x: u8)`"]);
 }
 
 #[test]

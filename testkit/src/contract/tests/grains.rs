@@ -29,10 +29,14 @@ fn top_level_fields_of_a_plain_state_are_preserved() {
 fn a_field_can_be_erased_but_not_renamed() {
     types! {
         struct Erased { x: u8, #[serde(rename = "y", default, skip_serializing)] _y: Option<String> }
+        struct Half { x: u8, #[serde(rename(serialize = "z"))] y: Option<String> }
         struct Renamed { x: u8, z: Option<String> }
     }
     assert_findings(&[&describe::<Stored<Of<Wider>>>(), &describe::<Stored<Of<Erased>>>()], &[]);
     assert_findings(&[&describe::<Stored<Wider>>(), &describe::<Stored<Renamed>>()], &[r#"G.y: rename = "y""#]);
+    assert_findings(&[&describe::<Stored<Wider>>(), &describe::<Stored<Half>>()], &["G.z: knows only `y`"]);
+    let moved = grain!(state<Of<u8>>(1, 1), collection<u8, u8>("c"));
+    assert_findings(&[&describe::<Stored<Wider>>(), &moved], &["G.y: moved to `c`"]);
 }
 
 #[test]
@@ -99,6 +103,13 @@ fn the_identity_of_stored_data_must_not_change() {
     assert_findings(&[&old, &Version { kind: "h".into(), ..old.clone() }], &[r#"G: kind = "g""#]);
     assert_findings(&[&describe::<Stored<u8>>(), &grain!()], &["G: Remove `memory`"]);
     assert_findings(&[&grain!(), &describe::<Stored<u8>>()], &[]);
+}
+
+#[test]
+fn two_upgrades_widen_the_type_of_the_name() {
+    let old = grain!(name<u32>(), state<()>(1, 1));
+    assert_findings(&[&old, &grain!(name<u64>(), state<()>(1, 1))], &["G.name(): two steps"]);
+    assert_findings(&[&old, &grain!(name<u64>(), state<()>(1, 2))], &[]);
 }
 
 /// A stored grain with the change `m`, which has these arguments.
@@ -186,6 +197,7 @@ fn arguments_must_keep_their_hash() {
     assert_findings(&[&change!(a: Of<u8>), &null], &["G::m(a).y: skip_serializing_if"]);
     let omitted = grain!(state<()>(1, 2), method<()>("m", Change), argument<Omitted>("m", "a"));
     assert_findings(&[&change!(a: Of<u8>), &omitted], &[]);
+    assert_findings(&[&change!(a: Null), &change!(a: Omitted)], &["G::m(a).y: other JSON"]);
     assert_findings(&[&change!(a: BTreeSet<Two>, b: Tagged<BTreeSet<String>>, c: HashMap<u8, Vec<u8>>)], &[]);
     assert_findings(
         &[&change!(a: HashSet<Two>, b: Vec<Tagged<HashSet<String>>>)],

@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::*;
-use crate::contract::verify;
+use crate::contract::{Describer, is_unchanged_since_0_1_2, verify};
 
 types! {
     struct Second { x: u8, y: Option<u8> }
@@ -99,7 +101,7 @@ fn a_bom_and_crlf_are_read_and_damage_is_reported() {
 }
 
 #[test]
-fn documentation_and_default_values_are_not_recorded() {
+fn documentation_and_unused_defaults_need_no_new_version() {
     let plain = {
         types! { struct State { #[serde(default)] x: u64, role: Role } enum Role { A, B } }
         describe::<Stored<State>>()
@@ -112,5 +114,61 @@ fn documentation_and_default_values_are_not_recorded() {
     fn process_id() -> u64 {
         std::process::id().into()
     }
-    assert_eq!(describe::<Stored<State>>(), plain);
+    let file = Scratch::new("documentation");
+    verify("G", plain, &file.0, "record").unwrap();
+    file.verify::<State>("").unwrap();
+}
+
+#[test]
+fn a_default_that_old_states_need_must_not_change() {
+    static DEFAULT: AtomicU64 = AtomicU64::new(1);
+    fn from_environment() -> u64 {
+        DEFAULT.load(Relaxed)
+    }
+    types! { struct State { x: u8, #[serde(default = "from_environment")] y: u64 } }
+    let file = Scratch::new("default");
+    file.verify::<Of<u8>>("record").unwrap();
+    file.verify::<State>("record").unwrap();
+    DEFAULT.store(2, Relaxed);
+    assert!(file.verify::<State>("").unwrap_err().contains("G.y (version 1): the default has changed"));
+
+    file.verify::<State>(&format!("accept:{}", file.0.display())).unwrap();
+    DEFAULT.store(3, Relaxed);
+    file.verify::<State>("").unwrap();
+}
+
+#[test]
+fn the_file_lists_what_is_not_covered() {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    fn next() -> u64 {
+        NEXT.fetch_add(1, Relaxed)
+    }
+    fn seconds() -> u64 {
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
+    }
+    types! {
+        struct State {
+            any: serde_json::Value,
+            #[serde(default = "next")] id: u64,
+            #[serde(default = "seconds")] created: u64,
+            peers: Vec<std::net::SocketAddr>,
+        }
+    }
+    let file = Scratch::new("coverage");
+    file.verify::<State>("record").unwrap();
+    for gap in ["Self.any: its schema", "Self.id: its default", "Self.created: its default", "Self.peers[]: its", "SQL"]
+    {
+        assert!(file.text().contains(gap), "{gap} is not in {}", file.text());
+    }
+}
+
+#[test]
+fn a_file_of_0_1_2_passes_until_it_is_recorded_again() {
+    let file = Scratch::new("released");
+    verify("G", Describer::of::<Stored<Second>>(None).version, &file.0, "record").unwrap();
+    assert!(is_unchanged_since_0_1_2::<Stored<Second>>(&file.0, ""));
+    assert!(!is_unchanged_since_0_1_2::<Stored<Broken>>(&file.0, ""));
+    assert!(!is_unchanged_since_0_1_2::<Stored<Second>>(&file.0, "record"));
+    file.verify::<Second>("record").unwrap();
+    assert!(file.text().contains("defaults"));
 }
