@@ -82,6 +82,23 @@ enum Page {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "t", content = "c")]
+enum Adjacent {
+    #[serde(alias = "Single")]
+    One(Line),
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind")]
+struct Renamed {
+    #[serde(rename(serialize = "n"), alias = "n")]
+    #[schemars(range(min = 1))]
+    number: u8,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct Flat {
     #[serde(flatten)]
     line: Line,
@@ -141,6 +158,9 @@ struct Form {
     external: Option<External>,
     tagged: Option<Tagged>,
     untagged: Option<Untagged>,
+    adjacent: Option<Adjacent>,
+    renamed: Option<Renamed>,
+    blobs: Vec<gristmill::calls::Blob>,
     flat: Option<Flat>,
     login: Option<Login>,
     any: Value,
@@ -210,6 +230,11 @@ const ACCEPTED: &[&str] = &[
     r#""untagged":{"qty":1}"#,
     r#""untagged":{"count":"0"}"#,
     r#""untagged":7"#,
+    r#""adjacent":{"t":"Single","c":{"qty":1}}"#,
+    r#""adjacent":{"t":"New"}"#,
+    r#""renamed":{"number":1}"#,
+    r#""renamed":{"n":1}"#,
+    r#""blobs":["AQ==",[1]]"#,
     r#""flat":{"qty":1,"memo":"A","Single":{"qty":1},"more":"a"}"#,
     r#""flat":{"count":1,"Nothing":null}"#,
     r#""login":{"pin":"1234","user":1}"#,
@@ -257,6 +282,9 @@ const REJECTED: &[(&str, &str)] = &[
     (r#""untagged":{"count":0}"#, "untagged.count"),
     (r#""untagged":{"qty":0}"#, "untagged.count"),
     (r#""untagged":1.5"#, "untagged"),
+    (r#""adjacent":{"t":"Single","c":{"qty":0}}"#, "adjacent.c.count"),
+    (r#""renamed":{"number":0}"#, "renamed.number"),
+    (r#""renamed":{"n":0}"#, "renamed.number"),
     (r#""flat":{"qty":0,"Nothing":null}"#, "flat.count"),
     (r#""flat":{"count":1,"Single":{"count":0}}"#, "flat.One.count"),
     (r#""flat":{"count":1,"Nothing":null,"more":"A"}"#, "flat.more"),
