@@ -27,6 +27,9 @@ pub(crate) struct Telemetry {
     pub(crate) events: Events,
     /// Limits the warnings of [`warn_throttled`].
     pub(crate) warnings: Throttle,
+    /// Limits the warnings about lost data of other versions.
+    #[cfg(feature = "serde")]
+    pub(crate) losses: throttle::Distinct,
     pub(crate) durable_calls: Mutex<CountedCalls>,
 }
 
@@ -52,8 +55,15 @@ impl CountedCalls {
 
 impl Telemetry {
     pub(crate) fn new(has_metrics: bool, events: Events, statistics: Arc<Statistics>) -> Self {
-        let (warnings, durable_calls) = Default::default();
-        Self { metrics: Metrics::new(has_metrics), statistics, events, warnings, durable_calls }
+        Self {
+            metrics: Metrics::new(has_metrics),
+            statistics,
+            events,
+            warnings: Throttle::default(),
+            #[cfg(feature = "serde")]
+            losses: throttle::Distinct::default(),
+            durable_calls: Mutex::default(),
+        }
     }
 
     /// Logs an event, adds it to the event log, and sends it to the subscribers.

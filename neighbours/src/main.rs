@@ -5,6 +5,7 @@
 
 mod actors;
 mod databases;
+mod json;
 mod tls;
 
 use std::path::PathBuf;
@@ -45,6 +46,7 @@ async fn main() -> Outcome {
     }
     tls::of_the_service(&certificates)?;
     actors::run().await?;
+    json::data_of_a_build_without_features_is_usable().await?;
     other_crates().await?;
     databases::sqlite(&data.join("shop.sqlite")).await
 }

@@ -224,7 +224,7 @@ impl<E: Error + Value> Refusal for E {
     }
 
     fn decode(json: &str) -> Option<Self> {
-        serde_json::from_str(json).ok()
+        json::decode(json.as_bytes()).ok()
     }
 }
 

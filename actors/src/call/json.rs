@@ -5,10 +5,15 @@
 
 pub(crate) mod aliases;
 pub(crate) mod arguments;
+mod deserializer;
+mod floats;
 pub(crate) mod name;
 mod nulls;
 pub(crate) mod probe;
+pub(crate) mod retained;
 pub(crate) mod round_trip;
+mod tree;
+pub(crate) mod unknown;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,6 +23,9 @@ use gristmill_messages::Payload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
+
+pub(crate) use self::floats::decode;
+pub(crate) use self::tree::is_permutation;
 
 /// serde_json's recursion limit, which it does not apply to raw values. Deeper values cannot be decoded anyway.
 pub(crate) const MAX_DEPTH: usize = 128;
@@ -75,11 +83,6 @@ pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String
     let json = encode(value)?;
     let decoded = round_trip::check_decoding(value, decode(&json))?;
     Ok((json, decoded))
-}
-
-/// Decodes JSON. Validating its UTF-8 at once is faster than `from_slice`, which validates each string and key.
-pub(crate) fn decode<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_str(str::from_utf8(json).map_err(serde::de::Error::custom)?)
 }
 
 /// Returns what `write` appends to a buffer. A short message needs no allocation.
@@ -160,7 +163,7 @@ pub(crate) fn name_to_text(name: &impl Serialize) -> String {
 
 /// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value has one name.
 pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
-    let parse = |json: &str| serde_json::from_str(json).ok().filter(|name| name_to_text(name) == text);
+    let parse = |json: &str| decode(json.as_bytes()).ok().filter(|name| name_to_text(name) == text);
     // `None` and `Some("null")` have the same text.
     if text == "null"
         && let Some(none) = parse(text)

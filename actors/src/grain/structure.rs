@@ -26,6 +26,7 @@ mod handle;
 mod job;
 mod job_call;
 mod job_turns;
+mod losses;
 mod reads;
 mod reply;
 mod request;

@@ -162,14 +162,18 @@ pub(crate) struct AnyIndex {
     pub(crate) state: &'static str,
     prefix: Bytes,
     decode: fn(Bytes) -> Option<Box<dyn Any>>,
+    decode_versions: DecodeVersions,
     values: Arc<ValuesOfAny>,
 }
+
+/// Returns the states that different versions of the program see in one record, if they disagree.
+type DecodeVersions = fn(Bytes) -> Vec<Box<dyn Any>>;
 
 type ValuesOfAny = dyn Fn(&dyn Any) -> Vec<Vec<u8>> + Send + Sync;
 
 impl AnyIndex {
     pub(crate) fn new<C, S: Message + Default + 'static, K: Key + 'static>(kind: &str, index: Index<C, S, K>) -> Self {
-        Self::with_decoder(kind, index, |data| Some(Box::new(S::decode(data).ok()?)))
+        Self::with_decoder(kind, index, |data| Some(Box::new(S::decode(data).ok()?)), |_| Vec::new())
     }
 
     /// `decode` returns the `S` of a stored state.
@@ -177,6 +181,7 @@ impl AnyIndex {
         kind: &str,
         index: Index<C, S, K>,
         decode: fn(Bytes) -> Option<Box<dyn Any>>,
+        decode_versions: DecodeVersions,
     ) -> Self {
         let (id, values) = (index.id(kind), index.values);
         let values = move |state: &dyn Any| match (&values, state.downcast_ref()) {
@@ -184,7 +189,7 @@ impl AnyIndex {
             (IndexFunction::Many(values), Some(state)) => values(state).iter().map(value_bytes).collect(),
             (_, None) => Vec::new(),
         };
-        Self { prefix: id.keys().start, id, state: type_name::<S>(), decode, values: Arc::new(values) }
+        Self { prefix: id.keys().start, id, state: type_name::<S>(), decode, decode_versions, values: Arc::new(values) }
     }
 
     pub(crate) fn can_read(&self, record: &Record) -> bool {
@@ -213,6 +218,18 @@ pub(crate) fn entries<'a>(
         return BTreeSet::new();
     };
     entries_of_state(indexes, grain, &*state)
+}
+
+/// Returns the further entries that a grain may have because versions of the program disagree about its record.
+pub(crate) fn entries_of_versions<'a>(
+    indexes: impl IntoIterator<Item = &'a AnyIndex>,
+    grain: &str,
+    record: Option<&Record>,
+) -> BTreeSet<Bytes> {
+    let indexes = Vec::from_iter(indexes);
+    let Some((record, first)) = record.zip(indexes.first()) else { return BTreeSet::new() };
+    let states = (first.decode_versions)(record.data.clone());
+    states.iter().flat_map(|state| entries_of_state(indexes.iter().copied(), grain, &**state)).collect()
 }
 
 /// Like [`entries`], for a decoded state.

@@ -1,11 +1,16 @@
 //! Rate limiting for warnings, so that a burst of failures does not flood the log.
 
+#[cfg(feature = "serde")]
+mod distinct;
+
 use std::sync::Mutex;
 use std::time::Duration;
 
 use gristmill_messages::logging;
 use tokio::time::Instant;
 
+#[cfg(feature = "serde")]
+pub(crate) use self::distinct::Distinct;
 use crate::runtime::sync::lock;
 
 /// The number of occurrences that are reported in one [`PERIOD`].

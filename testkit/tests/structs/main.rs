@@ -9,6 +9,8 @@ mod compiler;
 mod conversions;
 mod defaults;
 mod jobs;
+#[path = "../../../neighbours/src/json.rs"]
+mod json_features;
 mod lifecycle;
 #[path = "../cluster/log.rs"]
 #[allow(dead_code)] // other tests use more of it
@@ -24,6 +26,7 @@ mod streams;
 mod tables;
 mod threads;
 mod topics;
+mod unknown_fields;
 mod values;
 mod versions;
 

@@ -1,128 +1,192 @@
-//! Loads a stored struct that has one field under two names.
+//! Repairs stored JSON that has one field under two names.
 //!
-//! When a field is renamed with `serde(alias)`, a member of the previous version does not know the new name. It writes
-//! its own field, and appends the other as an unknown one. So the first key was written last. But that member loaded
-//! its field as missing, so an empty or default value only shows that it has not set it.
+//! When a field is renamed with `serde(alias)`, the previous version does not know the new name. It writes its own
+//! field, and appends the other as an unknown one. So the first key was written last. But that version loaded its field
+//! as missing, and may have written only the default. A [`Mark`] tells. Gristmill 0.1.2 writes none, so an unmarked
+//! default counts as not set.
 
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 
-use gristmill_messages::logging;
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, DeserializeSeed, Deserializer as _, IntoDeserializer as _, MapAccess, Visitor};
-use serde_json::value::RawValue;
+use super::Value;
+use super::deserializer::{self, Error};
+use super::tree::{EMPTY, Node};
+use super::unknown::{Reencode, default_of};
 
-use super::{Value, round_trip};
+/// The search decodes the value once for each member of an object, so it skips large maps.
+const MAX_FIELDS: usize = 512;
 
-/// The JSON of the standard library's defaults.
-const EMPTY: [&str; 7] = ["null", "\"\"", "0", "0.0", "false", "[]", "{}"];
+/// The number of differently shaped objects in which one duplicate is searched.
+const MAX_SHAPES: usize = 32;
 
-type Member<'a> = (String, &'a RawValue);
-
-/// Decodes stored JSON. Of two names of a top-level field, the one that was set last counts.
-pub(crate) fn decode_stored<T: Value>(json: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(json).or_else(|error| merge_aliases(json).ok_or(error))
+/// Whitespace between a key and its colon, which any other reader of the JSON ignores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    /// A change has reset the field to its default.
+    Reset,
+    /// The field was missing, and no change has altered it since.
+    Unset,
 }
 
-#[cold]
-fn merge_aliases<T: Value>(json: &[u8]) -> Option<T> {
-    let members = serde_json::Deserializer::from_slice(json).deserialize_map(InOrder).ok()?;
-    let mut kept: Vec<&Member<'_>> = Vec::new();
-    let mut older = Vec::new();
-    for member in &members {
-        match kept.iter().position(|first| are_one_field::<T>(first, member)) {
-            Some(position) => older.push((position, member)),
-            None => kept.push(member),
+impl Mark {
+    pub(super) fn of(member: &Node<'_>) -> Option<Self> {
+        let rest = member.text.strip_prefix(member.key)?;
+        [Self::Reset, Self::Unset].into_iter().find(|mark| rest.starts_with(mark.separator()))
+    }
+
+    pub(super) const fn separator(self) -> &'static str {
+        match self {
+            Self::Reset => " :",
+            Self::Unset => "\t:",
         }
     }
-    if older.is_empty() {
-        return None;
-    }
-    for (position, member) in older {
-        if is_unset::<T>(&kept, position) {
-            *kept.get_mut(position)? = member;
+}
+
+/// Stored JSON without its duplicates.
+pub(crate) struct Repaired {
+    /// With the values that were set last.
+    pub(crate) json: String,
+    /// With the values that each of the two versions has written.
+    pub(crate) versions: [String; 2],
+    /// Describes the choices between different values, for the log.
+    pub(crate) conflicts: BTreeSet<String>,
+}
+
+/// See [`error_of`].
+pub(crate) type ErrorOf = fn(&[u8]) -> Option<Error>;
+
+/// Returns the reason why JSON is not a `T`.
+pub(crate) fn error_of<T: Value>(json: &[u8]) -> Option<Error> {
+    Node::parse(json).map_or(Some(Error::Other), |root| deserializer::decode::<T>(&root).err())
+}
+
+/// Returns `None` unless duplicates are all that is wrong with the JSON.
+#[cold]
+pub(crate) fn repair(json: &[u8], error_of: ErrorOf, reencode: Reencode<'_>) -> Option<Repaired> {
+    let root = Node::parse(json)?;
+    let mut search = Search { root: &root, error_of, shapes: BTreeMap::new(), later: BTreeSet::new() };
+    search.add_shapes(&root, 0);
+    let duplicates = search.find_all()?;
+
+    let with_first = search.render(&BTreeMap::new());
+    let first_root = Node::parse_levels(with_first.as_bytes(), 1)?;
+    let mut chosen = BTreeMap::new();
+    let mut conflicts = BTreeSet::new();
+    for &Duplicate { field, first, second, is_top_level } in &duplicates {
+        let newer = chosen.get(&first.address()).copied().flatten().unwrap_or(first);
+        if newer.value == second.value {
             continue;
         }
-        let (kept_key, kept_value) = kept.get(position)?;
-        let (key, value) = member;
-        if value.get() != kept_value.get() && !EMPTY.contains(&value.get()) {
-            logging::warn!(
-                "a stored `{}` has one field as `{kept_key}` and as `{key}`; dropping `{key}`, which is older. Two \
-                 versions have set it without seeing each other's value: rename fields with `serde(rename)`",
-                std::any::type_name::<T>()
-            );
+        let default = is_top_level.then(|| default_of(&first_root, first.key, field, reencode)).flatten();
+        let is_default = default.map_or(EMPTY.contains(&newer.value), |default| default == newer.value);
+        let choice = if Mark::of(newer).map_or(is_default, |mark| mark == Mark::Unset) {
+            chosen.insert(first.address(), Some(second));
+            format!("keeping `{}` and dropping `{}`, which has its default", second.name(), newer.name())
+        } else {
+            format!("keeping `{}` and dropping `{}`, which is older", newer.name(), second.name())
+        };
+        conflicts.insert(choice);
+    }
+
+    let seconds = duplicates.iter().map(|duplicate| (duplicate.first.address(), Some(duplicate.second)));
+    let with_second = search.render(&seconds.collect());
+    Some(Repaired { json: search.render(&chosen), versions: [with_first, with_second], conflicts })
+}
+
+/// Two members of one object that name the same field.
+struct Duplicate<'a> {
+    field: &'static str,
+    first: &'a Node<'a>,
+    second: &'a Node<'a>,
+    is_top_level: bool,
+}
+
+/// Objects with the same shape are taken to have the same type, so that a long list needs only one search.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Shape<'a> {
+    depth: usize,
+    keys: Vec<&'a str>,
+}
+
+/// The members to remove or to replace, by their address.
+type Edits<'a> = BTreeMap<usize, Option<&'a Node<'a>>>;
+
+/// serde names the duplicate field, but not its keys. They are found by editing the JSON until the error changes.
+struct Search<'a> {
+    root: &'a Node<'a>,
+    error_of: ErrorOf,
+    shapes: BTreeMap<Shape<'a>, Vec<&'a Node<'a>>>,
+    /// The addresses of the second members of the duplicates that have been found.
+    later: BTreeSet<usize>,
+}
+
+impl<'a> Search<'a> {
+    fn add_shapes(&mut self, node: &'a Node<'a>, depth: usize) {
+        if node.is_object() && (2..=MAX_FIELDS).contains(&node.children.len()) {
+            self.shapes.entry(Shape { depth, keys: node.keys() }).or_default().push(node);
+        }
+        for child in &node.children {
+            self.add_shapes(child, depth + 1);
         }
     }
-    decode(kept.into_iter())
-}
 
-/// Whether a member has the value that its field gets if it is missing. Without such a default, whether it is empty.
-fn is_unset<T: Value>(members: &[&Member<'_>], position: usize) -> bool {
-    let others = members.iter().enumerate().filter(|(index, _)| *index != position).map(|(_, member)| *member);
-    match decode::<T>(others).zip(decode::<T>(members.iter().copied())) {
-        Some((without, with)) => round_trip::hash(&without) == round_trip::hash(&with),
-        None => members.get(position).is_some_and(|(_, value)| EMPTY.contains(&value.get())),
-    }
-}
-
-fn decode<'a, T: Value>(members: impl Iterator<Item = &'a Member<'a>>) -> Option<T> {
-    let mut json = Vec::new();
-    let entries = members.map(|(key, value)| (key, value));
-    serde::Serializer::collect_map(&mut serde_json::Serializer::new(&mut json), entries).ok()?;
-    serde_json::from_slice(&json).ok()
-}
-
-/// serde reports the second name of a field before it reads the value, so either value may have an earlier type.
-fn are_one_field<T: Value>(one: &Member<'_>, other: &Member<'_>) -> bool {
-    [[one, other], [other, one]].iter().any(|pair| {
-        matches!(T::deserialize(MapAccessDeserializer::new(Remaining(pair))), Err(PairError::DuplicateField))
-    })
-}
-
-/// Collects the members of an object in their order.
-struct InOrder;
-
-impl<'de> Visitor<'de> for InOrder {
-    type Value = Vec<Member<'de>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
+    fn find_all(&mut self) -> Option<Vec<Duplicate<'a>>> {
+        let mut all = Vec::new();
+        while let Some(error) = (self.error_of)(self.render(&Edits::new()).as_bytes()) {
+            let Error::DuplicateField { field, .. } = error else { return None };
+            let mut shapes = Vec::from_iter(&self.shapes);
+            shapes.sort_by_key(|(shape, _)| !shape.keys.iter().any(|key| key.trim_matches('"') == field));
+            let found = shapes.iter().take(MAX_SHAPES).find_map(|(_, objects)| self.find_in(objects, field, error))?;
+            self.later.extend(found.iter().map(|duplicate| duplicate.second.address()));
+            all.extend(found);
+        }
+        (!all.is_empty()).then_some(all)
     }
 
-    fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Self::Value, M::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect()
-    }
-}
-
-/// The members that a type has not read yet.
-struct Remaining<'a>(&'a [&'a Member<'a>]);
-
-impl<'de> MapAccess<'de> for Remaining<'de> {
-    type Error = PairError;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, PairError> {
-        self.0.first().map(|(key, _)| seed.deserialize(key.as_str().into_deserializer())).transpose()
-    }
-
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, PairError> {
-        let (_, value) = self.0.split_off_first().ok_or(PairError::Other)?;
-        seed.deserialize(*value).map_err(|_| PairError::Other)
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum PairError {
-    #[error("both keys name one field")]
-    DuplicateField,
-    #[error("the members are not a complete value")]
-    Other,
-}
-
-impl de::Error for PairError {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self::Other
+    fn find_in(&self, objects: &[&'a Node<'a>], field: &'static str, error: Error) -> Option<Vec<Duplicate<'a>>> {
+        // Cuts the objects off at a position, and may put a copy of an earlier member there.
+        let fails_alike = |end: usize, copy: Option<usize>| {
+            let mut edits = Edits::new();
+            for object in objects {
+                let mut copy = copy.and_then(|index| object.children.get(index));
+                edits.extend(object.children.iter().skip(end).map(|member| (member.address(), copy.take())));
+            }
+            (self.error_of)(self.render(&edits).as_bytes()) == Some(error)
+        };
+        let length = objects.first()?.children.len();
+        let second = (0..=length).find(|end| fails_alike(*end, None))?.checked_sub(1)?;
+        let first = (0..second).find(|index| fails_alike(second, Some(*index)))?;
+        let duplicate = |object: &&'a Node<'a>| {
+            let is_top_level = object.address() == self.root.address();
+            Some(Duplicate {
+                field,
+                first: object.children.get(first)?,
+                second: object.children.get(second)?,
+                is_top_level,
+            })
+        };
+        objects.iter().map(duplicate).collect()
     }
 
-    fn duplicate_field(_: &'static str) -> Self {
-        Self::DuplicateField
+    fn render(&self, edits: &Edits<'a>) -> String {
+        let mut json = String::with_capacity(self.root.value.len());
+        self.write(self.root, edits, &mut json);
+        json
+    }
+
+    fn write(&self, node: &Node<'a>, edits: &Edits<'a>, to: &mut String) {
+        if node.children.is_empty() {
+            return to.push_str(node.text);
+        }
+        to.push_str(node.text.strip_suffix(node.value).unwrap_or_default());
+        to.extend(node.value.chars().next());
+        let remaining = node.children.iter().filter(|child| !self.later.contains(&child.address()));
+        let edited = remaining.filter_map(|child| edits.get(&child.address()).copied().unwrap_or(Some(child)));
+        for (index, child) in edited.enumerate() {
+            if index > 0 {
+                to.push(',');
+            }
+            self.write(child, edits, to);
+        }
+        to.extend(node.value.chars().next_back());
     }
 }

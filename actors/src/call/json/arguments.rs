@@ -83,7 +83,7 @@ impl<T: Value, Rest: Arguments> Arguments for (T, Rest) {
     fn fill<'de, M: MapAccess<'de>>(slots: &mut Self::Slots, index: usize, map: &mut M) -> Result<(), M::Error> {
         match index.checked_sub(1) {
             Some(index) => Rest::fill(&mut slots.1, index, map),
-            None => map.next_value().map(|value| slots.0 = Some(value)),
+            None => super::floats::next_value(map).map(|value| slots.0 = Some(value)),
         }
     }
 
@@ -109,7 +109,6 @@ fn split<'a>(names: &'a [&'a str]) -> (&'a str, &'a [&'a str]) {
 }
 
 /// Encodes arguments. An error names the argument.
-#[cfg(any(feature = "contract", test))]
 pub(crate) fn encode(names: Names, arguments: &impl Arguments) -> Result<Payload, String> {
     super::payload(|json| write_object(names, arguments, json))
 }
@@ -126,6 +125,16 @@ pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<
         arguments.check(&decoded, names)?;
     }
     Ok(json)
+}
+
+/// Describes the fields and variants that were ignored when `arguments` were decoded from `json`.
+pub(crate) fn unknown<A: Arguments>(names: Names, json: &[u8], arguments: &A) -> Vec<String> {
+    if A::is_lossless() {
+        return Vec::new();
+    }
+    let Ok(own) = encode(names, arguments) else { return Vec::new() };
+    let reencode = |json: &[u8]| Some(encode(names, &decode::<A>(names, json).ok()?).ok()?.to_vec());
+    super::unknown::describe(json.trim_ascii_end(), &own, names, &reencode)
 }
 
 /// Whether the caller will decode the reply to this message with `Deserialize`.

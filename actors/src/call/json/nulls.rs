@@ -13,7 +13,7 @@ use serde_json::Error;
 pub(super) fn check<T: Serialize + DeserializeOwned>(value: &T, json: &[u8]) -> Result<(), String> {
     let has_null = json.contains(&b'n') && str::from_utf8(json).is_ok_and(|json| json.contains("null"));
     let written = if has_null { count(value) } else { 0 };
-    if written == 0 || serde_json::from_slice(json).is_ok_and(|decoded: T| count(&decoded) == written) {
+    if written == 0 || super::decode(json).is_ok_and(|decoded: T| count(&decoded) == written) {
         return Ok(());
     }
     Err("JSON cannot represent a number that is not finite, `Some(None)` or `Some(())`: use an enum".into())

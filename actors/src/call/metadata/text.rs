@@ -74,8 +74,8 @@ impl<T: Value> Text for T {
 
     fn __from_notation(text: &str, notation: Notation) -> Option<Self> {
         match notation {
-            Notation::String => serde_json::from_str(&serde_json::to_string(text).ok()?).ok(),
-            Notation::Json => serde_json::from_str(text).ok(),
+            Notation::String => json::decode(&serde_json::to_vec(text).ok()?).ok(),
+            Notation::Json => json::decode(text.as_bytes()).ok(),
         }
     }
 }

@@ -15,7 +15,8 @@ use std::fmt;
 use bytes::Bytes;
 use prost::Message;
 
-use crate::call::json::{self, Value, aliases, is_object, probe, round_trip};
+use crate::call::json::aliases::{self, ErrorOf, Repaired};
+use crate::call::json::{self, Value, is_object, is_permutation, probe, round_trip, unknown};
 
 const JSON_FOLLOWS: u8 = 0;
 
@@ -23,8 +24,7 @@ const JSON_FOLLOWS: u8 = 0;
 pub struct Codec<T> {
     to_json: fn(&T) -> Result<Vec<u8>, String>,
     from_json: FromJson<T>,
-    /// Also accepts what two versions of the type have written together.
-    from_stored_json: FromJson<T>,
+    error_of: ErrorOf,
     check_round_trip: fn(&T, &T) -> Result<(), String>,
     pub(super) fields: fn() -> Option<&'static [&'static str]>,
     from_prost: Option<FromProst<T>>,
@@ -37,8 +37,8 @@ type FromProst<T> = fn(&[u8]) -> Result<T, prost::DecodeError>;
 impl<T: Value> Codec<T> {
     pub(super) const JSON: Self = Self {
         to_json: json::encode,
-        from_json: |json| serde_json::from_slice(json),
-        from_stored_json: aliases::decode_stored,
+        from_json: json::decode,
+        error_of: aliases::error_of::<T>,
         check_round_trip: round_trip::check,
         fields: probe::fields::<T>,
         from_prost: None,
@@ -79,11 +79,10 @@ impl<T> Codec<T> {
             None if self.is_prost(&json) => [&[JSON_FOLLOWS], &*json].concat().into(),
             None => json.clone(),
         };
-        let decoded =
-            self.decode_with(self.from_json, &stored).map_err(|error| format!("it would not load again: {error}"))?;
+        let decoded = self.decode_strictly(&stored).map_err(|error| format!("it would not load again: {error}"))?;
         if to_prost.is_none() {
             (self.check_round_trip)(value, &decoded)?;
-        } else if histogram(&self.json(&decoded)?) != histogram(&json) {
+        } else if !is_permutation(&self.json(&decoded)?, &json) {
             let of = type_name::<T>();
             return Err(format!(
                 "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"
@@ -92,15 +91,51 @@ impl<T> Codec<T> {
         Ok((stored, decoded))
     }
 
-    pub(super) fn decode(&self, stored: &[u8]) -> Result<T, String> {
-        self.decode_with(self.from_stored_json, stored)
+    /// Also accepts what two versions of the type have written together, and then returns how it was repaired.
+    pub(super) fn decode(&self, stored: &[u8]) -> Result<(T, Option<Repaired>), String> {
+        let error = match self.decode_strictly(stored) {
+            Ok(value) => return Ok((value, None)),
+            Err(error) => error,
+        };
+        let repaired = self.repair(stored).ok_or(error)?;
+        let value = self.decode_strictly(&[&[JSON_FOLLOWS], repaired.json.as_bytes()].concat())?;
+        Ok((value, Some(repaired)))
     }
 
-    fn decode_with(&self, from_json: FromJson<T>, stored: &[u8]) -> Result<T, String> {
+    /// If a field is stored under two names, returns the value as each of the two versions has written it.
+    pub(super) fn decode_versions(&self, stored: &[u8]) -> Vec<T> {
+        let Ok((_, Some(repaired))) = self.decode(stored) else { return Vec::new() };
+        repaired.versions.iter().filter_map(|json| (self.from_json)(json.as_bytes()).ok()).collect()
+    }
+
+    /// The JSON from which a value was decoded. `None` for prost.
+    pub(super) fn source<'a>(&self, stored: &'a [u8], repaired: Option<&'a Repaired>) -> Option<&'a [u8]> {
+        match repaired {
+            Some(repaired) => Some(repaired.json.as_bytes()),
+            None => (!self.is_prost(stored)).then(|| stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)),
+        }
+    }
+
+    /// Returns the JSON of the value that `json` decodes to.
+    pub(super) fn reencode(&self, json: &[u8]) -> Option<Vec<u8>> {
+        (self.to_json)(&(self.from_json)(json).ok()?).ok()
+    }
+
+    /// Describes the fields and variants that were ignored when `value` was decoded from `json`.
+    pub(super) fn unknown(&self, json: &[u8], value: &T) -> Vec<String> {
+        unknown::describe(json, &(self.to_json)(value).unwrap_or_default(), &[], &|json| self.reencode(json))
+    }
+
+    fn repair(&self, stored: &[u8]) -> Option<Repaired> {
+        aliases::repair(self.source(stored, None)?, self.error_of, &|json| self.reencode(json))
+    }
+
+    fn decode_strictly(&self, stored: &[u8]) -> Result<T, String> {
         let decoded = match self.from_prost.filter(|_| self.is_prost(stored)) {
             Some(from_prost) => from_prost(stored).map_err(|error| error.to_string()),
-            None => from_json(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
-                let hint = if error.is_data() { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
+            None => (self.from_json)(stored.strip_prefix(&[JSON_FOLLOWS]).unwrap_or(stored)).map_err(|error| {
+                let is_json = error.is_data() && str::from_utf8(stored).is_ok();
+                let hint = if is_json { "" } else { "; if a trait grain has stored it, use `reads_prost`" };
                 json::describe(&error) + hint
             }),
         };
@@ -120,12 +155,4 @@ impl<T> fmt::Debug for Codec<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Codec").finish_non_exhaustive()
     }
-}
-
-/// Counts each byte. This compares JSON regardless of the order of its maps and sets, and so misses values that
-/// were only swapped.
-fn histogram(json: &[u8]) -> [usize; 256] {
-    let mut counts = [0; 256];
-    json.iter().for_each(|byte| counts.get_mut(usize::from(*byte)).into_iter().for_each(|count| *count += 1));
-    counts
 }

@@ -1,5 +1,6 @@
 //! The collections of a struct grain.
 
+use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
@@ -11,6 +12,7 @@ use prost::Message;
 
 use super::codec::Codec;
 use super::definition::{GrainState, View};
+use super::losses;
 use crate::call::GrainError;
 use crate::call::call_error::CallError;
 use crate::call::json::Value;
@@ -196,9 +198,25 @@ impl<K: Key, V> Collection<K, V> {
         };
         let malformed = |error| CallError::failed(format_args!("stored row of `{}`: {error}", self.name));
         let decode = |(key, value): (Bytes, Bytes)| {
-            Ok((decode_key(&prefix, &key)?, self.codec.decode(&value).map_err(malformed)?))
+            Ok((decode_key(&prefix, &key)?, self.decode(&source, &value).map_err(malformed)?))
         };
         rows?.into_iter().map(decode).collect()
+    }
+
+    fn decode(&self, source: &RowSource<'_>, stored: &[u8]) -> Result<V, String> {
+        let (value, repaired) = self.codec.decode(stored)?;
+        let of = type_name::<V>();
+        // An insert does not read the row that it replaces, so only this can tell what a turn may write back.
+        if source.is_turn
+            && let Some(json) = self.codec.source(stored, repaired.as_ref())
+        {
+            let subject = format_args!("if it is inserted again, a row `{of}` of `{}`", self.name);
+            losses::report_unknown(source.scope, subject, self.codec.unknown(json, &value));
+        }
+        if let Some(repaired) = repaired {
+            losses::report_conflicts(source.scope, format_args!("a row `{of}` of `{}`", self.name), repaired.conflicts);
+        }
+        Ok(value)
     }
 }
 

@@ -205,9 +205,18 @@ impl DeclaredIndex {
     #[must_use]
     pub fn new<G: GrainState, K: Key + 'static>(index: Index<G::Client, G, K>) -> Self {
         // Decoding runs the user's code, whose panic would otherwise stop the index builder, and with it the node.
-        Self(AnyIndex::with_decoder(G::Client::KIND, index, |data| {
-            Some(Box::new(catch_unwind(AssertUnwindSafe(|| G::__FORMAT?.codec.decode(&data).ok())).ok()??))
-        }))
+        Self(AnyIndex::with_decoder(
+            G::Client::KIND,
+            index,
+            |data| {
+                let (state, _) = catch_unwind(AssertUnwindSafe(|| G::__FORMAT?.codec.decode(&data).ok())).ok()??;
+                Some(Box::new(state))
+            },
+            |data| {
+                let states = catch_unwind(AssertUnwindSafe(|| Some(G::__FORMAT?.codec.decode_versions(&data))));
+                states.ok().flatten().unwrap_or_default().into_iter().map(|state| Box::new(state) as _).collect()
+            },
+        ))
     }
 }
 

@@ -11,11 +11,12 @@ use gristmill_messages::ClusterIdentity;
 use tokio::time::{Instant, timeout};
 
 use super::definition::{GrainState, Job};
+use super::losses;
 use super::request::{AsCluster, Request};
 use super::run::{Busy, Named, Wait, ending};
 use super::state::Current;
 use crate::call::call_error::{CallError, Refusal};
-use crate::call::json::{self, Value};
+use crate::call::json::{self, Value, unknown};
 use crate::call::metadata::{MetadataKey, MetadataValue};
 use crate::call::request_error::{BLOB_ADVICE, RequestError};
 use crate::call::{ErrorCode, GrainError};
@@ -215,11 +216,16 @@ impl<G: GrainState> Job<G> {
 
     async fn recorded<T: Value>(&self, step: &Step) -> Option<T> {
         let json = self.run.lock().journal.take(step)?;
-        Some(self.decode(&step.name, &json).await)
+        let value = self.decode(&step.name, &json).await;
+        let reencode = |json: &[u8]| json::encode(&json::decode::<T>(json).ok()?).ok();
+        let unknown = unknown::describe(&json, &json::encode(&value).unwrap_or_default(), &[], &reencode);
+        let subject = format_args!("a step result `{}` of `{}`", type_name::<T>(), self.method);
+        losses::report_unknown(&self.view.0.scope, subject, unknown);
+        Some(value)
     }
 
     async fn decode<T: Value>(&self, name: &str, json: &[u8]) -> T {
-        let error = match serde_json::from_slice(json) {
+        let error = match json::decode(json) {
             Ok(value) => return value,
             Err(error) => json::describe(&error),
         };

@@ -1,5 +1,6 @@
 //! Loads the state of a struct grain, and decides what a change has to store.
 
+use std::any::type_name;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -12,8 +13,11 @@ use gristmill_storage::{RowChange, StorageError};
 
 use super::codec::Codec;
 use super::definition::{Format, GrainState, Method};
+use super::losses;
 use crate::call::GrainError;
-use crate::call::json::Members;
+use crate::call::json::is_permutation;
+use crate::call::json::retained::Retained;
+use crate::call::request_error::BLOB_ADVICE;
 use crate::call::storage_error::changed_nothing;
 use crate::grain::durable::turn::Scope;
 use crate::node::index::{self, AnyIndex};
@@ -44,11 +48,13 @@ struct Stored {
     /// The JSON of the state, without unknown fields. Empty if the record is missing or differs from what this
     /// program would write, including its schema, so that the next change stores the state in any case.
     json: Bytes,
-    /// The top-level fields that a newer version has written, by key and with their JSON.
-    unknown: Arc<[(String, String)]>,
+    /// What another version has written, and this one does not know.
+    retained: Option<Box<Retained>>,
     /// The record is not JSON yet. Once it is, it may have fields that the prost message lacks.
     may_be_prost: bool,
     entries: BTreeSet<Bytes>,
+    /// If two versions have indexed different values, the entries that may or may not exist.
+    uncertain_entries: Box<[Bytes]>,
     schema: u32,
     /// The maximum size to save. If the loaded state is larger than the configured limit, its size is the limit.
     limit: usize,
@@ -91,8 +97,16 @@ impl<G: GrainState> Current<G> {
         let (node, driver) = (scope.context.cluster.instance(), &scope.driver);
         outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
         let record = driver.load().await.map_err(changed_nothing)?.filter(has_state);
-        let (limit, entries) = (node.config.max_state_size, BTreeSet::new());
-        let mut stored = Stored { json: Bytes::new(), unknown: [].into(), may_be_prost: true, entries, schema, limit };
+        let limit = node.config.max_state_size;
+        let mut stored = Stored {
+            json: Bytes::new(),
+            retained: None,
+            may_be_prost: true,
+            entries: BTreeSet::new(),
+            uncertain_entries: Box::default(),
+            schema,
+            limit,
+        };
         let Some(record) = record else {
             let state = G::default();
             // A unit struct has nothing to store, and a later version with fields could not load `null`. A raised
@@ -107,19 +121,28 @@ impl<G: GrainState> Current<G> {
                  deploy a version with `#[grain(reads_schema = {stored})]`"
             )));
         }
-        let state =
+        let (state, repaired) =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
         stored.may_be_prost = codec.is_prost(&record.data);
         let json = codec.json(&state).unwrap_or_default();
-        if !stored.may_be_prost && json != record.data {
-            stored.unknown = unknown_fields(codec, &record.data).into();
+        let reencode = |json: &[u8]| codec.reencode(json);
+        if let Some(source) = codec.source(&record.data, repaired.as_ref()).filter(|source| json != source) {
+            stored.retained = Retained::find(source, &json, (codec.fields)(), &reencode).map(Box::new);
         }
-        let complete = with_unknown_fields(&json, &stored.unknown);
+        let complete =
+            stored.retained.as_mut().map_or_else(|| json.clone(), |retained| retained.add_to(&json, &reencode));
         if complete == record.data && record.schema >= schema {
             stored.json = json;
         }
         stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
-        (stored.schema, stored.limit) = (schema.max(record.schema), limit.max(record.data.len()).max(complete.len()));
+        if let Some(repaired) = repaired {
+            let mut entries = std::mem::take(&mut stored.entries);
+            entries.extend(index::entries_of_versions(indexes(scope), &driver.grain().identity, Some(&record)));
+            stored.uncertain_entries = entries.into_iter().collect();
+            losses::report_conflicts(scope, format_args!("a state `{}`", type_name::<G>()), repaired.conflicts);
+        }
+        stored.schema = schema.max(record.schema);
+        stored.limit = limit.max(record.data.len()).max(complete.len());
         Ok((state, Some(Arc::new(stored))))
     }
 
@@ -139,17 +162,31 @@ impl<G: GrainState> Current<G> {
         if json == old.json {
             return Ok((next(state, Some(Arc::clone(old))), None));
         }
-        let complete = with_unknown_fields(&json, &old.unknown);
-        let (data, decoded) = codec.encode(&state, complete, old.may_be_prost).map_err(not_saved)?;
+        let mut retained = old.retained.clone();
+        let encoded = match &mut retained {
+            Some(retained) => encode_with(retained, codec, &state, &json, old.limit),
+            None => codec.encode(&state, json.clone(), old.may_be_prost),
+        };
+        let (data, decoded) = encoded.map_err(not_saved)?;
         if data.len() > old.limit {
-            return Err(state_too_large(data.len(), old.limit).into());
+            let mut error = GrainError::from(state_too_large(data.len(), old.limit));
+            error.message.push_str(BLOB_ADVICE);
+            return Err(error);
         }
         // The index builder sees only what is stored, so skipped fields must not count here either.
         let grain = &scope.driver.grain().identity;
         let entries = index::entries_of_state(indexes(scope), grain, &decoded);
-        let rows = index::changes(grain, &old.entries, &entries);
-        let (unknown, may_be_prost) = (Arc::clone(&old.unknown), codec.is_prost(&data));
-        let stored = Some(Arc::new(Stored { json, unknown, may_be_prost, entries, ..**old }));
+        let mut rows = index::changes(grain, &old.entries, &entries);
+        let outdated = old.uncertain_entries.iter().filter(|entry| !entries.contains(*entry));
+        rows.extend(outdated.map(|entry| (entry.clone(), RowChange::Clear)));
+
+        if let Some(retained) = &mut retained {
+            losses::report_unknown(scope, format_args!("a state `{}`", type_name::<G>()), retained.take_lost());
+        }
+        let retained = retained.filter(|retained| !retained.is_empty());
+        let may_be_prost = codec.is_prost(&data);
+        let uncertain_entries = Box::default();
+        let stored = Some(Arc::new(Stored { json, retained, may_be_prost, entries, uncertain_entries, ..**old }));
         Ok((next(state, stored), Some((NewData::Saved { schema: old.schema, data }, rows))))
     }
 }
@@ -159,27 +196,24 @@ fn indexes(scope: &Scope) -> impl Iterator<Item = &AnyIndex> {
     all.iter().filter(|index| index.id.kind == scope.driver.grain().kind)
 }
 
-/// Returns the members of a stored object that the struct does not declare.
-fn unknown_fields<G>(codec: Codec<G>, stored: &[u8]) -> Vec<(String, String)> {
-    let (Some(known), Ok(members)) = ((codec.fields)(), serde_json::from_slice::<Members<'_>>(stored)) else {
-        return Vec::new();
+/// Encodes a state with its unknown data. What is optional must neither change the state nor make its change fail.
+#[cold]
+fn encode_with<G>(
+    retained: &mut Retained,
+    codec: Codec<G>,
+    state: &G,
+    json: &Bytes,
+    limit: usize,
+) -> Result<(Bytes, G), String> {
+    let encode =
+        |retained: &mut Retained| codec.encode(state, retained.add_to(json, &|json| codec.reencode(json)), false);
+    let is_intact = |(data, decoded): &(Bytes, G)| {
+        data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_permutation(&again, json))
     };
-    members
-        .into_iter()
-        .filter(|(key, _)| !known.contains(&&**key))
-        .map(|(key, json)| (key, json.get().into()))
-        .collect()
-}
-
-/// Adds unknown fields to the JSON of a state. A struct can write a key that it does not read, which then wins.
-fn with_unknown_fields(json: &Bytes, unknown: &[(String, String)]) -> Bytes {
-    let members = (!unknown.is_empty()).then(|| serde_json::from_slice::<Members<'_>>(json).ok()).flatten();
-    let (Some(members), Some(open)) = (members, json.strip_suffix(b"}")) else { return json.clone() };
-    let mut complete = open.to_vec();
-    for (key, value) in unknown.iter().filter(|(key, _)| !members.contains_key(key)) {
-        let separator = if complete.len() > 1 { "," } else { "" };
-        complete.extend(format!("{separator}{}:{value}", serde_json::Value::from(&**key)).as_bytes());
+    let encoded = encode(retained);
+    if !retained.has_optional() || encoded.as_ref().is_ok_and(is_intact) {
+        return encoded;
     }
-    complete.push(b'}');
-    complete.into()
+    retained.drop_optional();
+    encode(retained)
 }

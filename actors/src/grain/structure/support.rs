@@ -11,6 +11,7 @@ pub use super::codec::Codec;
 pub use super::definition::{DeclaredIndex, Format, Method, Shape, no_method};
 use super::definition::{GrainState, Job, View};
 use super::job_call::JobCall;
+use super::losses;
 pub use super::reply::ReplyEncoder;
 use super::request::{AsCluster, ReadRequest, Request};
 use super::stream::StreamRequest;
@@ -117,6 +118,7 @@ pub struct Signature<A, T, E> {
     names: Names,
     encode: fn(Names, &A) -> Result<Payload, String>,
     decode: fn(Names, &[u8]) -> Result<A, String>,
+    unknown: fn(Names, &[u8], &A) -> Vec<String>,
     result: PhantomData<fn() -> (T, E)>,
 }
 
@@ -127,7 +129,13 @@ pub type Pair<T, Rest> = (T, Rest);
 /// error twice, which the compiler prints once.
 #[must_use]
 pub fn signature<A: Arguments, T, E>(names: Names) -> Signature<A, T, E> {
-    Signature { names, encode: arguments::encode_typed, decode: arguments::decode, result: PhantomData }
+    Signature {
+        names,
+        encode: arguments::encode_typed,
+        decode: arguments::decode,
+        unknown: arguments::unknown,
+        result: PhantomData,
+    }
 }
 
 /// Checks the future of one method, so that the compiler's error points at that method. The compiler also prints the
@@ -147,9 +155,15 @@ where
 pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &Turn<G>) -> Result<A, GrainError> {
     let data = &call.envelope().data;
     // Any other message that `Method::find` accepts has no arguments.
-    (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
+    let values = (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
         GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
-    })
+    })?;
+    // No caller waits for a durable call, a job or a topic message, which may be older than this program.
+    if call.envelope().origin.deadline.is_none() {
+        let unknown = (of.unknown)(of.names, data, &values);
+        losses::report_unknown(&grain.scope, format_args!("a call of `{}`", call.name()), unknown);
+    }
+    Ok(values)
 }
 
 /// The turn inside a view, for `arguments`.

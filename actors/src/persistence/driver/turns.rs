@@ -188,7 +188,8 @@ impl Driver {
         self.record_failure(self.storage.first_rows(keys::collections(&self.grain), 1).await)?;
         let record = self.load().await?;
         let indexes = self.cluster.instance().config.indexes.iter().filter(|index| index.id.kind == self.grain.kind);
-        let entries = index::entries(indexes, &self.grain.identity, record.as_ref());
+        let mut entries = index::entries(indexes.clone(), &self.grain.identity, record.as_ref());
+        entries.extend(index::entries_of_versions(indexes, &self.grain.identity, record.as_ref()));
         self.turn(|turn| turn.transaction.delete_grain(entries.into_iter().collect()));
         let mut removed = Vec::new();
         loop {

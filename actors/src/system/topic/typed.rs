@@ -246,6 +246,6 @@ fn decode<M: Value>(message: Published) -> Result<M, DecodeError> {
     if *message.name != *JSON {
         return Err(DecodeError::OtherMessage { name: message.name.to_string() });
     }
-    serde_json::from_slice(&message.data)
+    json::decode(&message.data)
         .map_err(|error| DecodeError::InvalidJson { problem: crate::call::json::describe(&error) })
 }

@@ -1,0 +1,36 @@
+//! Warns when data that another version of the program has written is lost. A warning quotes no data.
+
+use std::fmt::Display;
+
+use gristmill_messages::logging;
+
+use crate::grain::durable::turn::Scope;
+
+/// Reports unknown fields and variants of `subject`.
+pub(super) fn report_unknown(scope: &Scope, subject: impl Display, unknown: impl IntoIterator<Item = String>) {
+    for part in unknown {
+        let warning = format!(
+            "{subject} loses {part}, which this version does not know. Unless it was removed on purpose, deploy it to \
+             all members before any of them uses it"
+        );
+        warn(scope, &warning);
+    }
+}
+
+/// Reports fields of `subject` that have different values under two names.
+pub(super) fn report_conflicts(scope: &Scope, subject: impl Display, conflicts: impl IntoIterator<Item = String>) {
+    for conflict in conflicts {
+        let warning = format!(
+            "{subject} has one field under two names: {conflict}. Two versions have written it without seeing each \
+             other's value. Rename fields with `serde(rename)`, and give an index on this field a new name"
+        );
+        warn(scope, &warning);
+    }
+}
+
+fn warn(scope: &Scope, warning: &str) {
+    let kind = &scope.driver.grain().kind;
+    if scope.context.cluster.instance().telemetry.losses.admit((kind, warning)) {
+        logging::warn!(%kind, "{warning}");
+    }
+}
