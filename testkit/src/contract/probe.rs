@@ -10,6 +10,7 @@ pub(super) mod sample;
 use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 
+use gristmill::generated::contract::decode_value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -29,7 +30,7 @@ pub(super) fn probe<T: Serialize + DeserializeOwned>(shape: &mut Shape, types: &
 
 /// Reads a document as a `T`, and writes it again.
 pub(super) fn round_trip<T: Serialize + DeserializeOwned>(document: &Value) -> serde_json::Result<Value> {
-    contain_panic(|json| serde_json::to_value(serde_json::from_str::<T>(json)?), &document.to_string())
+    contain_panic(|json| serde_json::to_value(decode_value::<T>(json)?), &document.to_string())
 }
 
 /// A type may panic on a generated value that its program never meets.

@@ -139,6 +139,14 @@ pub fn reencode_value<T: Serialize + DeserializeOwned>(json: &str) -> serde_json
     json::decode::<T>(json.as_bytes()).map(|value| serde_json::to_string(&value).ok())
 }
 
+/// Decodes a value as a grain does.
+///
+/// # Errors
+/// It is not a `T`.
+pub fn decode_value<T: Serialize + DeserializeOwned>(json: &str) -> serde_json::Result<T> {
+    json::decode(json.as_bytes())
+}
+
 impl Outgoing for ExternalCall<'_> {
     fn name(&self) -> &str {
         self.method
