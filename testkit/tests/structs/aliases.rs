@@ -3,6 +3,7 @@
 use gristmill::Kind;
 use gristmill::storage::{GrainStorage as _, Record};
 use gristmill_testkit::TestCluster;
+use rand::prelude::*;
 
 use crate::log::{capture_log, count_logged};
 use crate::{builder, deploy, stored};
@@ -185,4 +186,58 @@ async fn canary_leaves_300_grains_and_their_index_correct() {
     assert_eq!(context.find(new::Player::NICK).count().await, Ok(200));
     assert_eq!(context.find(new::Player::NICK).equal("Al".into()).count().await, Ok(100));
     assert_eq!(count_logged("dropping `nickname`"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_histories_end_with_the_values_set_last() {
+    let mut random = StdRng::seed_from_u64(1);
+    let mut cluster = builder().start().await;
+    let context = cluster.member(0).context().clone();
+    let mut expected = vec![String::new(); 100];
+    for is_new in [true, false, false, true, false, true, true, false, false, true] {
+        deploy(&mut cluster, if is_new { Kind::of::<new::Player>() } else { Kind::of::<old::Player>() }).await;
+        for (number, expected) in expected.iter_mut().enumerate() {
+            let player = new::PlayerClient::new(&context, number.to_string());
+            if is_new {
+                assert_eq!(player.nickname().await.unwrap(), *expected, "player {number}");
+            }
+            for _ in 0..random.random_range(0..3) {
+                if random.random() {
+                    player.set_mail(random.random_bool(0.5).then(|| "al@".into())).await.unwrap();
+                } else {
+                    *expected = ["", "guest", "Al"][random.random_range(0..3)].into();
+                    // Assigning the default that the old version has loaded would be no change.
+                    player.set("Bo".into(), 1).await.unwrap();
+                    player.set(expected.clone(), 3).await.unwrap();
+                }
+            }
+        }
+    }
+}
+
+/// It reads all that `old::Player` serializes.
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct PlainMail {
+    #[serde(default)]
+    mail: String,
+}
+
+#[gristmill::grain(kind = "player")]
+impl PlainMail {
+    pub(crate) fn mail(&self) -> String {
+        self.mail.clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recorded_reset_loads_in_a_type_without_null() {
+    let mut cluster = builder().start().await;
+    let player = old::PlayerClient::new(cluster.member(0).context(), "a");
+    deploy(&mut cluster, Kind::of::<new::Player>()).await;
+    player.visit().await.unwrap();
+    deploy(&mut cluster, Kind::of::<old::Player>()).await;
+    player.set_mail(Some("al@".into())).await.unwrap();
+    player.set_mail(None).await.unwrap();
+    deploy(&mut cluster, Kind::of::<PlainMail>()).await;
+    assert_eq!(PlainMailClient::new(cluster.member(0).context(), "a").mail().await.unwrap(), "");
 }

@@ -1,5 +1,7 @@
 //! A version is deployed, withdrawn and deployed again. What the other version does not know is kept or reported.
 
+mod histories;
+mod one_version;
 mod programs;
 
 use gristmill::Kind;
@@ -15,7 +17,8 @@ use crate::{becomes, builder, stored};
 const CASES: &str = r#"
 shop | {"item":{"id":1,N}} | /count | 1 | {"count":1,"item":{"id":1,N}} |
 shop | {"item":{"id":1,N}} | /item/id | 2 | {"item":{"id":2}} | the field `$.item.note`
-shop | {"list":[{"id":1,N},{"id":2}]} | /list | [{"id":3},{"id":1}] | {"list":[{"id":3},{"id":1,N}]} |
+shop | {"list":[{"id":1,N},{"id":2}]} | /list | [{"id":3},{"id":1},{"id":2}] | {"list":[{"id":3},{"id":1,N},{"id":2}]} |
+shop | {"list":[{"id":1},{"id":2,N}]} | /list | [{"id":2}] | {"list":[{"id":2,N}]} |
 shop | {"list":[{"id":1,N},{"id":2,N}]} | /list/0/id | 3 | {"list":[{"id":3},{"id":2,N}]} | the field `$.list[*].note`
 shop | {"list":[{"id":1},{"id":1,N}]} | /count | 1 | {"list":[{"id":1},{"id":1,N}]} |
 shop | {"list":[{"id":1,N},{"id":1}]} | /list | [{"id":1}] | {"list":[{"id":1}]} | the field `$.list[*].note`

@@ -59,12 +59,15 @@ pub(crate) fn error_of<T: Value>(json: &[u8]) -> Option<Error> {
     Node::parse(json).map_or(Some(Error::Other), |root| deserializer::decode::<T>(&root).err())
 }
 
-/// Returns `None` unless duplicates are all that is wrong with the JSON.
+/// Returns `None` unless duplicates and recorded resets are all that is wrong with the JSON.
 #[cold]
 pub(crate) fn repair(json: &[u8], error_of: ErrorOf, reencode: Reencode<'_>) -> Option<Repaired> {
     let root = Node::parse(json)?;
-    let mut search = Search { root: &root, error_of, shapes: BTreeMap::new(), later: BTreeSet::new() };
+    let mut search = Search { root: &root, error_of, shapes: BTreeMap::new(), removed: BTreeSet::new() };
     search.add_shapes(&root, 0);
+    // The reset of an omitted `Option` is stored as a null, which a later type of the field may reject.
+    let is_reset = |member: &&Node<'_>| member.value == "null" && Mark::of(member) == Some(Mark::Reset);
+    search.remove_rejected(&root.children.iter().filter(is_reset).map(Node::address).collect());
     let duplicates = search.find_all()?;
 
     let with_first = search.render(&BTreeMap::new());
@@ -115,8 +118,8 @@ struct Search<'a> {
     root: &'a Node<'a>,
     error_of: ErrorOf,
     shapes: BTreeMap<Shape<'a>, Vec<&'a Node<'a>>>,
-    /// The addresses of the second members of the duplicates that have been found.
-    later: BTreeSet<usize>,
+    /// The addresses of the second members of the duplicates that have been found, and of rejected resets.
+    removed: BTreeSet<usize>,
 }
 
 impl<'a> Search<'a> {
@@ -129,6 +132,17 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Removes those of these members that the type rejects.
+    fn remove_rejected(&mut self, members: &BTreeSet<usize>) {
+        self.removed.extend(members);
+        for member in members {
+            self.removed.remove(member);
+            if (self.error_of)(self.render(&Edits::new()).as_bytes()) == Some(Error::Other) {
+                self.removed.insert(*member);
+            }
+        }
+    }
+
     fn find_all(&mut self) -> Option<Vec<Duplicate<'a>>> {
         let mut all = Vec::new();
         while let Some(error) = (self.error_of)(self.render(&Edits::new()).as_bytes()) {
@@ -136,10 +150,10 @@ impl<'a> Search<'a> {
             let mut shapes = Vec::from_iter(&self.shapes);
             shapes.sort_by_key(|(shape, _)| !shape.keys.iter().any(|key| key.trim_matches('"') == field));
             let found = shapes.iter().take(MAX_SHAPES).find_map(|(_, objects)| self.find_in(objects, field, error))?;
-            self.later.extend(found.iter().map(|duplicate| duplicate.second.address()));
+            self.removed.extend(found.iter().map(|duplicate| duplicate.second.address()));
             all.extend(found);
         }
-        (!all.is_empty()).then_some(all)
+        (!self.removed.is_empty()).then_some(all)
     }
 
     fn find_in(&self, objects: &[&'a Node<'a>], field: &'static str, error: Error) -> Option<Vec<Duplicate<'a>>> {
@@ -179,7 +193,7 @@ impl<'a> Search<'a> {
         }
         to.push_str(node.text.strip_suffix(node.value).unwrap_or_default());
         to.extend(node.value.chars().next());
-        let remaining = node.children.iter().filter(|child| !self.later.contains(&child.address()));
+        let remaining = node.children.iter().filter(|child| !self.removed.contains(&child.address()));
         let edited = remaining.filter_map(|child| edits.get(&child.address()).copied().unwrap_or(Some(child)));
         for (index, child) in edited.enumerate() {
             if index > 0 {

@@ -45,7 +45,7 @@ impl Retained {
             Some(_) => Fields::of_struct(&comparison, json),
             None => Fields::of_other(&comparison, &unknown),
         };
-        let parts = Parts::find(&comparison, &unknown, &mut lost);
+        let parts = Parts::find(&comparison, json, &unknown, &mut lost);
         Some(Self { fields, parts, lost }).filter(|retained| !retained.is_empty())
     }
 

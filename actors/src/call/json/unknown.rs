@@ -12,6 +12,9 @@ use super::tree::{Node, is_permutation, object};
 /// Each group of candidates costs a few decodings of the whole value.
 const MAX_GROUPS: usize = 64;
 
+/// The longest name of a fallback variant. A ciphertext is longer.
+const MAX_FALLBACK_BYTES: usize = 32;
+
 /// No field or variant has this name.
 pub(super) const UNUSED_NAME: &str = r#""?\u0001?""#;
 
@@ -49,6 +52,16 @@ pub(super) fn default_of(root: &Node<'_>, key: &str, field: &str, reencode: Reen
     let own = try_edited(&object(others.map(|member| member.text)), reencode)?;
     let own = Node::parse_levels(&own, 1)?;
     own.children.iter().find(|member| member.name() == field).map(|member| member.value.into())
+}
+
+/// Whether the JSON `own` may be a fallback variant, such as `"Other"`, for the text `stored`. Texts that were only
+/// normalized or encrypted anew are not tested, because their parsers may panic on other data.
+fn may_be_fallback(own: &str, stored: &str) -> bool {
+    let name = own.trim_matches('"');
+    own.starts_with('"')
+        && (1..=MAX_FALLBACK_BYTES).contains(&name.len())
+        && name.chars().all(|letter| letter.is_alphabetic() || "_-".contains(letter))
+        && name.to_lowercase() != stored.trim_matches(['"', ' ']).to_lowercase()
 }
 
 /// Stored JSON, and a type's own JSON for it.
@@ -91,13 +104,20 @@ impl<'a> Comparison<'a> {
         });
         let tested = groups.by_ref().take(MAX_GROUPS);
         let mut found: Vec<Unknown> = Vec::new();
+        let mut ignored = BTreeSet::new();
         for (difference, group) in tested {
-            let is_found = |node: &&Node<'_>| found.iter().any(|unknown| unknown.nodes.contains(&node.address()));
-            if !group.path.iter().any(is_found) {
-                found.extend(self.test(difference, group));
+            if group.path.iter().any(|node| ignored.contains(&node.address())) {
+                continue;
+            }
+            let Some(unknown) = self.test(difference, group) else { continue };
+            if let Some(parent) = self.unread_parent(group).filter(|_| unknown.is_field) {
+                ignored.insert(parent.address());
+            } else {
+                ignored.extend(&unknown.nodes);
+                found.push(unknown);
             }
         }
-        if groups.next().is_some() && self.is_deterministic() {
+        if groups.next().is_some() && !found.is_empty() {
             let description = "any unknown parts among differences that are too many to examine".into();
             found.push(Unknown { description, is_field: false, is_top_level: false, nodes: BTreeSet::new() });
         }
@@ -107,6 +127,13 @@ impl<'a> Comparison<'a> {
     /// Whether the key of a stored member names a field or a variant. Only a map accepts a key twice.
     pub(super) fn is_declared(&self, member: &Node<'a>) -> bool {
         self.rejects(&self.stored.replace([(member.text, format!("{0},{0}", member.text))]))
+    }
+
+    /// Returns the object around a candidate if the type ignores all of it, as with `skip_deserializing`. Its keys may
+    /// be data.
+    fn unread_parent(&self, group: &Group<'a>) -> Option<&'a Node<'a>> {
+        let parent = *group.path.iter().nth_back(1)?;
+        self.decodes_alike(&self.stored.replace([(parent.value, "true")])).then_some(parent)
     }
 
     fn rejects(&self, json: &str) -> bool {
@@ -128,8 +155,11 @@ impl<'a> Comparison<'a> {
                 let description = format!("the field `{}.{}`", self.path(parents), field.name());
                 return Some(Unknown { description, is_field: true, is_top_level, nodes });
             }
-            Difference::MissingKey { .. } => {
-                self.decodes_alike(&with(|node| node.key, UNUSED_NAME)) && self.rejects(&with_junk(UNUSED_NAME))
+            Difference::MissingKey { key, own_keys, .. } => {
+                own_keys.iter().any(|own| may_be_fallback(own, key))
+                    && !own_keys.iter().any(|own| own.eq_ignore_ascii_case(key))
+                    && self.decodes_alike(&with(|node| node.key, UNUSED_NAME))
+                    && self.rejects(&with_junk(UNUSED_NAME))
             }
             Difference::OtherText { .. } => {
                 self.decodes_alike(&with(|node| node.value, UNUSED_NAME))
@@ -178,7 +208,9 @@ impl<'a> Candidates<'a> {
         if stored.is_string() {
             *self.surplus.entry(own.value).or_default() += 1;
             *self.surplus.entry(stored.value).or_default() -= 1;
-            self.add(Difference::OtherText { depth: self.path.len(), own: own.value }, stored);
+            if may_be_fallback(own.value, stored.value) {
+                self.add(Difference::OtherText { depth: self.path.len(), own: own.value }, stored);
+            }
         } else if stored.is_object() {
             self.collect_members(stored, own);
         } else if own.is_array() {

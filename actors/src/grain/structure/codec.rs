@@ -25,7 +25,7 @@ pub struct Codec<T> {
     to_json: fn(&T) -> Result<Vec<u8>, String>,
     from_json: FromJson<T>,
     error_of: ErrorOf,
-    check_round_trip: fn(&T, &T) -> Result<(), String>,
+    pub(super) check_round_trip: fn(&T, &T) -> Result<(), String>,
     pub(super) fields: fn() -> Option<&'static [&'static str]>,
     from_prost: Option<FromProst<T>>,
     to_prost: Option<fn(&T) -> Vec<u8>>,

@@ -159,7 +159,8 @@ impl<G: GrainState> Current<G> {
         };
         let not_saved = |error| GrainError::internal(format!("the state was not saved: {error}"));
         let json = codec.json(&state).map_err(not_saved)?;
-        if json == old.json {
+        // Two variants of an untagged enum may have the same JSON.
+        if json == old.json && (codec.check_round_trip)(&state, &self.state).is_ok() {
             return Ok((next(state, Some(Arc::clone(old))), None));
         }
         let mut retained = old.retained.clone();

@@ -59,6 +59,11 @@ macro_rules! common {
                 super::set(self, &pointer, value);
             }
 
+            pub(crate) fn clear_and_fail(&mut self) -> Result<(), CallError> {
+                *self = Self::default();
+                Err(CallError::failed("on purpose"))
+            }
+
             pub(crate) fn begin(&mut self, turn: &Turn<Self>, item: Item) {
                 Self::ROWS.insert(turn, &0, &item);
                 turn.subscribe(&ITEMS);

@@ -20,6 +20,8 @@ pub(super) struct Parts {
     /// The keys of the top-level fields that are lists or maps.
     collections: BTreeSet<String>,
     parts: Vec<Arc<Part>>,
+    /// The JSON of the previous state.
+    previous: Bytes,
 }
 
 /// A part, or all elements of a list that are equal for this version.
@@ -38,7 +40,7 @@ struct Part {
 type UnknownFields<'a> = BTreeMap<usize, &'a String>;
 
 impl Parts {
-    pub(super) fn find(comparison: &Comparison<'_>, unknown: &[Unknown], lost: &mut Lost) -> Self {
+    pub(super) fn find(comparison: &Comparison<'_>, json: &Bytes, unknown: &[Unknown], lost: &mut Lost) -> Self {
         let mut fields = UnknownFields::new();
         for field in unknown.iter().filter(|unknown| unknown.is_field && !unknown.is_top_level) {
             fields.extend(field.nodes.iter().map(|address| (*address, &field.description)));
@@ -67,16 +69,20 @@ impl Parts {
             }
         }
         lost.extend(fields.into_values().cloned());
-        Self { collections, parts: parts.into_values().filter(|part| !part.unknown.is_empty()).map(Arc::new).collect() }
+        let parts = parts.into_values().filter(|part| !part.unknown.is_empty()).map(Arc::new).collect();
+        Self { collections, parts, previous: json.clone() }
     }
 
     /// Returns `json` with the stored form of each unchanged part, and forgets the others.
     pub(super) fn add_to(&mut self, json: &Bytes, lost: &mut Lost) -> Bytes {
+        let previous = std::mem::replace(&mut self.previous, json.clone());
         let Some(root) = (!self.is_empty()).then(|| Node::parse_levels(json, 2)).flatten() else { return json.clone() };
+        let Some(previous) = Node::parse_levels(&previous, 2) else { return json.clone() };
+        let previous_fields = previous.members();
         let mut places = BTreeMap::<_, Vec<_>>::new();
-        for field in &root.children {
-            if self.collections.contains(field.key) {
-                for child in &field.children {
+        for field in identifiable_children(&previous, &root) {
+            if let Some(before) = previous_fields.get(field.key).filter(|_| self.collections.contains(field.key)) {
+                for child in identifiable_children(before, field) {
                     places.entry((field.key, child.text)).or_default().push(child.value);
                 }
             } else {
@@ -108,6 +114,23 @@ impl Parts {
     pub(super) fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
+}
+
+/// Returns the children of `now` that are the same as an equal child of `before`, if it has one.
+///
+/// `[1, 2]` becomes `[2, 3]` both in a queue and by an increment. So an element at a new position is recognized only
+/// if the change has done nothing but insert, or nothing but remove.
+fn identifiable_children<'a>(before: &Node<'_>, now: &'a Node<'a>) -> Vec<&'a Node<'a>> {
+    if !now.is_array() || is_subsequence(before, now) || is_subsequence(now, before) {
+        return now.children.iter().collect();
+    }
+    let aligned = before.children.iter().zip(&now.children);
+    aligned.filter(|(before, now)| before.value == now.value).map(|(_, now)| now).collect()
+}
+
+fn is_subsequence(short: &Node<'_>, long: &Node<'_>) -> bool {
+    let mut rest = long.children.iter();
+    short.children.iter().all(|element| rest.any(|other| other.value == element.value))
 }
 
 fn is_collection<'a>(comparison: &Comparison<'a>, stored: &Node<'a>, own: &Node<'a>) -> bool {
