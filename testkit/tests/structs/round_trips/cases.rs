@@ -169,7 +169,10 @@ types! {
         Wide { id: u128 },
     }
 
-    pub(super) struct Unread { #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")] etag: Option<u8> }
+    pub(super) struct Unread {
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")] etag: Option<u8>,
+        #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")] links: Vec<u8>,
+    }
 
     pub(super) struct InEuros(#[serde(serialize_with = "euros::serialize")] u64);
 
@@ -285,8 +288,8 @@ fn labels(padding: &str) -> HashSet<Label> {
     (0..9).flat_map(|number| [Label::One(text(number)), Label::Many(vec![text(number)])]).collect()
 }
 
-const fn flat_unread(etag: Option<u8>) -> Flat<Unread> {
-    Flat { id: 1, rest: Unread { etag } }
+fn flat_unread(etag: Option<u8>) -> Flat<Unread> {
+    Flat { id: 1, rest: Unread { etag, links: Vec::from_iter(etag) } }
 }
 
 const fn is_zero(number: &u8) -> bool {

@@ -137,7 +137,8 @@ impl<'a, 'b> Comparison<'a, 'b> {
         let fields = by_key(after);
         let lost: Vec<_> = before.children.iter().filter(|field| !fields.contains_key(&*field.key)).collect();
         // With `flatten`, serde does not report the fields that `skip_serializing_if` leaves out.
-        let may_be_omitted = |field: &&Node| of.is_empty() && field.kind == Kind::Option;
+        let may_be_omitted =
+            |field: &&Node| of.is_empty() && matches!(field.kind, Kind::Option | Kind::Sequence | Kind::Map);
         if !lost.iter().all(may_be_omitted) || before.children.len() - lost.len() != after.children.len() {
             return Err(Mismatch::of(before));
         }
