@@ -5,6 +5,7 @@
 //! its type writes it after decoding. Decision 39 has the reasons.
 
 mod check;
+mod probe;
 mod reader;
 mod schema;
 mod violation;
@@ -17,6 +18,7 @@ use schemars::generate::Contract;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
 
+use self::check::Coverage;
 use self::schema::Schema;
 pub(crate) use self::violation::Violation;
 
@@ -25,8 +27,10 @@ pub(crate) struct Constraints {
     input: Schema,
     /// For a type that writes other names than it reads, and has these as aliases.
     output: LazyLock<Schema>,
-    reencode: fn(&str) -> Result<Option<String>, Violation>,
+    reencode: Reencode,
 }
+
+type Reencode = fn(&str) -> Result<Option<String>, Violation>;
 
 /// The constraints of the arguments of a method, by name.
 #[derive(Default)]
@@ -60,11 +64,15 @@ impl Constraints {
         }
         let written = json().map(self.reencode).transpose()?.flatten();
         let decoded = written.and_then(|json| reader::read(&json).ok());
-        match check::with_decoded(&self.input, sent, decoded.as_ref()) {
-            Err(violation) if violation.is_unknown_name() => {
-                check::with_decoded(&self.output, sent, decoded.as_ref()).map_err(|_| violation)
-            }
-            verdict => verdict,
+        let check = |schema: &Schema| check::with_decoded(schema, sent, decoded.as_ref(), self.reencode);
+        match check(&self.input) {
+            Ok(Coverage::Complete) => Ok(()),
+            Ok(Coverage::Partial) => match check(&self.output) {
+                Err(violation) if !violation.is_unknown_name() => Err(violation),
+                _ => Ok(()),
+            },
+            Err(violation) if violation.is_unknown_name() => check(&self.output).map(drop).map_err(|_| violation),
+            Err(violation) => Err(violation),
         }
     }
 }

@@ -5,24 +5,40 @@
 use jsonschema::Validator;
 use serde_json::{Map, Value};
 
-use super::reader;
+use super::probe::{Probe, Reading};
 use super::schema::{Node, NodeId, Schema};
 use super::violation::Violation;
+use super::{Reencode, reader};
 
 type Verdict = Result<(), Violation>;
+
+/// How much of a valid request the schema lists.
+#[derive(Clone, Copy)]
+pub(super) enum Coverage {
+    Complete,
+    /// The type has a variant or field that the schema lacks. It has `schemars(skip)`, or another name in responses.
+    Partial,
+}
 
 /// Returns `None` if the verdict depends on how the value is decoded.
 pub(super) fn as_sent(schema: &Schema, sent: &Value) -> Option<Verdict> {
     part_as_sent(schema, Schema::ROOT, sent)
 }
 
-pub(super) fn with_decoded(schema: &Schema, sent: &Value, decoded: Option<&Value>) -> Verdict {
-    Check { schema, needs_decoded: false, has_other_type: false }
-        .part(Schema::ROOT, Part { value: sent, decoded, is_sent: true })
+pub(super) fn with_decoded(
+    schema: &Schema,
+    sent: &Value,
+    decoded: Option<&Value>,
+    reencode: Reencode,
+) -> Result<Coverage, Violation> {
+    let probe = Probe::new(sent, decoded, reencode);
+    let mut check = Check::new(schema, Some(&probe));
+    check.part(Schema::ROOT, Part { value: sent, decoded, is_sent: true })?;
+    Ok(check.coverage)
 }
 
 fn part_as_sent(schema: &Schema, id: NodeId, sent: &Value) -> Option<Verdict> {
-    let mut check = Check { schema, needs_decoded: false, has_other_type: false };
+    let mut check = Check::new(schema, None);
     let verdict = check.part(id, Part { value: sent, decoded: None, is_sent: true });
     (!check.needs_decoded).then_some(verdict)
 }
@@ -49,21 +65,32 @@ impl<'a> Part<'a> {
 
 struct Check<'a> {
     schema: &'a Schema,
+    /// `None` until the request is decoded.
+    probe: Option<&'a Probe<'a>>,
+    coverage: Coverage,
     /// The check has met something that the schema does not describe.
     needs_decoded: bool,
-    /// The check has tolerated a value that does not have the published type.
+    /// The check has tolerated a value that does not have the published type or name.
     has_other_type: bool,
 }
 
-impl Check<'_> {
+impl<'a> Check<'a> {
+    const fn new(schema: &'a Schema, probe: Option<&'a Probe<'a>>) -> Self {
+        Self { schema, probe, coverage: Coverage::Complete, needs_decoded: false, has_other_type: false }
+    }
+
     fn part(&mut self, id: NodeId, mut part: Part<'_>) -> Verdict {
+        // The check will be repeated with the decoded value.
+        if self.needs_decoded && self.probe.is_none() {
+            return Ok(());
+        }
         let node = self.schema.node(id);
-        self.has_other_type |= !passes(&node.types, part.decoded.unwrap_or(part.value));
+        self.has_other_type |= !passes(node.types.iter().chain(&node.names), part.decoded.unwrap_or(part.value));
         if !is_described(node, part.value) {
             self.needs_decoded = true;
             match part.decoded {
                 Some(decoded) if is_described(node, decoded) => part = Part::from_decoded(decoded),
-                _ => return undescribed(node, part),
+                _ => return self.undescribed(id, part),
             }
         }
         if part.is_sent && self.has_unpaired_items(node, part) {
@@ -84,6 +111,28 @@ impl Check<'_> {
         self.any_of(&node.any_of, part)?;
         self.any_of(&node.one_of, part)?;
         self.at_most_one(&node.one_of, part)
+    }
+
+    /// Checks a part that the schema describes neither as sent nor as decoded.
+    fn undescribed(&self, id: NodeId, part: Part<'_>) -> Verdict {
+        let node = self.schema.node(id);
+        let value = part.decoded.filter(|_| !passes(&node.types, part.value)).unwrap_or(part.value);
+        if !passes(&node.types, value) {
+            // The schema has the wrong type, usually for a number that is read and written as a string.
+            let number = value.as_str().and_then(reader::number);
+            return validate(&node.limits, number.as_ref().unwrap_or(value));
+        }
+        let reading = || self.probe.map_or(Reading::Kept, |probe| probe.reading(id, value));
+        // A variant may be unpublished. The one with `serde(other)` may also be impossible to encode.
+        let is_variant = || !node.is_restricted_field && (part.decoded != Some(value) || reading() != Reading::Kept);
+        if !passes(&node.names, value) && !is_variant() {
+            validate(&node.names, value).map_err(Violation::by_unknown_name)?;
+        }
+        // A date with a custom format could not decode the published one.
+        if !passes(&node.format, value) && reading() != Reading::Refused {
+            validate(&node.format, value)?;
+        }
+        validate(node.unique_items.iter().chain(&node.limits), value)
     }
 
     /// Whether an item needs its decoded value, but a collection such as a set has moved that.
@@ -180,6 +229,8 @@ impl Check<'_> {
             self.needs_decoded |= may_have_alias;
             if (is_map || may_have_alias) && decoded.is_some_and(|decoded| !decoded.contains_key(key)) {
                 has_respelled_key = true;
+            } else if !is_map && part.decoded_member(key).is_some() {
+                self.coverage = Coverage::Partial;
             } else if is_map || part.is_sent {
                 self.entry(node, key, Part { value, decoded: part.decoded_member(key), ..part })?;
             }
@@ -225,7 +276,11 @@ impl Check<'_> {
                 let candidates = self.fitting(cases, value, fit);
                 let Some(first) = candidates.first() else { continue };
                 return match self.schema.node(*first).tags.first() {
-                    Some((tag, _)) if fit == Fit::Type => unpublished_variant(tag, part),
+                    Some((tag, _)) if fit == Fit::Type => self.other_tag(&candidates, tag, part),
+                    _ if fit == Fit::Tag && self.has_only_unlisted_keys(&candidates, part) => {
+                        self.coverage = Coverage::Partial;
+                        Ok(())
+                    }
                     _ => self.best_verdict(&candidates, part),
                 };
             }
@@ -234,13 +289,38 @@ impl Check<'_> {
         cases.iter().try_for_each(|id| self.part(*id, part))
     }
 
+    /// Checks an object that has the constants of no variant.
+    fn other_tag(&mut self, variants: &[NodeId], tag: &str, part: Part<'_>) -> Verdict {
+        // The variant with `serde(other)` has another tag than the one that was sent.
+        if part.value.get(tag) != part.decoded_member(tag) {
+            return Ok(());
+        }
+        // A field may be a constant too.
+        let is_named =
+            |id: &&NodeId| self.schema.node(**id).tags.iter().any(|(key, it)| part.value.get(key) == Some(it));
+        if let Some(id) = variants.iter().find(is_named) {
+            return self.part(*id, part);
+        }
+        self.coverage = Coverage::Partial;
+        Ok(())
+    }
+
+    /// Whether the type has read an object that has no key in common with any of the variants.
+    fn has_only_unlisted_keys(&self, variants: &[NodeId], part: Part<'_>) -> bool {
+        let Some(sent) = part.value.as_object() else { return false };
+        let Some(Value::Object(decoded)) = part.decoded else { return false };
+        let is_listed = |key: &String| variants.iter().any(|id| declares(self.schema, self.schema.node(*id), key));
+        sent.keys().any(|key| decoded.contains_key(key)) && !sent.keys().chain(decoded.keys()).any(is_listed)
+    }
+
     /// The variants of an untagged enum may differ only in the types of their fields.
     fn best_verdict(&mut self, candidates: &[NodeId], part: Part<'_>) -> Verdict {
         let mut outcomes = Vec::new();
-        for id in candidates {
+        for id in self.chosen(candidates, part) {
             let mut check = Check { has_other_type: false, ..*self };
-            let verdict = check.part(*id, part);
+            let verdict = check.part(id, part);
             self.needs_decoded = check.needs_decoded;
+            self.coverage = check.coverage;
             if verdict.is_ok() && !check.has_other_type {
                 return verdict;
             }
@@ -250,6 +330,19 @@ impl Check<'_> {
         let Some((has_other_type, verdict)) = best else { return Ok(()) };
         self.has_other_type |= has_other_type;
         verdict
+    }
+
+    /// Leaves out the variants that cannot have written the decoded object. One with fewer fields would accept what
+    /// the chosen variant forbids, and entering both takes exponential time in a recursive type.
+    fn chosen(&mut self, candidates: &[NodeId], part: Part<'_>) -> Vec<NodeId> {
+        if candidates.len() == 1 || !part.value.is_object() {
+            return candidates.into();
+        }
+        self.needs_decoded = true;
+        let Some(Value::Object(decoded)) = part.decoded else { return candidates.into() };
+        let writes_all = |id: &NodeId| decoded.iter().all(|(key, value)| may_write(self.schema, *id, key, value));
+        let chosen: Vec<_> = candidates.iter().copied().filter(writes_all).collect();
+        if chosen.is_empty() { candidates.into() } else { chosen }
     }
 
     fn at_most_one(&self, cases: &[NodeId], part: Part<'_>) -> Verdict {
@@ -294,6 +387,16 @@ fn declares(schema: &Schema, node: &Node, key: &str) -> bool {
     node.properties.contains_key(key) || node.parts().any(|id| declares(schema, schema.node(id), key))
 }
 
+/// Whether a type can write an object with this member.
+fn may_write(schema: &Schema, id: NodeId, key: &str, value: &Value) -> bool {
+    let node = schema.node(id);
+    if let Some(property) = node.properties.get(key) {
+        return fits(schema, *property, value, Fit::Tag);
+    }
+    let has_any_keys = node.other_properties.is_some() || (node.properties.is_empty() && node.parts().next().is_none());
+    has_any_keys || node.parts().any(|part| may_write(schema, part, key, value))
+}
+
 /// Whether a value satisfies the keywords that its type may be more lenient about.
 fn is_described(node: &Node, value: &Value) -> bool {
     let has_type = passes(&node.types, value) || (value.is_number() && passes(&node.types, &0.into()));
@@ -301,30 +404,6 @@ fn is_described(node: &Node, value: &Value) -> bool {
         && passes(&node.names, value)
         && passes(&node.format, value)
         && (passes(&node.unique_items, value) || has_rounded_number(value))
-}
-
-/// Checks a part that the schema describes neither as sent nor as decoded.
-fn undescribed(node: &Node, part: Part<'_>) -> Verdict {
-    let value = part.decoded.filter(|_| !passes(&node.types, part.value)).unwrap_or(part.value);
-    if !passes(&node.types, value) {
-        // The schema has the wrong type, usually for a number that is read and written as a string.
-        let number = value.as_str().and_then(reader::number);
-        return validate(&node.limits, number.as_ref().unwrap_or(value));
-    }
-    // The variant with `serde(other)` may be unpublished, or impossible to encode.
-    let is_other_variant = !node.is_restricted_field && part.decoded != Some(value);
-    if !is_other_variant {
-        validate(&node.names, value).map_err(Violation::by_unknown_name)?;
-    }
-    validate(node.format.iter().chain(&node.unique_items).chain(&node.limits), value)
-}
-
-/// Accepts only the variant with `serde(other)`, which has another tag than the one that was sent.
-fn unpublished_variant(tag: &str, part: Part<'_>) -> Verdict {
-    if part.value.get(tag) == part.decoded_member(tag) {
-        return Err(Violation::new("this variant is not allowed").in_member(tag).by_unknown_name());
-    }
-    Ok(())
 }
 
 fn keeps_positions(node: &Node, sent: &[Value], decoded: &[Value]) -> bool {

@@ -15,6 +15,12 @@ use crate::schemas::refined;
 
 const ANNOTATIONS: [&str; 6] = ["title", "description", "examples", "deprecated", "readOnly", "$comment"];
 
+/// schemars has this pattern for `Decimal` and `BigDecimal`.
+const DECIMAL_PATTERN: &str = r"^-?\d+(\.\d+)?([eE]\d+)?$";
+
+/// Replaces it, because `BigDecimal`, Java and Python write a small number as `1E-8`.
+const ANY_DECIMAL: &str = r"^[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?$";
+
 pub(super) struct Schema {
     nodes: Vec<Node>,
 }
@@ -130,6 +136,9 @@ impl Compiler<'_> {
                 }
                 ("format", value) => node.format = self.validator(json!({ keyword: value })),
                 ("uniqueItems", value) => node.unique_items = self.validator(json!({ keyword: value })),
+                ("pattern", value) if value == DECIMAL_PATTERN => {
+                    node.limits.extend(self.validator(json!({ keyword: ANY_DECIMAL })));
+                }
                 // On its own, so that an invalid pattern does not disable the other limits.
                 ("pattern", value) => node.limits.extend(self.validator(json!({ keyword: value }))),
                 ("default", value) => node.default = Some(value),

@@ -41,6 +41,10 @@ enum External {
     #[serde(alias = "Single")]
     One(Line),
     Two(Code, Line),
+    #[serde(rename(serialize = "three"), alias = "three")]
+    Three(Line),
+    #[schemars(skip)]
+    Hidden(u8),
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -50,6 +54,10 @@ enum Tagged {
     One(Line),
     Free {
         count: i32,
+    },
+    Agree {
+        #[schemars(extend("const" = true))]
+        terms: bool,
     },
     Not {
         of: Box<Tagged>,
@@ -72,6 +80,15 @@ enum Untagged {
     Whole(u8),
     Share(#[schemars(range(max = 1))] f64),
     Boxed(Box<Untagged>),
+}
+
+/// The schema of `Group` also describes the JSON of a `Named`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum Tree {
+    Leaf(Code),
+    Named { name: Code, children: Vec<Tree> },
+    Group { children: Vec<Tree> },
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -116,7 +133,16 @@ struct Login {
     _secret: String,
     #[schemars(required)]
     user: Option<u8>,
+    #[schemars(skip)]
+    hidden: Option<u8>,
 }
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Currency(#[schemars(extend("enum" = ["EUR"]))] String);
+
+/// Like a date in a custom format, it is published with a format that it does not write.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Simple(#[serde(serialize_with = "uuid::serde::simple::serialize")] Uuid);
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -150,6 +176,14 @@ struct Form {
     #[schemars(pattern(r"^(?=.*\d)"))]
     ahead: String,
     uuid: Uuid,
+    #[serde(alias = "ids")]
+    simple: Vec<Simple>,
+    #[schemars(with = "Uuid")]
+    text_id: String,
+    currency: Option<Currency>,
+    /// schemars publishes this pattern for `Decimal` and `BigDecimal`.
+    #[schemars(pattern(r"^-?\d+(\.\d+)?([eE]\d+)?$"))]
+    decimal: String,
     by_id: BTreeMap<Uuid, Line>,
     by_code: BTreeMap<Code, u8>,
     color: Option<Color>,
@@ -158,6 +192,7 @@ struct Form {
     external: Option<External>,
     tagged: Option<Tagged>,
     untagged: Option<Untagged>,
+    tree: Option<Tree>,
     adjacent: Option<Adjacent>,
     renamed: Option<Renamed>,
     blobs: Vec<gristmill::calls::Blob>,
@@ -217,6 +252,14 @@ const ACCEPTED: &[&str] = &[
     r#""email":"a@shop.example","url":"https://shop.example/?a[]=1""#,
     r#""uuid":"0123456789abcdef0123456789abcdef""#,
     r#""by_id":{"0123456789abcdef0123456789abcdef":{"qty":1}},"by_code":{"a":1}"#,
+    r#""simple":["0123456789abcdef0123456789abcdef"]"#,
+    r#""ids":["0123456789abcdef0123456789abcdef"]"#,
+    r#""decimal":"1E-8""#,
+    r#""color":"Hidden""#,
+    r#""tagged":{"type":"Hidden"}"#,
+    r#""external":{"Hidden":1}"#,
+    r#""external":{"three":{"count":1}}"#,
+    r#""login":{"_secret":"1234","user":1,"hidden":1}"#,
     r#""color":null"#,
     r#""color":"Gray""#,
     r#""color":"Red""#,
@@ -230,6 +273,7 @@ const ACCEPTED: &[&str] = &[
     r#""untagged":{"qty":1}"#,
     r#""untagged":{"count":"0"}"#,
     r#""untagged":7"#,
+    r#""tree":{"name":7,"children":[{"name":"a","children":[]}]}"#,
     r#""adjacent":{"t":"Single","c":{"qty":1}}"#,
     r#""adjacent":{"t":"New"}"#,
     r#""renamed":{"number":1}"#,
@@ -271,20 +315,29 @@ const REJECTED: &[(&str, &str)] = &[
     (r#""any":[{"a":1,"a":1}]"#, "any[0].a"),
     (r#""ignored":1,"ignored":2"#, "ignored"),
     (r#""warm":"Gray""#, "warm"),
-    (r#""color":"Hidden""#, "color"),
+    (r#""warm":"Hidden""#, "warm"),
+    (r#""tagged":{"type":"Agree","terms":false}"#, "tagged.terms"),
+    (r#""tree":{"name":"A","children":[]}"#, "tree.name"),
+    (r#""currency":"USD""#, "currency"),
+    (r#""decimal":"many""#, "decimal"),
+    (r#""simple":["0123456789abcdef0123456789abcdef"],"text_id":"0123456789abcdef0123456789abcdef""#, "text_id"),
+    (r#""big":[340282366920938463463374607431768211455],"text_id":"a""#, "text_id"),
+    (r#""external":{"three":{"count":0}}"#, "external.three.count"),
+    (r#""external":{"Hidden":1},"login":{"_secret":"1","user":1}"#, "login._secret"),
+    (r#""external":{"three":{"count":1}},"login":{"_secret":"1","user":1}"#, "login._secret"),
     (r#""external":{"One":{"count":0}}"#, "external.One.count"),
     (r#""external":{"Single":{"qty":0}}"#, "external.One.count"),
     (r#""external":{"Two":["A",{"count":1}]}"#, "external.Two[0]"),
     (r#""tagged":{"type":"One","count":0}"#, "tagged.count"),
     (r#""tagged":{"type":"Not","of":{"type":"Single","qty":0}}"#, "tagged.of.count"),
     (r#""tagged":["One",0,null]"#, "tagged.count"),
-    (r#""tagged":{"type":"Hidden"}"#, "tagged.type"),
+    (r#""tagged":{"type":"Hidden"},"unit":"lb""#, "unit"),
     (r#""untagged":{"count":0}"#, "untagged.count"),
     (r#""untagged":{"qty":0}"#, "untagged.count"),
     (r#""untagged":1.5"#, "untagged"),
     (r#""adjacent":{"t":"Single","c":{"qty":0}}"#, "adjacent.c.count"),
     (r#""renamed":{"number":0}"#, "renamed.number"),
-    (r#""renamed":{"n":0}"#, "renamed.number"),
+    (r#""renamed":{"n":0}"#, "renamed.n"),
     (r#""flat":{"qty":0,"Nothing":null}"#, "flat.count"),
     (r#""flat":{"count":1,"Single":{"count":0}}"#, "flat.One.count"),
     (r#""flat":{"count":1,"Nothing":null,"more":"A"}"#, "flat.more"),
@@ -353,6 +406,10 @@ async fn deeply_nested_values_are_checked() {
         let open = r#"{"type":"Twice","of":"#.repeat(120);
         let members = format!(r#""tagged":{open}{{"type":"One","qty":{count}}}{}"#, "}".repeat(120));
         assert_eq!(submit(&router, &members).await.0, status);
+    }
+    for (leaf, status) in [("a", 200), ("A", 400)] {
+        let open = r#"{"name":"a","children":["#.repeat(50);
+        assert_eq!(submit(&router, &format!(r#""tree":{open}"{leaf}"{}"#, "]}".repeat(50))).await.0, status);
     }
     assert_eq!(submit(&router, &format!(r#""ignored":{}{}"#, "[".repeat(5_000), "]".repeat(5_000))).await.0, 200);
 }
