@@ -1,7 +1,7 @@
 //! Maps call errors to gRPC statuses. `docs/guide/grpc.md` has the table.
 
 use axum::http::{HeaderMap, HeaderValue};
-use gristmill::generated::{FailedCall, Ran, Text, classify};
+use gristmill::generated::{FailedCall, Ran, Visibility, classify};
 use gristmill::{ErrorCode, GrainError, RequestError};
 use gristmill_messages::logging;
 use tonic::metadata::MetadataValue;
@@ -40,24 +40,24 @@ impl Errors {
         let code = Code::from_i32(class.grpc_code as i32);
         let rejection = if let RequestError::Rejected(rejection) = error { Some(rejection) } else { None };
 
-        let text = if self.are_redacted { class.text } else { Text::Public };
+        let visibility = if self.are_redacted { class.visibility } else { Visibility::Public };
         let Self { kind, method, .. } = self;
         let details = rejection.map(|rejection| &rejection.details);
-        match text {
-            Text::Public => {}
-            Text::Private => logging::warn!(kind, method, ?code, %error, ?details, "a gRPC call failed"),
-            Text::Routine => logging::debug!(kind, method, ?code, %error, "a gRPC call failed"),
+        match visibility {
+            Visibility::Public => {}
+            Visibility::Private => logging::warn!(kind, method, ?code, %error, ?details, "a gRPC call failed"),
+            Visibility::Routine => logging::debug!(kind, method, ?code, %error, "a gRPC call failed"),
         }
 
         let message = match rejection {
-            _ if text != Text::Public => code.description(),
+            _ if visibility != Visibility::Public => code.description(),
             Some(rejection) => &rejection.message,
             None => &error.to_string(),
         };
         let mut status = status(code, message, class.ran, class.is_safe_to_repeat);
         if let Some(rejection) = rejection {
             add_code(&mut status, &rejection.code);
-            if text == Text::Public {
+            if visibility == Visibility::Public {
                 add_details(&mut status, rejection);
             }
         }

@@ -5,7 +5,7 @@ use axum::http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER, VAR
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use gristmill::generated::contract::refusal;
-use gristmill::generated::{FailedCall, Text, classify};
+use gristmill::generated::{FailedCall, Visibility, classify};
 use gristmill::{GrainError, RequestError};
 use gristmill_messages::logging;
 use serde::Serialize;
@@ -82,15 +82,17 @@ impl Failure {
 
         let kind = method.kind;
         let status = class.http_status;
-        match class.text {
-            Text::Public => {}
-            Text::Private => logging::warn!(kind, method = method.name, status, %error, "an HTTP request failed"),
-            Text::Routine => logging::debug!(kind, method = method.name, status, %error, "an HTTP request failed"),
+        match class.visibility {
+            Visibility::Public => {}
+            Visibility::Private => logging::warn!(kind, method = method.name, status, %error, "an HTTP request failed"),
+            Visibility::Routine => {
+                logging::debug!(kind, method = method.name, status, %error, "an HTTP request failed")
+            }
         }
 
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let failure = match error {
-            _ if class.text != Text::Public => Self::redacted(status),
+            _ if class.visibility != Visibility::Public => Self::redacted(status),
             RequestError::Rejected(rejection) => Self::new(status, rejection.code.as_str(), &rejection.message),
             RequestError::InvalidIdentity(problem) => Self::invalid(format!("invalid name: {problem}")),
             RequestError::TooLarge { limit, .. } | RequestError::MetadataTooLarge { limit, .. } => {

@@ -13,7 +13,7 @@ mod violation;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use gristmill::generated::contract::{Described, reencode_value};
+use gristmill::generated::contract::{Described, decode_value};
 use schemars::generate::Contract;
 use serde_json::value::RawValue;
 use serde_path_to_error::Segment;
@@ -109,7 +109,7 @@ fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
 
 /// Returns `None` for a value that can be decoded, but not encoded.
 fn reencode<T: Described>(json: &str) -> Result<Option<String>, Violation> {
-    reencode_value::<T>(json).map_err(|error| {
+    decode_value::<T>(json).map(|value| serde_json::to_string(&value).ok()).map_err(|error| {
         let located = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_str(json));
         located.err().map_or_else(|| Violation::new(error), |located| undecodable(&located))
     })

@@ -23,7 +23,7 @@ pub struct Classification {
     /// The status in gRPC.
     pub grpc_code: GrpcCode,
     /// Who may read the error's text and details.
-    pub text: Text,
+    pub visibility: Visibility,
     /// Whether the grain has handled the call.
     pub ran: Ran,
     /// The change may have taken effect.
@@ -34,7 +34,7 @@ pub struct Classification {
 
 /// Who may read the text and the details of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Text {
+pub enum Visibility {
     /// They are meant for the caller.
     Public,
     /// They may name members, tables or code, and are logged as a warning instead.
@@ -74,7 +74,7 @@ pub enum GrpcCode {
 }
 
 /// The HTTP status, the gRPC code and the readers of an error.
-struct Row(u16, GrpcCode, Text);
+struct Row(u16, GrpcCode, Visibility);
 
 /// Classifies the error of a call.
 #[must_use]
@@ -91,27 +91,27 @@ pub fn classify(error: &RequestError, call: FailedCall) -> Classification {
     let unanswered_status = if may_have_committed { 504 } else { 503 };
     // Clients and proxies automatically retry calls that fail with `Unavailable`.
     let unanswered_code = if is_safe_to_repeat { GrpcCode::Unavailable } else { GrpcCode::Unknown };
-    let Row(http_status, grpc_code, text) = match error {
+    let Row(http_status, grpc_code, visibility) = match error {
         RequestError::Rejected(rejection) => rejected(rejection, unanswered_status),
-        RequestError::InvalidIdentity(_) => Row(400, GrpcCode::InvalidArgument, Text::Public),
+        RequestError::InvalidIdentity(_) => Row(400, GrpcCode::InvalidArgument, Visibility::Public),
         RequestError::TooLarge { .. } | RequestError::MetadataTooLarge { .. } => {
-            Row(413, GrpcCode::ResourceExhausted, Text::Public)
+            Row(413, GrpcCode::ResourceExhausted, Visibility::Public)
         }
-        RequestError::Overloaded => Row(503, GrpcCode::ResourceExhausted, Text::Routine),
-        RequestError::StreamInterrupted { .. } => Row(unanswered_status, unanswered_code, Text::Routine),
+        RequestError::Overloaded => Row(503, GrpcCode::ResourceExhausted, Visibility::Routine),
+        RequestError::StreamInterrupted { .. } => Row(unanswered_status, unanswered_code, Visibility::Routine),
         RequestError::InvalidArguments { .. } | RequestError::UnexpectedReply { .. } => {
-            Row(500, unanswered_code, Text::Private)
+            Row(500, unanswered_code, Visibility::Private)
         }
         RequestError::DeadlineExceeded { .. }
         | RequestError::NotDelivered { reason: Undelivered::DeadlinePassed { .. }, .. } => {
-            Row(unanswered_status, GrpcCode::DeadlineExceeded, Text::Private)
+            Row(unanswered_status, GrpcCode::DeadlineExceeded, Visibility::Private)
         }
         RequestError::NotDelivered { .. }
         | RequestError::UnknownKind { .. }
         | RequestError::CallCycle { .. }
         | RequestError::UnknownOutcome { .. }
         | RequestError::BatchTooLong { .. }
-        | RequestError::NotRunning => Row(unanswered_status, unanswered_code, Text::Private),
+        | RequestError::NotRunning => Row(unanswered_status, unanswered_code, Visibility::Private),
     };
     let grpc_code = match error {
         RequestError::Rejected(_) => grpc_code,
@@ -120,34 +120,34 @@ pub fn classify(error: &RequestError, call: FailedCall) -> Classification {
         _ if call.is_open_stream => GrpcCode::Unavailable,
         _ => grpc_code,
     };
-    Classification { http_status, grpc_code, text, ran, may_have_committed, is_safe_to_repeat }
+    Classification { http_status, grpc_code, visibility, ran, may_have_committed, is_safe_to_repeat }
 }
 
 fn rejected(error: &GrainError, unanswered_status: u16) -> Row {
     match &error.code {
         // Usually a reused idempotency key, for which the IETF's draft of the header has this status.
-        ErrorCode::InvalidArgument => Row(422, GrpcCode::InvalidArgument, Text::Public),
-        ErrorCode::NotFound => Row(404, GrpcCode::NotFound, Text::Public),
+        ErrorCode::InvalidArgument => Row(422, GrpcCode::InvalidArgument, Visibility::Public),
+        ErrorCode::NotFound => Row(404, GrpcCode::NotFound, Visibility::Public),
         // The text of a violated SQL constraint names tables and may quote rows.
         ErrorCode::FailedPrecondition if error.details.contains_key(CONSTRAINT) => {
-            Row(422, GrpcCode::FailedPrecondition, Text::Private)
+            Row(422, GrpcCode::FailedPrecondition, Visibility::Private)
         }
-        ErrorCode::FailedPrecondition => Row(422, GrpcCode::FailedPrecondition, Text::Public),
+        ErrorCode::FailedPrecondition => Row(422, GrpcCode::FailedPrecondition, Visibility::Public),
         // The HTTP gateway has checked the arguments, so this comes from a member with another version.
-        ErrorCode::Unimplemented => Row(503, GrpcCode::Unimplemented, Text::Private),
-        ErrorCode::Unavailable => Row(503, GrpcCode::Unavailable, Text::Private),
-        ErrorCode::Aborted => Row(503, GrpcCode::Aborted, Text::Private),
-        ErrorCode::Unknown => Row(unanswered_status, GrpcCode::Unknown, Text::Private),
-        ErrorCode::ReplyTooLarge => Row(500, GrpcCode::ResourceExhausted, Text::Private),
-        ErrorCode::Internal | ErrorCode::Panicked => Row(500, GrpcCode::Internal, Text::Private),
+        ErrorCode::Unimplemented => Row(503, GrpcCode::Unimplemented, Visibility::Private),
+        ErrorCode::Unavailable => Row(503, GrpcCode::Unavailable, Visibility::Private),
+        ErrorCode::Aborted => Row(503, GrpcCode::Aborted, Visibility::Private),
+        ErrorCode::Unknown => Row(unanswered_status, GrpcCode::Unknown, Visibility::Private),
+        ErrorCode::ReplyTooLarge => Row(500, GrpcCode::ResourceExhausted, Visibility::Private),
+        ErrorCode::Internal | ErrorCode::Panicked => Row(500, GrpcCode::Internal, Visibility::Private),
         ErrorCode::Other(code) => match code.as_str() {
-            "UNAUTHENTICATED" => Row(401, GrpcCode::Unauthenticated, Text::Public),
-            "PERMISSION_DENIED" => Row(403, GrpcCode::PermissionDenied, Text::Public),
-            "RESOURCE_EXHAUSTED" => Row(429, GrpcCode::ResourceExhausted, Text::Public),
-            "ALREADY_EXISTS" => Row(422, GrpcCode::AlreadyExists, Text::Public),
-            "OUT_OF_RANGE" => Row(422, GrpcCode::OutOfRange, Text::Public),
-            "DATA_LOSS" => Row(422, GrpcCode::DataLoss, Text::Public),
-            _ => Row(422, GrpcCode::FailedPrecondition, Text::Public),
+            "UNAUTHENTICATED" => Row(401, GrpcCode::Unauthenticated, Visibility::Public),
+            "PERMISSION_DENIED" => Row(403, GrpcCode::PermissionDenied, Visibility::Public),
+            "RESOURCE_EXHAUSTED" => Row(429, GrpcCode::ResourceExhausted, Visibility::Public),
+            "ALREADY_EXISTS" => Row(422, GrpcCode::AlreadyExists, Visibility::Public),
+            "OUT_OF_RANGE" => Row(422, GrpcCode::OutOfRange, Visibility::Public),
+            "DATA_LOSS" => Row(422, GrpcCode::DataLoss, Visibility::Public),
+            _ => Row(422, GrpcCode::FailedPrecondition, Visibility::Public),
         },
     }
 }

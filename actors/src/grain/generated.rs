@@ -32,7 +32,7 @@ pub fn grain_context(cluster: &ClusterContext, identity: ClusterIdentity) -> Gra
 
 pub use gristmill_core::transaction::sort_maps;
 
-pub use crate::call::classification::{Classification, FailedCall, GrpcCode, Ran, Text, classify};
+pub use crate::call::classification::{Classification, FailedCall, GrpcCode, Ran, Visibility, classify};
 pub use crate::call::trace::w3c::is_traceparent;
 #[cfg(feature = "contract")]
 pub use crate::grain::structure::contract;

@@ -1,6 +1,15 @@
 //! Applies each subschema to its part of a request: as it was sent if the schema describes that, and else as decoded.
 //!
-//! The check stops at the first violation, and enters only the variant that a tag names.
+//! The check stops at the first violation, and enters only the variant that a tag names. It has up to two passes.
+//! For a field `cents` with a minimum of 1 and the alias `amount`:
+//!
+//! | request | first pass | second pass, with the decoded value |
+//! | --- | --- | --- |
+//! | `{"cents": 0}` | a violation | |
+//! | `{"amount": 0}` | `cents` is absent, so it sets `needs_decoded` | `{"cents": 0}` shows the alias: a violation |
+//! | `{"cents": "0"}`, with `deserialize_with` | no integer, so it sets `needs_decoded` | checks the decoded 0, which is not `is_sent` |
+//!
+//! Because another type is tolerated, several variants of an untagged enum may pass. One without `has_other_type` wins.
 
 use jsonschema::Validator;
 use serde_json::{Map, Value};

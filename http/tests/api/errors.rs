@@ -93,16 +93,16 @@ async fn every_error_has_one_classification() {
 
     for (error, expected) in table {
         let change = classify(&error, FailedCall { is_change: true, may_run_again: false, is_open_stream: false });
-        let Classification { http_status, grpc_code, text, ran, .. } = change;
+        let Classification { http_status, grpc_code, visibility, ran, .. } = change;
         let committed = if change.may_have_committed { " committed" } else { "" };
-        assert_eq!(format!("{http_status} {grpc_code:?} {text:?} {ran:?}{committed}"), expected, "{error:?}");
+        assert_eq!(format!("{http_status} {grpc_code:?} {visibility:?} {ran:?}{committed}"), expected, "{error:?}");
         assert_eq!(change.is_safe_to_repeat, ran == Ran::No, "{error:?}");
 
         let read = classify(&error, FailedCall { is_change: false, may_run_again: true, is_open_stream: false });
         let is_lost = grpc_code == GrpcCode::Unknown && ran == Ran::Maybe;
         assert_eq!(read.grpc_code, if is_lost { GrpcCode::Unavailable } else { grpc_code }, "{error:?}");
         assert_eq!(read.http_status, http_status.min(503), "{error:?}");
-        assert!(read.is_safe_to_repeat && !read.may_have_committed && read.text == text, "{error:?}");
+        assert!(read.is_safe_to_repeat && !read.may_have_committed && read.visibility == visibility, "{error:?}");
     }
 }
 

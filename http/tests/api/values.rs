@@ -26,9 +26,6 @@ const WRITTEN_BY_CLIENTS: [&str; 10] = [
     r#"{"Numbers": [0, 0, 1.0000000000000002e-7, 1e39]}"#,
 ];
 
-#[derive(Serialize, Deserialize, JsonSchema)]
-struct AnyCase(#[schemars(with = "Value")] Case);
-
 /// It is read in euros, and written in cents.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Cents(#[serde(deserialize_with = "from_euros")] pub(crate) u64);
@@ -67,24 +64,24 @@ struct Echo;
 
 #[gristmill::grain(contract, memory)]
 impl Echo {
-    pub(crate) fn read(&self, case: AnyCase) -> String {
-        shown(&case.0)
+    pub(crate) fn read(&self, case: Case) -> String {
+        shown(&case)
     }
 
-    pub(crate) fn change(&mut self, case: AnyCase) -> String {
-        shown(&case.0)
+    pub(crate) fn change(&mut self, case: Case) -> String {
+        shown(&case)
     }
 
-    pub(crate) fn stream(&self, case: AnyCase) -> impl Stream<Item = String> {
-        stream::iter([shown(&case.0)])
+    pub(crate) fn stream(&self, case: Case) -> impl Stream<Item = String> {
+        stream::iter([shown(&case)])
     }
 
     pub(crate) fn search(&self, above: Option<Cents>, side: Option<Side>, text: Option<Lowercase>) -> String {
         format!("{above:?} {side:?} {text:?}")
     }
 
-    pub(crate) fn respond(&self, index: usize) -> AnyCase {
-        AnyCase(CASES[index].1.clone())
+    pub(crate) fn respond(&self, index: usize) -> Case {
+        CASES[index].1.clone()
     }
 }
 

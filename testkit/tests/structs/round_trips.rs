@@ -72,6 +72,12 @@ impl Carrier {
         case_of(turn.name())
     }
 
+    fn first_reply(&mut self, turn: &Turn<Self>) -> Case {
+        assert!(self.0.is_none(), "the method has run again");
+        self.0 = Some(case_of("Numbers"));
+        case_of(turn.name())
+    }
+
     fn read(&self, view: &View<Self>) -> Case {
         case_of(view.name())
     }
@@ -198,8 +204,8 @@ async fn reply_of_a_read() {
 #[tokio::test(start_paused = true)]
 async fn stored_reply() {
     check_all(async |cell| {
-        drop(cell.grain.reply().once("key").await);
-        cell.grain.reply().once("key").await.map(|case| cell.arrival.set(Some(case)))
+        cell.grain.first_reply().once("key").await?;
+        cell.grain.first_reply().once("key").await.map(|case| cell.arrival.set(Some(case)))
     })
     .await;
 }
@@ -253,7 +259,8 @@ async fn name() {
             _ => Some("another text after decoding"),
         };
         match (sent, cause) {
-            (Ok(()), None) => assert!(has_warned || arrival.get() == Some(case), "{name}"),
+            (Ok(()), None) if has_warned => assert_eq!(json!(arrival.get()), json!(case), "{name}"),
+            (Ok(()), None) => assert!(arrival.get() == Some(case), "{name}"),
             (Err(CallError::Failed(RequestError::InvalidArguments { problem, .. })), Some(cause)) => {
                 assert!(problem.contains(cause), "{name}: {problem}");
             }

@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Visitor}
 
 /// A segment of a path.
 #[derive(Debug, Clone)]
-pub(super) enum Step {
+pub(super) enum Segment {
     Key(String),
     Index(usize),
 }
@@ -23,7 +23,7 @@ pub(super) enum Expected {
     Unknown,
 }
 
-pub(super) fn expected<T: DeserializeOwned>(path: &[Step]) -> Expected {
+pub(super) fn expected<T: DeserializeOwned>(path: &[Segment]) -> Expected {
     let found = Cell::new(Expected::Unknown);
     drop(T::deserialize(Probe { path, found: &found, is_in_option: false }));
     found.get()
@@ -36,13 +36,13 @@ pub(crate) fn fields<T: DeserializeOwned>() -> Option<&'static [&'static str]> {
 
 #[derive(Clone, Copy)]
 struct Probe<'a> {
-    path: &'a [Step],
+    path: &'a [Segment],
     found: &'a Cell<Expected>,
     is_in_option: bool,
 }
 
 impl<'a> Probe<'a> {
-    const fn at(self, path: &'a [Step]) -> Self {
+    const fn at(self, path: &'a [Segment]) -> Self {
         Self { path, found: self.found, is_in_option: false }
     }
 }
@@ -78,19 +78,19 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let [Step::Key(key), path @ ..] = self.path else { return end() };
+        let [Segment::Key(key), path @ ..] = self.path else { return end() };
         visitor.visit_map(MapDeserializer::new(once((key.as_str(), self.at(path)))))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
-        let [Step::Key(key), path @ ..] = self.path else { return end() };
+        let [Segment::Key(key), path @ ..] = self.path else { return end() };
         let variant = MapDeserializer::new(once((key.as_str(), self.at(path))));
         visitor.visit_enum(MapAccessDeserializer::new(variant))
     }
 
     /// All elements have the same type.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let [Step::Index(_), path @ ..] = self.path else { return end() };
+        let [Segment::Index(_), path @ ..] = self.path else { return end() };
         visitor.visit_seq(SeqDeserializer::new(once(self.at(path))))
     }
 

@@ -23,7 +23,7 @@ use serde_json::value::RawValue;
 use self::difference::{Changes, Comparison, Field, FieldId, Mismatch};
 pub(crate) use self::trace::hash;
 use self::trace::{Node, tree};
-use super::probe::{self, Expected, Step};
+use super::probe::{self, Expected, Segment};
 use super::{Members, Value, describe};
 use crate::call::blob::Blob;
 
@@ -98,7 +98,7 @@ fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
 /// The operations of a type, so that the code that uses them is compiled only once.
 struct ErasedCodec {
     decode: fn(&str) -> Option<Decoded>,
-    expected: fn(&[Step]) -> Expected,
+    expected: fn(&[Segment]) -> Expected,
 }
 
 struct Decoded {
@@ -182,10 +182,10 @@ impl RoundTrip {
     }
 
     /// Whether repeated round trips keep changing the value. A normalization settles after one or two.
-    fn keeps_changing(&self, scalars: &[Vec<Step>]) -> bool {
+    fn keeps_changing(&self, scalars: &[Vec<Segment>]) -> bool {
         let Some(settled) = self.settled() else { return true };
         // A repeated integer division settles too, at 0. A larger number shows it.
-        let is_divided = |path: &[Step]| {
+        let is_divided = |path: &[Segment]| {
             let zero = part_at(&settled.json, path).filter(|number| *number == "0")?;
             let first = (self.codec.decode)(&replace_part(&settled.json, zero, PROBE_NUMBER)?)?;
             Some(first.hash != settled.hash && (self.codec.decode)(&first.json)?.hash != first.hash)
@@ -224,22 +224,22 @@ fn other_case(name: &str) -> String {
 }
 
 /// Returns the part of `json` at a path.
-fn part_at<'a>(json: &'a str, path: &[Step]) -> Option<&'a str> {
-    path.iter().try_fold(json, |json, step| {
-        let part = match step {
-            Step::Key(key) => *serde_json::from_str::<Members<'a>>(json).ok()?.get(key)?,
-            Step::Index(index) => *serde_json::from_str::<Vec<&'a RawValue>>(json).ok()?.get(*index)?,
+fn part_at<'a>(json: &'a str, path: &[Segment]) -> Option<&'a str> {
+    path.iter().try_fold(json, |json, segment| {
+        let part = match segment {
+            Segment::Key(key) => *serde_json::from_str::<Members<'a>>(json).ok()?.get(key)?,
+            Segment::Index(index) => *serde_json::from_str::<Vec<&'a RawValue>>(json).ok()?.get(*index)?,
         };
         Some(part.get())
     })
 }
 
-fn members_at<'a>(json: &'a str, path: &[Step]) -> Option<Members<'a>> {
+fn members_at<'a>(json: &'a str, path: &[Segment]) -> Option<Members<'a>> {
     serde_json::from_str(part_at(json, path)?).ok()
 }
 
 /// Returns `json` with the key and value `new` in place of the member `old` of the object at a path.
-fn replace_member(json: &str, path: &[Step], old: &str, new: (&str, &str)) -> Option<String> {
+fn replace_member(json: &str, path: &[Segment], old: &str, new: (&str, &str)) -> Option<String> {
     let (key, value) = new;
     let object = part_at(json, path)?;
     let mut members: Members<'_> = serde_json::from_str(object).ok()?;

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::collection::Collection;
-pub use super::endpoint::{Endpoint, accept_name, decode_value, reencode_value};
+pub use super::endpoint::{Endpoint, accept_name, decode_value};
 use crate::call::GrainError;
 use crate::call::call_error::REFUSAL;
 use crate::call::metadata::MetadataKey;

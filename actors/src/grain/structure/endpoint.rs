@@ -131,14 +131,6 @@ pub fn accept_name<N: Value>(json: &str) -> Result<String, String> {
     }
 }
 
-/// Decodes a value as the grain would, and encodes it again. Returns `None` for a value that can only be decoded.
-///
-/// # Errors
-/// It is not a `T`.
-pub fn reencode_value<T: Serialize + DeserializeOwned>(json: &str) -> serde_json::Result<Option<String>> {
-    json::decode::<T>(json.as_bytes()).map(|value| serde_json::to_string(&value).ok())
-}
-
 /// Decodes a value as a grain does.
 ///
 /// # Errors

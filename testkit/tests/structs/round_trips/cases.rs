@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
@@ -18,7 +19,7 @@ pub(super) enum Expected {
 use Expected::{Equal, Rejected};
 
 macro_rules! types {
-    ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)] $item)* };
+    ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)] $item)* };
 }
 
 /// One enum holds all types, so that a single grain can carry them.
@@ -113,6 +114,7 @@ cases! {
 types! {
     #[serde(rename = "Person", rename_all = "camelCase", deny_unknown_fields, expecting = "a person", crate = "serde")]
     #[serde(bound = "T: Serialize + serde::de::DeserializeOwned")]
+    #[schemars(crate = "schemars", bound = "T: JsonSchema")]
     pub(super) struct Names<T> { first_name: T, #[serde(rename = "nickname", alias = "nick", bound = "")] nick: u8 }
 
     #[serde(rename_all = "kebab-case", rename_all_fields = "camelCase")]
@@ -130,7 +132,7 @@ types! {
         #[serde(skip)] Skipped,
         #[serde(skip_serializing)] Unwritten,
         #[serde(skip_deserializing)] Unread,
-        #[serde(with = "euros")] Both(u64),
+        #[serde(with = "euros")] #[schemars(with = "u64")] Both(u64),
         #[serde(deserialize_with = "euros::deserialize")] Read(u64),
         #[serde(serialize_with = "doubled")] Written(u64),
     }
@@ -201,7 +203,7 @@ types! {
     }
 
     pub(super) struct Units {
-        #[serde(with = "euros")] both: u64,
+        #[serde(with = "euros")] #[schemars(with = "u64")] both: u64,
         #[serde(deserialize_with = "euros::deserialize")] read: u64,
         #[serde(serialize_with = "doubled")] written: u64,
     }
@@ -221,7 +223,7 @@ types! {
     pub(super) struct Percent(u8);
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "std::ops::Range<u8>")]
 struct RemoteRange {
     start: u8,

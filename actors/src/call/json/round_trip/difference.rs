@@ -9,7 +9,7 @@ use std::fmt;
 use rustc_hash::FxHashMap;
 
 use super::trace::{Kind, Node};
-use crate::call::json::probe::Step;
+use crate::call::json::probe::Segment;
 
 /// Bounds each list of [`Changes`], because the keys of a map are data, and each sample is decoded.
 const MAX_SAMPLES: usize = 16;
@@ -27,7 +27,7 @@ pub(super) struct FieldId<'a> {
 pub(super) struct Field<'a> {
     pub(super) id: FieldId<'a>,
     /// The path of the struct in the JSON.
-    pub(super) parent: Vec<Step>,
+    pub(super) parent: Vec<Segment>,
 }
 
 /// A part whose structure has changed.
@@ -35,13 +35,13 @@ pub(super) struct Field<'a> {
 pub(super) struct Mismatch<'a> {
     /// The fields that contain the part, beginning with the innermost.
     pub(super) enclosing: Vec<Field<'a>>,
-    /// What the part was.
-    kind: Kind,
+    /// What the part was. `None` if it is known to be an untagged enum.
+    kind: Option<Kind>,
 }
 
 pub(super) struct Comparison<'a, 'b> {
     ignored: &'b [FieldId<'a>],
-    path: Vec<Step>,
+    path: Vec<Segment>,
     changed: Changes<'a>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Changes<'a> {
     /// One instance of each field.
     pub(super) fields: Vec<Field<'a>>,
     /// The paths of numbers and other scalars, one for each innermost key.
-    pub(super) scalars: Vec<Vec<Step>>,
+    pub(super) scalars: Vec<Vec<Segment>>,
 }
 
 type Compared<'a> = Result<(), Mismatch<'a>>;
@@ -80,19 +80,19 @@ impl<'a, 'b> Comparison<'a, 'b> {
             }
             Kind::Option | Kind::Newtype(_) => pairs.try_for_each(|(before, after)| self.compare(before, after)),
             Kind::Variant { name, .. } => {
-                pairs.try_for_each(|(before, after)| self.compare_at(Step::Key(name.into()), before, after))
+                pairs.try_for_each(|(before, after)| self.compare_at(Segment::Key(name.into()), before, after))
             }
             Kind::Tuple(_) => pairs
                 .enumerate()
-                .try_for_each(|(index, (before, after))| self.compare_at(Step::Index(index), before, after)),
+                .try_for_each(|(index, (before, after))| self.compare_at(Segment::Index(index), before, after)),
             Kind::Sequence => self.compare_sequences(before, after),
             Kind::Map => self.compare_maps(before, after),
             Kind::Struct(name) => self.compare_structs(name, before, after),
         }
     }
 
-    fn compare_at(&mut self, step: Step, before: &'a Node, after: &Node) -> Compared<'a> {
-        self.path.push(step);
+    fn compare_at(&mut self, segment: Segment, before: &'a Node, after: &Node) -> Compared<'a> {
+        self.path.push(segment);
         let compared = self.compare(before, after);
         self.path.pop();
         compared
@@ -109,8 +109,9 @@ impl<'a, 'b> Comparison<'a, 'b> {
         for (index, removed) in elements_missing_from(before, after) {
             let mut mismatch = None;
             let counterpart = added.iter().rposition(|(_, added)| {
-                let compared = self.compare_at(Step::Index(index), removed, added);
-                compared.map_err(|found| _ = mismatch.get_or_insert(found)).is_ok()
+                let Err(found) = self.compare_at(Segment::Index(index), removed, added) else { return true };
+                mismatch.get_or_insert(found);
+                false
             });
             match counterpart {
                 Some(position) => _ = added.remove(position),
@@ -127,7 +128,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
                 if entry.key_hash != after.key_hash {
                     return Err(Mismatch::of_untagged_enum());
                 }
-                self.compare_at(Step::Key(entry.key.to_string()), entry, after)?;
+                self.compare_at(Segment::Key(entry.key.to_string()), entry, after)?;
             }
         }
         Ok(())
@@ -150,7 +151,7 @@ impl<'a, 'b> Comparison<'a, 'b> {
             let id = FieldId { of, name: &field.key };
             self.changed.add_field(id, &self.path);
             if !self.ignored.contains(&id)
-                && let Err(mut mismatch) = self.compare_at(Step::Key(id.name.into()), field, after)
+                && let Err(mut mismatch) = self.compare_at(Segment::Key(id.name.into()), field, after)
             {
                 mismatch.enclosing.push(Field { id, parent: self.path.clone() });
                 return Err(mismatch);
@@ -161,15 +162,15 @@ impl<'a, 'b> Comparison<'a, 'b> {
 }
 
 impl<'a> Changes<'a> {
-    fn add_field(&mut self, id: FieldId<'a>, parent: &[Step]) {
+    fn add_field(&mut self, id: FieldId<'a>, parent: &[Segment]) {
         if self.fields.len() < MAX_SAMPLES && !self.fields.iter().any(|field| field.id == id) {
             self.fields.push(Field { id, parent: parent.into() });
         }
     }
 
-    fn add_scalar(&mut self, path: &[Step]) {
-        fn last_key(path: &[Step]) -> Option<&String> {
-            path.iter().rev().find_map(|step| if let Step::Key(key) = step { Some(key) } else { None })
+    fn add_scalar(&mut self, path: &[Segment]) {
+        fn last_key(path: &[Segment]) -> Option<&String> {
+            path.iter().rev().find_map(|segment| if let Segment::Key(key) = segment { Some(key) } else { None })
         }
         if self.scalars.len() < MAX_SAMPLES && !self.scalars.iter().any(|known| last_key(known) == last_key(path)) {
             self.scalars.push(path.into());
@@ -222,12 +223,12 @@ fn elements_missing_from<'a>(sequence: &'a Node, other: &Node) -> Vec<(usize, &'
 
 impl Mismatch<'_> {
     const fn of(node: &Node) -> Self {
-        Self { enclosing: Vec::new(), kind: node.kind }
+        Self { enclosing: Vec::new(), kind: Some(node.kind) }
     }
 
     /// The value itself, or the key of a map, has become another variant.
     pub(super) const fn of_untagged_enum() -> Self {
-        Self { enclosing: Vec::new(), kind: Kind::Text }
+        Self { enclosing: Vec::new(), kind: None }
     }
 }
 
@@ -239,12 +240,14 @@ impl fmt::Display for Mismatch<'_> {
         }
         let remedy = "use a tag, or make the JSON of each variant of the untagged enum distinct";
         match self.kind {
-            Kind::Omitted => f.write_str("`skip_serializing_if` leaves out a value that is not the field's default"),
-            Kind::Variant { of, name, .. } => write!(f, "`{of}::{name}` has the same name as another variant"),
-            Kind::Struct("") => {
+            Some(Kind::Omitted) => {
+                f.write_str("`skip_serializing_if` leaves out a value that is not the field's default")
+            }
+            Some(Kind::Variant { of, name, .. }) => write!(f, "`{of}::{name}` has the same name as another variant"),
+            Some(Kind::FLATTENED) => {
                 f.write_str("a struct with `serde(flatten)` gains or loses a field: nest that part instead")
             }
-            Kind::Struct(name) | Kind::Newtype(name) => write!(f, "a `{name}` becomes another variant: {remedy}"),
+            Some(Kind::Struct(name) | Kind::Newtype(name)) => write!(f, "a `{name}` becomes another variant: {remedy}"),
             _ => write!(f, "an enum becomes another variant: {remedy}"),
         }
     }

@@ -1,7 +1,7 @@
 //! Records what a value serializes, which is more than its JSON shows: the types of numbers, the names of structs, and
 //! the fields that are left out.
 //!
-//! Each change of a state is hashed twice. `inline(always)` lets the compiler hash the names, which halves that cost.
+//! Each change of a state is hashed twice. `inline(always)` lets the compiler hash the names.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher as _, Hash};
@@ -41,7 +41,6 @@ pub(super) enum Kind {
     Sequence,
     Tuple(Name),
     Map,
-    /// The name is empty if the struct has a flattened field.
     Struct(Name),
     /// A variant of an externally tagged enum. Its content, if any, is its only child.
     Variant {
@@ -93,6 +92,9 @@ fn hash_name(name: Name) -> u64 {
 }
 
 impl Kind {
+    /// A struct with a flattened field, whose name serde does not pass on.
+    pub(super) const FLATTENED: Self = Self::Struct("");
+
     #[inline(always)]
     fn hash(self) -> u64 {
         match self {
@@ -278,7 +280,7 @@ impl<'a> Serializer for &'a mut Tracer {
     /// serde writes a struct with a flattened field as a map of unknown length.
     #[inline]
     fn serialize_map(self, length: Option<usize>) -> Result<Compound<'a>, Error> {
-        Ok(self.begin(if length.is_some() { Kind::Map } else { Kind::Struct("") }, None))
+        Ok(self.begin(if length.is_some() { Kind::Map } else { Kind::FLATTENED }, None))
     }
 
     #[inline]
