@@ -12,7 +12,8 @@ use super::probe::behaviour::observe;
 use super::probe::{is_plain_struct, probe, round_trip};
 use super::shape::{Shape, Types};
 use super::version::{
-    Access, Collection, Details, Method, NAME, STATE, State, Step, Topic, Version, metadata_path, step_path, topic_path,
+    Access, Collection, Details, Method, NAME, STATE, State, Step, Topic, Version, argument_path, collection_path,
+    metadata_path, refusal_path, result_path, step_path, topic_path,
 };
 
 #[derive(Debug)]
@@ -118,7 +119,7 @@ impl Visitor for Describer {
     }
 
     fn collection<K: JsonSchema, V: Described>(&mut self, name: &str) {
-        let collection = Collection { key: self.shape::<K>(), row: self.probed::<V>(&format!("Self[{name}]")) };
+        let collection = Collection { key: self.shape::<K>(), row: self.probed::<V>(&collection_path(name)) };
         self.version.collections.insert(name.to_owned(), collection);
     }
 
@@ -135,13 +136,13 @@ impl Visitor for Describer {
             contract::Access::Job => Access::Job,
         };
         self.constraints.clear();
-        let result = self.probed::<T>(&format!("Self::{name}.result"));
+        let result = self.probed::<T>(&result_path(name));
         let refusal = Shape::NEVER;
         self.version.methods.insert(name.to_owned(), Method { access, arguments: BTreeMap::new(), result, refusal });
     }
 
     fn argument<T: Described>(&mut self, method: &str, name: &str) {
-        let path = format!("Self::{method}({name})");
+        let path = argument_path(method, name);
         let shape = self.probed::<T>(&path);
         let constraints = self.constraints_of::<T>(&path);
         self.constraints.extend(constraints);
@@ -151,7 +152,7 @@ impl Visitor for Describer {
     }
 
     fn refusal<E: Described>(&mut self, method: &str) {
-        let shape = self.probed::<E>(&format!("Self::{method}.refusal"));
+        let shape = self.probed::<E>(&refusal_path(method));
         if let Some(method) = self.version.methods.get_mut(method) {
             method.refusal = shape;
         }

@@ -7,11 +7,12 @@ mod behaviour;
 mod declarations;
 mod identities;
 mod methods;
+mod renames;
 
 use super::compare::{Cause, Mismatch, compare};
 use super::finding::{Direction, Finding, explain};
 use super::shape::Shape;
-use super::version::{Details, NAME, STATE, State, Version};
+use super::version::{Details, NAME, STATE, State, Version, collection_path, index_path};
 
 /// Lists why `new` cannot follow the `recorded` versions, which are numbered and begin with the last one. `grain` is
 /// the first segment of each path.
@@ -88,7 +89,7 @@ impl<'a> Check<'a> {
             (None, _) => {}
         }
         for (name, before) in &old.collections {
-            let path = format!("Self[{name}]");
+            let path = collection_path(name);
             let Some(now) = new.collections.get(name) else {
                 let remedy = format!("Keep `Collection::new({name:?})` in the `#[grain]` block until it has no rows");
                 self.report(&path, "the collection was removed, but its rows may be stored", remedy);
@@ -113,44 +114,23 @@ impl<'a> Check<'a> {
                 self.report(STATE, problem, remedy);
             }
             self.flow(STATE, &old.shape, &new.shape, Direction::Forward, tolerated_by(old));
-            let collection = self.new.collections.keys().find(|name| !self.old.collections.contains_key(*name));
-            self.renamed_fields(STATE, &old.shape, &new.shape, collection);
+            self.renamed_fields(STATE, &old.shape, &new.shape);
+            self.fields_moved_to_collections(&old.shape, &new.shape);
         }
         if !self.has_finding(NAME) {
             self.flow(NAME, &old.name, &new.name, Direction::Forward, Tolerate::Nothing);
         }
         for (name, now) in &new.collections {
             if let Some(before) = old.collections.get(name) {
-                self.flow(&format!("Self[{name}]"), &before.row, &now.row, Direction::Forward, Tolerate::Nothing);
+                self.flow(&collection_path(name), &before.row, &now.row, Direction::Forward, Tolerate::Nothing);
             }
         }
         for (name, now) in &new.indexes {
-            let path = format!("Self index {name:?}");
+            let path = index_path(name);
             if let Some(before) = old.indexes.get(name).filter(|before| !self.is_same_key(before, now)) {
                 let remedy = format!("Give the index a new name, such as \"{name}-2\"");
                 self.report(&path, self.type_change(before, now), remedy);
             }
-        }
-    }
-
-    /// Where a field may be removed and one may be added, doing both at once is most likely a rename or a move.
-    fn renamed_fields(&mut self, path: &str, old: &Shape, new: &Shape, new_collection: Option<&String>) {
-        let dropped = |direction| {
-            let mut mismatches = self.mismatches(path, old, new, direction);
-            mismatches.retain(|mismatch| matches!(mismatch.cause, Cause::DroppedField { .. }));
-            mismatches
-        };
-        let added = dropped(Direction::Forward).first().map(|added| added.path.concat());
-        let Some(added) = added.as_ref().or(new_collection) else { return };
-        let added = added.trim_start_matches('.');
-        for removed in dropped(Direction::Backward) {
-            let Some(name) = removed.path.last().and_then(|step| step.strip_prefix('.')) else { continue };
-            let problem = format!("the field seems to be renamed or moved to `{added}`, which does not get its value");
-            let remedy = format!(
-                "Write `#[serde(rename = {name:?})]`. If they are unrelated, keep `{name}` with \
-                 `#[serde(default, skip_serializing)]`"
-            );
-            self.report(&format!("{path}{}", removed.path.concat()), problem, remedy);
         }
     }
 

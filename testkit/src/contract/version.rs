@@ -146,14 +146,14 @@ impl Version {
         let stored = |path, shape| Root { path, shape, is_stored: true };
         let mut roots = vec![stored(NAME.to_owned(), &self.name)];
         roots.extend(self.state.as_ref().map(|state| stored(STATE.to_owned(), &state.shape)));
-        roots.extend(self.collections.iter().map(|(name, it)| stored(format!("Self[{name}]"), &it.row)));
+        roots.extend(self.collections.iter().map(|(name, it)| stored(collection_path(name), &it.row)));
         for (name, method) in &self.methods {
             let is_stored = method.access.is_stored();
             for (argument, shape) in &method.arguments {
-                roots.push(Root { path: format!("Self::{name}({argument})"), shape, is_stored });
+                roots.push(Root { path: argument_path(name, argument), shape, is_stored });
             }
-            roots.push(Root { path: format!("Self::{name}.result"), shape: &method.result, is_stored: false });
-            roots.push(Root { path: format!("Self::{name}.refusal"), shape: &method.refusal, is_stored: false });
+            roots.push(Root { path: result_path(name), shape: &method.result, is_stored: false });
+            roots.push(Root { path: refusal_path(name), shape: &method.refusal, is_stored: false });
         }
         roots.extend(self.details.iter().flat_map(Details::roots));
         roots
@@ -191,6 +191,30 @@ impl Access {
     pub(super) const fn is_stored(self) -> bool {
         matches!(self, Self::Change | Self::Job)
     }
+}
+
+pub(super) fn collection_path(name: &str) -> String {
+    format!("Self[{name}]")
+}
+
+pub(super) fn index_path(name: &str) -> String {
+    format!("Self index {name:?}")
+}
+
+pub(super) fn method_path(name: &str) -> String {
+    format!("Self::{name}")
+}
+
+pub(super) fn argument_path(method: &str, name: &str) -> String {
+    format!("Self::{method}({name})")
+}
+
+pub(super) fn result_path(method: &str) -> String {
+    format!("Self::{method}.result")
+}
+
+pub(super) fn refusal_path(method: &str) -> String {
+    format!("Self::{method}.refusal")
 }
 
 pub(super) fn topic_path(name: &str) -> String {

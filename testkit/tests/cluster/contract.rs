@@ -3,14 +3,16 @@
 use std::panic::catch_unwind;
 use std::time::SystemTime;
 
+use gristmill::calls::MetadataKey;
 use gristmill::query::Index;
 use gristmill::{CallError, Collection, Turn, View};
-use gristmill_testkit::assert_contract;
+use gristmill_testkit::{ContractCheck, assert_contract};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Version 2 is [`released::Chat`]. Version 1 had no `title` and no `rename`. The file also pins the format.
+/// Version 3 is [`released::Chat`], and version 2 is the same as 0.1.2 has recorded it. Version 1 had no `title` and no
+/// `rename`. The file also pins the format.
 const FILE: &str = "tests/cluster/contract.json";
 
 macro_rules! data {
@@ -130,6 +132,14 @@ fn failure(check: fn()) -> String {
 #[test]
 fn the_recorded_version_passes() {
     assert_contract::<released::Chat>(FILE);
+    ContractCheck::of::<released::Chat>().assert(FILE);
+}
+
+#[test]
+fn a_declaration_of_the_test_asks_to_be_recorded() {
+    const USER: MetadataKey<String> = MetadataKey::new("user");
+    let message = failure(|| ContractCheck::of::<released::Chat>().metadata(USER).assert(FILE));
+    assert!(message.starts_with("`Chat` has a compatible change that is not recorded"), "{message}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Check, Tolerate};
 use crate::contract::finding::Direction;
-use crate::contract::version::{metadata_path, step_path, topic_path};
+use crate::contract::version::{Step, metadata_path, step_path, topic_path};
 
 impl Check<'_> {
     /// Compares the types of those that both versions have.
@@ -15,7 +15,7 @@ impl Check<'_> {
             if let Some(now) = new.iter().find(|now| now.path == before.path) {
                 self.flow(&before.path, before.shape, now.shape, direction, Tolerate::AnyLoss);
                 if direction == Direction::Forward {
-                    self.renamed_fields(&before.path, before.shape, now.shape, None);
+                    self.renamed_fields(&before.path, before.shape, now.shape);
                 }
             }
         }
@@ -36,12 +36,31 @@ impl Check<'_> {
             self.report(&metadata_path(name), problem, "Keep its name. If they are unrelated, accept this change");
         }
         for (job, before) in &old.steps {
-            let Some(now) = new.steps.get(job) else { continue };
-            for (name, other) in renames(before, now) {
-                let problem = format!("the step seems to be renamed to `{other}`, so stored jobs would run it again");
-                self.report(&step_path(job, name), problem, "Keep its name. If they may run it, accept this change");
+            if let Some(now) = new.steps.get(job) {
+                self.renamed_steps(job, before, now);
             }
         }
+    }
+
+    /// A step whose result has another type needs a new name, so that is not reported.
+    fn renamed_steps(&mut self, job: &str, old: &BTreeMap<String, Step>, new: &BTreeMap<String, Step>) {
+        for (name, before) in old.iter().filter(|(name, _)| !new.contains_key(*name)) {
+            let path = step_path(job, name);
+            let mut added = new.iter().filter(|(name, _)| !old.contains_key(*name));
+            if let Some((other, _)) = added.find(|(_, now)| !self.has_other_result(&path, before, now)) {
+                let problem = format!("the step seems to be renamed to `{other}`, so stored jobs would run it again");
+                let remedy = "Accept this change if its result has another type, or if they may run it. Otherwise \
+                              keep its name";
+                self.report(&path, problem, remedy);
+            }
+        }
+    }
+
+    /// `false` unless both types are declared.
+    fn has_other_result(&self, path: &str, old: &Step, new: &Step) -> bool {
+        let Some((old, new)) = old.result.as_ref().zip(new.result.as_ref()) else { return false };
+        let differs = |direction| !self.mismatches(path, old, new, direction).is_empty();
+        differs(Direction::Backward) || differs(Direction::Forward)
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Check, Tolerate};
 use crate::contract::compare::Cause;
 use crate::contract::finding::Direction;
 use crate::contract::shape::{Others, Shape, Side, Types};
-use crate::contract::version::{Access, Method};
+use crate::contract::version::{Access, Method, argument_path, method_path, refusal_path, result_path};
 
 const HASH: &str = "idempotency keys and scheduled calls are compared by a hash of the arguments";
 
@@ -14,7 +14,7 @@ impl Check<'_> {
     pub(super) fn unordered_arguments(&mut self) {
         for (name, method) in self.new.methods.iter().filter(|(_, method)| method.access.is_stored()) {
             for (argument, shape) in &method.arguments {
-                let path = format!("Self::{name}({argument})");
+                let path = argument_path(name, argument);
                 for path in unordered_sets(&self.new.types, shape, path, &mut BTreeSet::new()) {
                     let problem = format!("the order of this set is not reproducible, but {HASH}");
                     self.report(&path, problem, "Use a `BTreeSet` or a `Vec`");
@@ -37,24 +37,23 @@ impl Check<'_> {
                 self.old_call(name, old, "old nodes still call it during the upgrade");
             }
             let Some(new) = self.new.methods.get(name) else { continue };
-            let path = format!("Self::{name}");
             for (argument, before) in &old.arguments {
                 if let Some(now) = new.arguments.get(argument) {
-                    self.new_argument(&format!("{path}({argument})"), before, now, new.access);
+                    self.new_argument(&argument_path(name, argument), before, now, new.access);
                 }
             }
             for direction in [Direction::Backward, Direction::Forward] {
-                self.flow(&format!("{path}.result"), &old.result, &new.result, direction, Tolerate::AnyLoss);
-                self.flow(&format!("{path}.refusal"), &old.refusal, &new.refusal, direction, Tolerate::AnyLoss);
+                self.flow(&result_path(name), &old.result, &new.result, direction, Tolerate::AnyLoss);
+                self.flow(&refusal_path(name), &old.refusal, &new.refusal, direction, Tolerate::AnyLoss);
             }
-            self.renamed_fields(&format!("{path}.result"), &old.result, &new.result, None);
-            self.renamed_fields(&format!("{path}.refusal"), &old.refusal, &new.refusal, None);
+            self.renamed_fields(&result_path(name), &old.result, &new.result);
+            self.renamed_fields(&refusal_path(name), &old.refusal, &new.refusal);
         }
     }
 
     /// Checks that this code accepts a call of the old version.
     fn old_call(&mut self, name: &str, old: &Method, reason: &str) {
-        let path = format!("Self::{name}");
+        let path = method_path(name);
         let Some(new) = self.new.methods.get(name) else {
             return self.report(&path, format!("the method was removed, but {reason}"), "Keep it; it may be private");
         };
@@ -72,7 +71,7 @@ impl Check<'_> {
             self.report(&path, problem, format!("Keep {signature}, and add a method with another name"));
         }
         for (argument, before) in &old.arguments {
-            let path = format!("{path}({argument})");
+            let path = argument_path(name, argument);
             if let Some(now) = new.arguments.get(argument) {
                 self.flow(&path, before, now, Direction::Backward, Tolerate::Nothing);
             } else {
@@ -86,7 +85,7 @@ impl Check<'_> {
         for (argument, now) in new.arguments.iter().filter(|(argument, _)| !old.arguments.contains_key(*argument)) {
             if !self.new.types.is_nullable(now) {
                 let problem = "calls of the recorded version lack this argument";
-                self.report(&format!("{path}({argument})"), problem, "Make it an `Option`");
+                self.report(&argument_path(name, argument), problem, "Make it an `Option`");
             }
         }
     }

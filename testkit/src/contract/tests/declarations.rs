@@ -87,3 +87,14 @@ fn types_that_the_block_does_not_show_are_listed() {
     assert!(gaps[0].starts_with("Self::work step `a`: its result"), "{gaps:?}");
     assert!(gaps[1].contains("NoSchema>`: derive `JsonSchema`"), "{gaps:?}");
 }
+
+#[test]
+fn a_step_may_be_renamed_if_its_result_has_another_type() {
+    fn with<T: Described>(name: &str) -> Version {
+        version(ContractCheck::of::<Old>().step::<T>("work", name))
+    }
+    let old = with::<u8>("pay");
+    assert_findings(&[&old, &with::<String>("pay-2")], &[]);
+    assert_findings(&[&old, &with::<u16>("pay-2")], &[]);
+    assert_findings(&[&old, &with::<u8>("pay-2")], &["G::work step `pay`: renamed to `pay-2`"]);
+}

@@ -35,8 +35,19 @@ fn a_field_can_be_erased_but_not_renamed() {
     assert_findings(&[&describe::<Stored<Of<Wider>>>(), &describe::<Stored<Of<Erased>>>()], &[]);
     assert_findings(&[&describe::<Stored<Wider>>(), &describe::<Stored<Renamed>>()], &[r#"G.y: rename = "y""#]);
     assert_findings(&[&describe::<Stored<Wider>>(), &describe::<Stored<Half>>()], &["G.z: knows only `y`"]);
-    let moved = grain!(state<Of<u8>>(1, 1), collection<u8, u8>("c"));
-    assert_findings(&[&describe::<Stored<Wider>>(), &moved], &["G.y: moved to `c`"]);
+}
+
+#[test]
+fn a_field_seems_moved_only_to_a_collection_that_can_hold_it() {
+    types! { struct Listed { x: u8, #[serde(default)] y: Vec<String> } }
+    let numbers = grain!(state<Of<u8>>(1, 1), collection<u8, u8>("c"));
+    let rows = grain!(state<Of<u8>>(1, 1), collection<u8, u8>("c"), collection<u8, Wider>("d"));
+    let keys = grain!(state<Of<u8>>(1, 1), collection<String, u8>("c"));
+    let text = describe::<Stored<Wider>>();
+    assert_findings(&[&text, &numbers], &[]);
+    assert_findings(&[&text, &rows], &["G.y: moved to `d`"]);
+    assert_findings(&[&text, &keys], &["G.y: moved to `c`"]);
+    assert_findings(&[&describe::<Stored<Listed>>(), &numbers], &["G.y: moved to `c`"]);
 }
 
 #[test]

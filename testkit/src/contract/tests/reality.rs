@@ -15,6 +15,8 @@ enum Usage {
     State,
     Row,
     Reply,
+    /// Of a read, whose calls are not compared by a hash.
+    Argument,
 }
 
 /// A type with its sample values. The first value means the same as the first value of the other type in a pair.
@@ -34,6 +36,7 @@ impl<T: Described + PartialEq> Samples for Values<'_, T> {
             Usage::State => describe::<Stored<T>>(),
             Usage::Row => describe::<Rows<T>>(),
             Usage::Reply => describe::<Replies<T>>(),
+            Usage::Argument => describe::<Takes<T>>(),
         }
     }
 
@@ -68,6 +71,17 @@ impl<T: Described> Contract for Replies<T> {
     }
 }
 
+struct Takes<T>(PhantomData<T>);
+
+impl<T: Described> Contract for Takes<T> {
+    const KIND: &'static str = "g";
+
+    fn describe(visitor: &mut impl Visitor) {
+        visitor.method::<()>("m", Access::Read);
+        visitor.argument::<T>("m", "a");
+    }
+}
+
 /// What `reader` stores after it has loaded `json`, changed the value and changed it back. The module
 /// `runtime` compares this with a cluster.
 fn store_again(reader: &dyn Samples, json: &str, usage: Usage) -> Option<String> {
@@ -90,23 +104,39 @@ fn harm(writer: &dyn Samples, reader: &dyn Samples, usage: Usage) -> Option<Stri
         if index == 0 && !reader.loads_as(json, 0) {
             return Some(format!("{json} changes its meaning"));
         }
-        if usage != Usage::Reply && !writer.loads_as(&stored, index) {
+        // A caller may ignore fields of a reply, but what it reads must keep its meaning.
+        let only_ignores_fields = usage == Usage::Reply && writer.loads_as(&with_ignored_fields(&stored, json), index);
+        if !only_ignores_fields && !writer.loads_as(&stored, index) {
             return Some(format!("{json} returns as {stored}"));
         }
     }
     None
 }
 
+/// Adds the members that only `sent` has to `read`, also in nested objects.
+fn with_ignored_fields(read: &str, sent: &str) -> String {
+    fn add(read: &mut Value, sent: &Value) {
+        let Some((read, sent)) = read.as_object_mut().zip(sent.as_object()) else { return };
+        for (name, value) in sent {
+            add(read.entry(name).or_insert_with(|| value.clone()), value);
+        }
+    }
+    let mut read: Value = read.parse().unwrap();
+    add(&mut read, &sent.parse().unwrap());
+    read.to_string()
+}
+
 #[derive(Default)]
 struct Verdicts {
     breaking: usize,
     harmless: usize,
-    wrong: Vec<String>,
+    /// Each verdict, with the harm or the finding.
+    wrong: Vec<(String, String)>,
 }
 
 impl Verdicts {
-    fn pair(&mut self, name: &str, usages: &[Usage], old: &dyn Samples, new: &dyn Samples) {
-        for &usage in usages {
+    fn pair(&mut self, name: &str, old: &dyn Samples, new: &dyn Samples) {
+        for usage in [Usage::State, Usage::Row, Usage::Reply, Usage::Argument] {
             let harm = harm(old, new, usage).or_else(|| harm(new, old, usage));
             self.judge(&format!("{name} ({usage:?})"), &old.version(usage), &new.version(usage), harm.as_deref());
         }
@@ -121,17 +151,23 @@ impl Verdicts {
                 self.harmless += 1;
             }
             match (harm, findings(&versions).first()) {
-                (Some(harm), None) => self.wrong.push(format!("passed: {name}{order}: {harm}")),
-                (None, Some(finding)) => self.wrong.push(format!("rejected: {name}{order}: {finding}")),
+                (Some(harm), None) => self.wrong.push((format!("passed: {name}{order}"), harm.to_owned())),
+                (None, Some(finding)) => self.wrong.push((format!("rejected: {name}{order}"), finding.to_string())),
                 _ => {}
             }
         }
     }
 
     #[track_caller]
-    fn assert_right(self) {
-        println!("{} breaking and {} harmless changes", self.breaking, self.harmless);
-        assert!(self.wrong.is_empty(), "{} wrong verdicts:\n{}", self.wrong.len(), self.wrong.join("\n"));
+    fn assert_right_except(self, exceptions: &[&str]) {
+        let passed = self.wrong.iter().filter(|(verdict, _)| verdict.starts_with("passed")).count();
+        let rejected = self.wrong.len() - passed;
+        println!(
+            "passed {passed} of {} breaking changes, rejected {rejected} of {} harmless ones",
+            self.breaking, self.harmless
+        );
+        let wrong = Vec::from_iter(self.wrong.iter().map(|(verdict, _)| verdict.as_str()));
+        assert_eq!(wrong, exceptions, "{:#?}", self.wrong);
         assert!(self.breaking > 0 && self.harmless > 0);
     }
 }

@@ -35,7 +35,7 @@ fn verdicts_on_names_are_right() {
         Seat = Seat { row: 1, hall: None } => Omitted = Omitted { row: 1, hall: None };
         Eu = Eu::Eu => Europe = Europe::Europe;
     }
-    verdicts.assert_right();
+    verdicts.assert_right_except(&[]);
 }
 
 fn bytes<K: Key>(key: &K) -> Vec<u8> {
@@ -66,5 +66,5 @@ fn verdicts_on_keys_are_right() {
         (u8, SystemTime) = (1, UNIX_EPOCH) => (u8, DateTime<Utc>) = (1, DateTime::UNIX_EPOCH);
         NaiveDate = NaiveDate::default() => DateTime<Utc> = DateTime::UNIX_EPOCH;
     }
-    verdicts.assert_right();
+    verdicts.assert_right_except(&[]);
 }
