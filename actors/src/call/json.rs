@@ -1,19 +1,22 @@
 //! The JSON of struct grains: values, names, and the form in which calls are compared.
 //!
 //! Other crates in the program may enable `preserve_order` or `arbitrary_precision` of serde_json, which change its
-//! `Value`. Stored bytes must not depend on them, so this module uses raw JSON instead.
+//! `Value`. Names and the hashes of calls must not depend on them, so this module uses raw JSON instead. A `Value` in a
+//! user's state is stored in its own order, and loads with any features.
 
 pub(crate) mod aliases;
 pub(crate) mod arguments;
+mod decode;
 mod deserializer;
-mod floats;
 pub(crate) mod name;
+mod name_text;
 mod nulls;
 pub(crate) mod probe;
 pub(crate) mod retained;
 pub(crate) mod round_trip;
 mod tree;
 pub(crate) mod unknown;
+mod unordered;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -24,8 +27,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-pub(crate) use self::floats::decode;
-pub(crate) use self::tree::is_permutation;
+pub(crate) use self::decode::decode;
+pub(crate) use self::name_text::{name_from_text, name_to_text};
+pub(crate) use self::unordered::{is_same_unordered, is_same_with_unordered_strings};
 
 /// serde_json's recursion limit, which it does not apply to raw values. Deeper values cannot be decoded anyway.
 pub(crate) const MAX_DEPTH: usize = 128;
@@ -148,31 +152,6 @@ fn write_canonical(json: &str, depth: usize, to: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// Returns the text of a typed name: its JSON, without quotes if that is a string. A value without JSON has the empty
-/// name, which every call rejects.
-pub(crate) fn name_to_text(name: &impl Serialize) -> String {
-    let json = serde_json::to_string(name).unwrap_or_default();
-    if json.starts_with(['{', '[']) {
-        // Reordering the fields of a struct must not rename its grains.
-        let mut sorted = Vec::new();
-        let written = write_canonical(&json, MAX_DEPTH - 1, &mut sorted);
-        return written.and_then(|()| String::from_utf8(sorted).ok()).unwrap_or_default();
-    }
-    serde_json::from_str(&json).unwrap_or(json)
-}
-
-/// Parses a typed name. Only the text that [`name_to_text`] returns is valid, so that a value has one name.
-pub(crate) fn name_from_text<N: Value>(text: &str) -> Option<N> {
-    let parse = |json: &str| decode(json.as_bytes()).ok().filter(|name| name_to_text(name) == text);
-    // `None` and `Some("null")` have the same text.
-    if text == "null"
-        && let Some(none) = parse(text)
-    {
-        return Some(none);
-    }
-    parse(&serde_json::to_string(text).ok()?).or_else(|| parse(text))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,29 +188,5 @@ mod tests {
         for message in [&b""[..], b"\x08\x01", b"{\"a\":", b"{\xff}", deep.as_bytes()] {
             assert_eq!(canonical(message), message);
         }
-    }
-
-    #[test]
-    fn stored_names_never_change() {
-        fn assert_text<N: Value + PartialEq + std::fmt::Debug>(name: N, text: &str) {
-            assert_eq!(name_to_text(&name), text);
-            assert_eq!(name_from_text(text), Some(name));
-        }
-        assert_text("a \"b\"".to_owned(), "a \"b\"");
-        assert_text("7".to_owned(), "7");
-        assert_text("null".to_owned(), "null");
-        assert_text(None::<String>, "null");
-        assert_text(-7_i64, "-7");
-        assert_text(u128::MAX, "340282366920938463463374607431768211455");
-        assert_text(("acme".to_owned(), 7_u32), r#"["acme",7]"#);
-        assert_text(Ok::<Option<u8>, ()>(None), r#"{"Ok":null}"#);
-        assert_text(Seat { row: 3, hall: "a".into() }, r#"{"hall":"a","row":3}"#);
-        assert_text((Seat { row: 3, hall: "a".into() }, 1_u8), r#"[{"hall":"a","row":3},1]"#);
-    }
-
-    #[test]
-    fn a_value_has_only_one_name() {
-        assert_eq!([" 7", "07", "7.0", "\"7\""].map(name_from_text::<u32>), [None; 4]);
-        assert_eq!(name_from_text::<(u8, u8)>("[1, 2]"), None);
     }
 }

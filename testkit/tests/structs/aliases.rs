@@ -1,12 +1,11 @@
 //! A version that renames fields with `serde(alias)` is deployed, rolled back, and deployed again.
 
-use gristmill::Kind;
-use gristmill::storage::{GrainStorage as _, Record};
+use gristmill::{CallError, Collection, Kind, Turn};
 use gristmill_testkit::TestCluster;
 use rand::prelude::*;
 
 use crate::log::{capture_log, count_logged};
-use crate::{builder, deploy, stored};
+use crate::{builder, deploy, store, stored};
 
 mod old {
     use gristmill::query::Index;
@@ -134,12 +133,8 @@ async fn fields_that_the_old_version_has_reset_stay_reset() {
 async fn duplicates_of_0_1_2_load_and_each_guess_is_reported() {
     capture_log();
     let cluster = builder().kind(Kind::of::<new::Player>()).start().await;
-    let data = r#"{"nick":"","lives":3,"visits":1,"attempts":9,"nickname":"Al","tries":3}"#.into();
-    cluster
-        .storage()
-        .replace(&("player", "a").into(), None, Some(Record { version: 1, schema: 1, data }))
-        .await
-        .unwrap();
+    let data = r#"{"nick":"","lives":3,"visits":1,"attempts":9,"nickname":"Al","tries":3}"#;
+    store(&cluster, "player", "a", data).await;
     new::PlayerClient::new(cluster.member(0).context(), "a").visit().await.unwrap();
     assert_eq!(stored(&cluster, "player", "a").await.unwrap(), r#"{"nickname":"Al","attempts":9,"visits":2}"#);
     assert_eq!(count_logged("dropping `nick`, which has its default"), 1);
@@ -240,4 +235,28 @@ async fn a_recorded_reset_loads_in_a_type_without_null() {
     player.set_mail(None).await.unwrap();
     deploy(&mut cluster, Kind::of::<PlainMail>()).await;
     assert_eq!(PlainMailClient::new(cluster.member(0).context(), "a").mail().await.unwrap(), "");
+}
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Team;
+
+#[gristmill::grain]
+impl Team {
+    fn insert(&mut self, turn: &Turn<Self>, row: serde_json::Value) {
+        Collection::<u8, serde_json::Value>::new("players").insert(turn, &0, &row);
+    }
+
+    async fn player(&mut self, turn: &Turn<Self>) -> Result<Option<new::Player>, CallError> {
+        Collection::<u8, new::Player>::new("players").get(turn, &0).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_row_with_both_keys_loads_with_a_warning() {
+    capture_log();
+    let cluster = builder().kind(Kind::of::<Team>()).start().await;
+    let team = TeamClient::new(cluster.member(0).context(), "a");
+    team.insert(serde_json::json!({"nick": "Bo", "nickname": "Al", "visits": 1})).await.unwrap();
+    assert_eq!(team.player().await.unwrap().unwrap().nickname(), "Bo");
+    assert_eq!(count_logged("dropping `nickname`"), 1);
 }

@@ -3,6 +3,7 @@
 
 mod account;
 mod aliases;
+mod ambiguous_texts;
 mod calls;
 mod changes;
 mod compiler;
@@ -33,7 +34,7 @@ mod versions;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use gristmill::storage::{GrainStorage as _, Order};
+use gristmill::storage::{GrainStorage as _, Order, Record};
 use gristmill::{CallError, ErrorCode, GrainError, Kind, RequestError, Timing};
 use gristmill_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep};
@@ -47,7 +48,13 @@ fn builder() -> TestClusterBuilder {
 
 /// Replaces the member that hosts a kind. Member 0 only calls.
 async fn deploy(cluster: &mut TestCluster, kind: Kind) {
-    let added = cluster.add_member_with(|config| config.kind(kind)).await;
+    deploy_all(cluster, [kind]).await;
+}
+
+/// Like [`deploy`], for several kinds.
+async fn deploy_all<const N: usize>(cluster: &mut TestCluster, kinds: [Kind; N]) {
+    let added =
+        cluster.add_member_with(|config| kinds.into_iter().fold(config, |config, kind| config.kind(kind))).await;
     if added > 1 {
         cluster.shutdown(added - 1).await.unwrap();
     }
@@ -80,6 +87,12 @@ fn failure<T: Debug, E: Debug>(result: Result<T, CallError<E>>, code: ErrorCode)
 async fn stored(cluster: &TestCluster, kind: &str, name: &str) -> Option<String> {
     let record = cluster.storage().load(&(kind, name).into()).await.unwrap()?;
     Some(String::from_utf8_lossy(&record.data).into())
+}
+
+/// Stores a state as another program has written it.
+async fn store(cluster: &TestCluster, kind: &str, name: &str, json: &'static str) {
+    let record = Record { version: 1, schema: 1, data: json.into() };
+    cluster.storage().replace(&(kind, name).into(), None, Some(record)).await.unwrap();
 }
 
 /// Returns the values of the rows whose keys begin with this letter.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use self::programs::{new, old};
 use crate::log::{capture_log, count_logged, take_log};
-use crate::{becomes, builder, stored};
+use crate::{becomes, builder, deploy_all, store, stored};
 
 /// The kind; the state that the new version stores; where the old version then sets which value; the fields after the
 /// second deployment; and the loss that is reported. `N` is a new field.
@@ -43,15 +43,6 @@ fn parse(json: &str) -> Value {
     json.replace('N', r#""note":"hidden""#).replace('A', r#""kind":"Adult""#).parse().unwrap()
 }
 
-async fn deploy(cluster: &mut TestCluster, kinds: [Kind; 3]) {
-    let added =
-        cluster.add_member_with(|config| kinds.into_iter().fold(config, |config, kind| config.kind(kind))).await;
-    if added > 1 {
-        cluster.shutdown(added - 1).await.unwrap();
-    }
-    cluster.eventually("all agree", TestCluster::all_agree).await;
-}
-
 async fn set(cluster: &TestCluster, kind: &str, pointer: &str, value: Value) -> bool {
     let context = cluster.member(0).context();
     let change = match kind {
@@ -75,7 +66,7 @@ async fn run(case: &str) -> Option<String> {
         (new::kinds(), "/nothing", Value::Null),
     ];
     for (kinds, pointer, value) in deployments {
-        deploy(&mut cluster, kinds).await;
+        deploy_all(&mut cluster, kinds).await;
         if !set(&cluster, kind, pointer, value).await {
             return Some(format!("{case}\n    a change has failed"));
         }
@@ -104,7 +95,7 @@ async fn unknown_parts_of_states_are_kept_or_reported() {
 async fn kept_fields_give_way_to_the_size_limit() {
     capture_log();
     let mut cluster = builder().start().await;
-    deploy(&mut cluster, new::kinds()).await;
+    deploy_all(&mut cluster, new::kinds()).await;
     assert!(set(&cluster, "shop", "/item", json!({"id": 1, "note": "n".repeat(600)})).await);
     cluster.add_member_with(|config| config.kind(Kind::of::<old::Shop>()).max_state_size(1_000)).await;
     cluster.shutdown(1).await.unwrap();
@@ -119,13 +110,13 @@ async fn unknown_fields_of_rows_and_messages_are_reported() {
     let context = cluster.member(0).context().clone();
     let shop = new::ShopClient::new(&context, "a");
     let item = new::Item { id: 1, note: Some("hidden".into()) };
-    deploy(&mut cluster, new::kinds()).await;
+    deploy_all(&mut cluster, new::kinds()).await;
     shop.begin(item.clone()).await.unwrap();
     shop.rewrite_row().await.unwrap();
     becomes(|| shop.received(), Ok(1)).await;
     assert_eq!(count_logged(" loses "), 0);
 
-    deploy(&mut cluster, old::kinds()).await;
+    deploy_all(&mut cluster, old::kinds()).await;
     shop.rewrite_row().await.unwrap();
     new::ITEMS.publish(&context, &item).await.unwrap();
     becomes(|| shop.received(), Ok(4)).await;
@@ -139,4 +130,25 @@ async fn unknown_fields_of_rows_and_messages_are_reported() {
     assert_eq!(expected.map(|text| count_logged(text) > 0), [true; 5]);
     assert_eq!(count_logged(" loses "), count_logged("uses it kind=shop"));
     assert_eq!(count_logged("hidden"), 0);
+}
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Versioned {
+    #[serde(default)]
+    v1: u8,
+}
+
+#[gristmill::grain]
+impl Versioned {
+    fn set(&mut self, v1: u8) {
+        self.v1 = v1;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_with_the_bytes_of_a_default_is_kept() {
+    let cluster = builder().kind(Kind::of::<Versioned>()).start().await;
+    store(&cluster, "versioned", "a", r#"{"v0":1}"#).await;
+    VersionedClient::new(cluster.member(0).context(), "a").set(2).await.unwrap();
+    assert_eq!(stored(&cluster, "versioned", "a").await.unwrap(), r#"{"v1":2,"v0":1}"#);
 }

@@ -2,8 +2,8 @@
 //!
 //! When a field is renamed with `serde(alias)`, the previous version does not know the new name. It writes its own
 //! field, and appends the other as an unknown one. So the first key was written last. But that version loaded its field
-//! as missing, and may have written only the default. A [`Mark`] tells. Gristmill 0.1.2 writes none, so an unmarked
-//! default counts as not set.
+//! as missing, and may have written only the default. A [`Mark`] records whether a change has set that default.
+//! Gristmill 0.1.2 writes no marks, so an unmarked default counts as not set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,6 +156,11 @@ impl<'a> Search<'a> {
         (!self.removed.is_empty()).then_some(all)
     }
 
+    /// Finds the two members that cause `error` in objects of one shape.
+    ///
+    /// Take the keys `id, nick, age, nickname, city`. The shortest prefix that still causes the error ends with
+    /// `nickname`, so that is the second member. Each earlier member is then copied into its place: `id, nick, age, id`
+    /// causes another error, and `id, nick, age, nick` the same one, so `nick` is the first.
     fn find_in(&self, objects: &[&'a Node<'a>], field: &'static str, error: Error) -> Option<Vec<Duplicate<'a>>> {
         // Cuts the objects off at a position, and may put a copy of an earlier member there.
         let fails_alike = |end: usize, copy: Option<usize>| {

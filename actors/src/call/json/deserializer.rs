@@ -16,7 +16,8 @@ pub(crate) enum Error {
     #[error("duplicate field `{field}`")]
     DuplicateField {
         field: &'static str,
-        /// The position in the JSON of its object, or of an enclosing one that serde has buffered.
+        /// The position in the JSON of its object, or of an enclosing one that serde has buffered. It is read only
+        /// through `==`, by which the search for aliases distinguishes duplicates of one field in different objects.
         offset: Option<usize>,
     },
     #[error("the JSON does not fit the type")]

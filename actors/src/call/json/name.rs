@@ -27,8 +27,21 @@ pub(crate) fn check<N: Value>(name: &N, text: &str) -> Result<(), NameError> {
     if round_trip::is_equal(name, &parsed) {
         return Ok(());
     }
+    let cause = encode_checked(name).err().unwrap_or_else(|| "use a tagged enum".into());
     Err(NameError::Ambiguous(format!(
         "two values of `{name_type}` have the same text, so they name one grain, which reads its name as the other \
-         value: use a tagged enum"
+         value: {cause}"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ambiguous_name_is_reported_with_its_cause() {
+        let name = Some(f64::NAN);
+        let result = check(&name, "null");
+        assert!(matches!(result, Err(NameError::Ambiguous(problem)) if problem.contains("not finite")));
+    }
 }

@@ -12,8 +12,9 @@ use bytes::Bytes;
 
 use self::fields::Fields;
 use self::parts::Parts;
-use super::tree::{Node, is_permutation};
-use super::unknown::{Comparison, Reencode};
+use super::is_same_unordered;
+use super::tree::Node;
+use super::unknown::{Comparison, Reencode, UnknownKind};
 
 /// Descriptions of unknown fields and variants.
 type Lost = BTreeSet<String>;
@@ -31,7 +32,7 @@ impl Retained {
     /// Compares a stored state with the JSON of its decoded value. `declared` has the keys of a plain struct. Returns
     /// `None` if nothing is unknown.
     pub(crate) fn find(stored: &[u8], json: &Bytes, declared: Option<&[&str]>, reencode: Reencode<'_>) -> Option<Self> {
-        if is_permutation(stored, json) {
+        if is_same_unordered(stored, json) {
             return None;
         }
         let stored = Node::parse(stored)?;
@@ -39,8 +40,8 @@ impl Retained {
         let comparison = Comparison { stored: &stored, own: &own, names: declared.unwrap_or_default(), reencode };
         let unknown = comparison.find_unknown();
 
-        let variants = unknown.iter().filter(|unknown| !unknown.is_field);
-        let mut lost = variants.map(|variant| variant.description.clone()).collect();
+        let never_kept = unknown.iter().filter(|unknown| unknown.kind != UnknownKind::Field);
+        let mut lost = never_kept.map(|unknown| unknown.description.clone()).collect();
         let fields = match declared {
             Some(_) => Fields::of_struct(&comparison, json),
             None => Fields::of_other(&comparison, &unknown),
@@ -57,14 +58,14 @@ impl Retained {
 
     /// Whether it has more than the top-level fields of a plain struct. The next state might read the rest differently,
     /// for example as another variant.
-    pub(crate) fn has_optional(&self) -> bool {
-        !self.parts.is_empty() || self.fields.are_optional()
+    pub(crate) fn has_discardable(&self) -> bool {
+        !self.parts.is_empty() || self.fields.are_discardable()
     }
 
     /// Forgets all but the top-level fields of a plain struct.
-    pub(crate) fn drop_optional(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.parts.clear(&mut self.lost);
-        if self.fields.are_optional() {
+        if self.fields.are_discardable() {
             self.fields.clear(&mut self.lost);
         }
     }

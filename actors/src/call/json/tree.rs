@@ -107,22 +107,6 @@ pub(super) fn object<'a>(members: impl IntoIterator<Item = &'a str>) -> String {
     format!("{{{}}}", Vec::from_iter(members).join(","))
 }
 
-/// Compares JSON regardless of the order of its maps and sets, by counting each byte. So it misses values that were
-/// only swapped.
-pub(crate) fn is_permutation(one: &[u8], other: &[u8]) -> bool {
-    one == other || one.len() == other.len() && histogram(one) == histogram(other)
-}
-
-fn histogram(json: &[u8]) -> [usize; 256] {
-    let mut counts = [0; 256];
-    for byte in json {
-        if let Some(count) = counts.get_mut(usize::from(*byte)) {
-            *count += 1;
-        }
-    }
-    counts
-}
-
 fn offset(whole: &str, slice: &str) -> usize {
     slice.as_ptr().addr() - whole.as_ptr().addr()
 }

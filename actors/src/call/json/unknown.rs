@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::tree::{Node, is_permutation, object};
+use super::is_same_unordered;
+use super::tree::{Node, object};
 
 /// Each group of candidates costs a few decodings of the whole value.
 const MAX_GROUPS: usize = 64;
@@ -25,15 +26,23 @@ pub(crate) type Reencode<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<u8>>;
 pub(super) struct Unknown {
     /// For the log. It has neither values nor the keys of maps.
     pub(super) description: String,
-    pub(super) is_field: bool,
+    pub(super) kind: UnknownKind,
     pub(super) is_top_level: bool,
     /// The addresses of its instances.
     pub(super) nodes: BTreeSet<usize>,
 }
 
-/// Describes what a type ignores in `stored`. Keys among `names` are known to be no data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnknownKind {
+    Field,
+    Variant,
+    /// Stands for all candidates beyond [`MAX_GROUPS`].
+    Unexamined,
+}
+
+/// Describes what a type ignores in `stored`. `names` are declared in the code, so a description may quote them.
 pub(crate) fn describe(stored: &[u8], own: &[u8], names: &[&str], reencode: Reencode<'_>) -> Vec<String> {
-    if is_permutation(stored, own) {
+    if is_same_unordered(stored, own) {
         return Vec::new();
     }
     let Some((stored, own)) = Node::parse(stored).zip(Node::parse(own)) else { return Vec::new() };
@@ -110,7 +119,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             let Some(unknown) = self.test(difference, group) else { continue };
-            if let Some(parent) = self.unread_parent(group).filter(|_| unknown.is_field) {
+            if let Some(parent) = self.unread_parent(group).filter(|_| unknown.kind == UnknownKind::Field) {
                 ignored.insert(parent.address());
             } else {
                 ignored.extend(&unknown.nodes);
@@ -119,7 +128,12 @@ impl<'a> Comparison<'a> {
         }
         if groups.next().is_some() && !found.is_empty() {
             let description = "any unknown parts among differences that are too many to examine".into();
-            found.push(Unknown { description, is_field: false, is_top_level: false, nodes: BTreeSet::new() });
+            found.push(Unknown {
+                description,
+                kind: UnknownKind::Unexamined,
+                is_top_level: false,
+                nodes: BTreeSet::new(),
+            });
         }
         found
     }
@@ -153,7 +167,7 @@ impl<'a> Comparison<'a> {
             Difference::MissingKey { key, .. } if self.decodes_alike(&with_junk(key)) => {
                 let (field, parents) = group.path.split_last()?;
                 let description = format!("the field `{}.{}`", self.path(parents), field.name());
-                return Some(Unknown { description, is_field: true, is_top_level, nodes });
+                return Some(Unknown { description, kind: UnknownKind::Field, is_top_level, nodes });
             }
             Difference::MissingKey { key, own_keys, .. } => {
                 own_keys.iter().any(|own| may_be_fallback(own, key))
@@ -167,7 +181,7 @@ impl<'a> Comparison<'a> {
             }
         };
         let description = is_variant.then(|| format!("a variant at `{}`", self.path(&group.path)))?;
-        Some(Unknown { description, is_field: false, is_top_level, nodes })
+        Some(Unknown { description, kind: UnknownKind::Variant, is_top_level, nodes })
     }
 
     /// If no two decodings are equal, it is enough that the JSON is accepted.
@@ -181,7 +195,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn is_own(&self, json: &[u8]) -> bool {
-        is_permutation(json, self.own.value.as_bytes())
+        is_same_unordered(json, self.own.value.as_bytes())
     }
 
     /// A JSONPath (RFC 9535), with wildcards for elements and for the entries of maps.

@@ -1,7 +1,7 @@
 //! The text of a metadata value: its JSON, without quotes if that is a string.
 //!
-//! Some types have two values with one text, such as `7` and `"7"`. The reader takes `null` for JSON, and any other
-//! such text for a string. If that would be wrong, a second entry states the [`Notation`]. Version 0.1.2 ignores that
+//! Some types have two values with one text, such as `7` and `"7"`. The reader takes such a text for a string, except
+//! `null` for an `Option`. If that would be wrong, a second entry states the [`Notation`]. Version 0.1.2 ignores that
 //! entry, and passes it on like any other.
 
 use std::collections::BTreeMap;

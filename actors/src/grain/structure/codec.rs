@@ -16,7 +16,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::call::json::aliases::{self, ErrorOf, Repaired};
-use crate::call::json::{self, Value, is_object, is_permutation, probe, round_trip, unknown};
+use crate::call::json::{self, Value, is_object, is_same_with_unordered_strings, probe, round_trip, unknown};
 
 const JSON_FOLLOWS: u8 = 0;
 
@@ -82,7 +82,7 @@ impl<T> Codec<T> {
         let decoded = self.decode_strictly(&stored).map_err(|error| format!("it would not load again: {error}"))?;
         if to_prost.is_none() {
             (self.check_round_trip)(value, &decoded)?;
-        } else if !is_permutation(&self.json(&decoded)?, &json) {
+        } else if !is_same_with_unordered_strings(&self.json(&decoded)?, &json) {
             let of = type_name::<T>();
             return Err(format!(
                 "its prost message loses a part of this `{of}`: use new fields only with `reads_prost`"

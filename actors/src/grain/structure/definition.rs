@@ -1,5 +1,6 @@
 //! What the macro declares about a struct grain.
 
+use std::any::Any;
 use std::future::ready;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -190,10 +191,15 @@ impl Method {
         // reply as prost, possibly to a wrong value.
         let takes_no_message = |method: &&Self| {
             let is_timed = envelope.data.decode().is_ok_and(|reminder: Reminder| reminder.method == method.name);
-            is_timed || envelope.data.is_empty() && !method.has_arguments && envelope.origin.deadline.is_none()
+            is_timed || envelope.data.is_empty() && !method.has_arguments && !has_waiting_caller(envelope)
         };
         named().find(|method| method.is_prost != is_json).or_else(|| named().find(takes_no_message))
     }
+}
+
+/// Only a call that its caller awaits has a deadline. A durable call, a job or a topic message has none.
+pub(super) fn has_waiting_caller(envelope: &Envelope) -> bool {
+    envelope.origin.deadline.is_some()
 }
 
 /// An index in the block of a grain.
@@ -204,20 +210,28 @@ impl DeclaredIndex {
     /// Erases the types of an index.
     #[must_use]
     pub fn new<G: GrainState, K: Key + 'static>(index: Index<G::Client, G, K>) -> Self {
-        // Decoding runs the user's code, whose panic would otherwise stop the index builder, and with it the node.
         Self(AnyIndex::with_decoder(
             G::Client::KIND,
             index,
-            |data| {
-                let (state, _) = catch_unwind(AssertUnwindSafe(|| G::__FORMAT?.codec.decode(&data).ok())).ok()??;
-                Some(Box::new(state))
-            },
-            |data| {
-                let states = catch_unwind(AssertUnwindSafe(|| Some(G::__FORMAT?.codec.decode_versions(&data))));
-                states.ok().flatten().unwrap_or_default().into_iter().map(|state| Box::new(state) as _).collect()
-            },
+            |data| decode::<G>(&data),
+            |data| decode_versions::<G>(&data),
         ))
     }
+}
+
+/// Decoding runs the user's code, whose panic would otherwise stop the index builder, and with it the node.
+fn decode<G: GrainState>(data: &[u8]) -> Option<Box<dyn Any>> {
+    let codec = G::__FORMAT?.codec;
+    let decoded = catch_unwind(AssertUnwindSafe(|| codec.decode(data))).ok()?;
+    let (state, _) = decoded.ok()?;
+    Some(Box::new(state))
+}
+
+/// Like [`decode`], for [`Codec::decode_versions`].
+fn decode_versions<G: GrainState>(data: &[u8]) -> Vec<Box<dyn Any>> {
+    let Some(Format { codec, .. }) = G::__FORMAT else { return Vec::new() };
+    let states = catch_unwind(AssertUnwindSafe(|| codec.decode_versions(data))).unwrap_or_default();
+    states.into_iter().map(|state| Box::new(state) as Box<dyn Any>).collect()
 }
 
 /// The context of a read: a method with `&self` takes it as `&View<Self>`.

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use gristmill_core::transaction::job::Jobs;
 use gristmill_core::transaction::{NewData, Snapshot};
 use gristmill_storage::internal::{has_state, state_too_large};
-use gristmill_storage::{RowChange, StorageError};
+use gristmill_storage::{Record, RowChange, StorageError};
 
 use super::codec::Codec;
 use super::definition::{Format, GrainState, Method};
 use super::losses;
 use crate::call::GrainError;
-use crate::call::json::is_permutation;
+use crate::call::json::aliases::Repaired;
+use crate::call::json::is_same_unordered;
 use crate::call::json::retained::Retained;
 use crate::call::request_error::BLOB_ADVICE;
 use crate::call::storage_error::changed_nothing;
@@ -94,19 +95,11 @@ impl<G: GrainState> Current<G> {
         let Some(Format { codec, schema, reads_schema }) = G::__FORMAT else {
             return Ok((G::default(), None));
         };
-        let (node, driver) = (scope.context.cluster.instance(), &scope.driver);
+        let node = scope.context.cluster.instance();
+        let driver = &scope.driver;
         outdate_unknown(node, driver.storage()).await.map_err(changed_nothing)?;
         let record = driver.load().await.map_err(changed_nothing)?.filter(has_state);
-        let limit = node.config.max_state_size;
-        let mut stored = Stored {
-            json: Bytes::new(),
-            retained: None,
-            may_be_prost: true,
-            entries: BTreeSet::new(),
-            uncertain_entries: Box::default(),
-            schema,
-            limit,
-        };
+        let mut stored = Stored::empty(schema, node.config.max_state_size);
         let Some(record) = record else {
             let state = G::default();
             // A unit struct has nothing to store, and a later version with fields could not load `null`. A raised
@@ -114,35 +107,15 @@ impl<G: GrainState> Current<G> {
             stored.json = codec.json(&state).ok().filter(|json| json == "null" && schema == 1).unwrap_or_default();
             return Ok((state, Some(Arc::new(stored))));
         };
-        if record.schema > reads_schema {
-            let (stored, kind) = (record.schema, &driver.grain().kind);
-            return Err(GrainError::internal(format_args!(
-                "the state has schema {stored}, but this program reads `{kind}` only up to {reads_schema}: \
-                 deploy a version with `#[grain(reads_schema = {stored})]`"
-            )));
-        }
+        check_schema(record.schema, reads_schema, &driver.grain().kind)?;
         let (state, repaired) =
             codec.decode(&record.data).map_err(|error| GrainError::internal(format!("stored state: {error}")))?;
-        stored.may_be_prost = codec.is_prost(&record.data);
-        let json = codec.json(&state).unwrap_or_default();
-        let reencode = |json: &[u8]| codec.reencode(json);
-        if let Some(source) = codec.source(&record.data, repaired.as_ref()).filter(|source| json != source) {
-            stored.retained = Retained::find(source, &json, (codec.fields)(), &reencode).map(Box::new);
-        }
-        let complete =
-            stored.retained.as_mut().map_or_else(|| json.clone(), |retained| retained.add_to(&json, &reencode));
-        if complete == record.data && record.schema >= schema {
-            stored.json = json;
-        }
+        stored.compare_with(&record, codec, &state, repaired.as_ref());
         stored.entries = index::entries_of_state(indexes(scope), &driver.grain().identity, &state);
         if let Some(repaired) = repaired {
-            let mut entries = std::mem::take(&mut stored.entries);
-            entries.extend(index::entries_of_versions(indexes(scope), &driver.grain().identity, Some(&record)));
-            stored.uncertain_entries = entries.into_iter().collect();
+            stored.mark_entries_uncertain(&record, scope);
             losses::report_conflicts(scope, format_args!("a state `{}`", type_name::<G>()), repaired.conflicts);
         }
-        stored.schema = schema.max(record.schema);
-        stored.limit = limit.max(record.data.len()).max(complete.len());
         Ok((state, Some(Arc::new(stored))))
     }
 
@@ -192,12 +165,62 @@ impl<G: GrainState> Current<G> {
     }
 }
 
+impl Stored {
+    fn empty(schema: u32, limit: usize) -> Self {
+        Self {
+            json: Bytes::new(),
+            retained: None,
+            may_be_prost: true,
+            entries: BTreeSet::new(),
+            uncertain_entries: Box::default(),
+            schema,
+            limit,
+        }
+    }
+
+    /// Notes how `record` differs from what this program would write for `state`, which was decoded from it.
+    fn compare_with<G>(&mut self, record: &Record, codec: Codec<G>, state: &G, repaired: Option<&Repaired>) {
+        let json = codec.json(state).unwrap_or_default();
+        let reencode = |json: &[u8]| codec.reencode(json);
+        if let Some(source) = codec.source(&record.data, repaired).filter(|source| json != source) {
+            self.retained = Retained::find(source, &json, (codec.fields)(), &reencode).map(Box::new);
+        }
+        let complete = match &mut self.retained {
+            Some(retained) => retained.add_to(&json, &reencode),
+            None => json.clone(),
+        };
+        if complete == record.data && record.schema >= self.schema {
+            self.json = json;
+        }
+        self.may_be_prost = codec.is_prost(&record.data);
+        self.schema = self.schema.max(record.schema);
+        self.limit = self.limit.max(record.data.len()).max(complete.len());
+    }
+
+    /// Two versions have written `record`, and the index may have the entries of either.
+    fn mark_entries_uncertain(&mut self, record: &Record, scope: &Scope) {
+        let mut entries = std::mem::take(&mut self.entries);
+        entries.extend(index::entries_of_versions(indexes(scope), &scope.driver.grain().identity, Some(record)));
+        self.uncertain_entries = entries.into_iter().collect();
+    }
+}
+
+fn check_schema(stored: u32, reads_schema: u32, kind: &str) -> Result<(), GrainError> {
+    if stored <= reads_schema {
+        return Ok(());
+    }
+    Err(GrainError::internal(format_args!(
+        "the state has schema {stored}, but this program reads `{kind}` only up to {reads_schema}: \
+         deploy a version with `#[grain(reads_schema = {stored})]`"
+    )))
+}
+
 fn indexes(scope: &Scope) -> impl Iterator<Item = &AnyIndex> {
     let all = &scope.context.cluster.instance().config.indexes;
     all.iter().filter(|index| index.id.kind == scope.driver.grain().kind)
 }
 
-/// Encodes a state with its unknown data. What is optional must neither change the state nor make its change fail.
+/// Encodes a state with its unknown data. Discardable data must neither change the state nor make its change fail.
 #[cold]
 fn encode_with<G>(
     retained: &mut Retained,
@@ -209,12 +232,12 @@ fn encode_with<G>(
     let encode =
         |retained: &mut Retained| codec.encode(state, retained.add_to(json, &|json| codec.reencode(json)), false);
     let is_intact = |(data, decoded): &(Bytes, G)| {
-        data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_permutation(&again, json))
+        data.len() <= limit && codec.json(decoded).is_ok_and(|again| is_same_unordered(&again, json))
     };
     let encoded = encode(retained);
-    if !retained.has_optional() || encoded.as_ref().is_ok_and(is_intact) {
+    if !retained.has_discardable() || encoded.as_ref().is_ok_and(is_intact) {
         return encoded;
     }
-    retained.drop_optional();
+    retained.discard();
     encode(retained)
 }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 pub use super::codec::Codec;
 pub use super::definition::{DeclaredIndex, Format, Method, Shape, no_method};
-use super::definition::{GrainState, Job, View};
+use super::definition::{GrainState, Job, View, has_waiting_caller};
 use super::job_call::JobCall;
 use super::losses;
 pub use super::reply::ReplyEncoder;
@@ -158,8 +158,8 @@ pub fn arguments<A, T, E, G>(call: &Call<'_>, of: &Signature<A, T, E>, grain: &T
     let values = (of.decode)(of.names, if json::is_object(data) { data } else { b"{}" }).map_err(|problem| {
         GrainError::unknown_arguments(grain.identity(), grain.cluster().address().as_str(), call.name(), &problem)
     })?;
-    // No caller waits for a durable call, a job or a topic message, which may be older than this program.
-    if call.envelope().origin.deadline.is_none() {
+    // Such a call may have been stored by another version of the program.
+    if !has_waiting_caller(call.envelope()) {
         let unknown = (of.unknown)(of.names, data, &values);
         losses::report_unknown(&grain.scope, format_args!("a call of `{}`", call.name()), unknown);
     }

@@ -32,3 +32,22 @@ impl Distinct {
         is_admitted
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_warning_is_admitted_again_after_a_minute() {
+        let warnings = Distinct::default();
+        assert!(warnings.admit("first"));
+        advance(Duration::from_secs(59)).await;
+        assert!(!warnings.admit("first"));
+        assert!(warnings.admit("second"));
+        advance(Duration::from_secs(1)).await;
+        assert!(warnings.admit("first"));
+        assert!(!warnings.admit("second"));
+    }
+}

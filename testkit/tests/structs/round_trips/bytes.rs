@@ -57,3 +57,13 @@ async fn size_errors_name_blob() {
         assert!(error.contains("`gristmill::calls::Blob`"), "{error}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_error_for_a_large_state_names_blob() {
+    let mut cluster = builder().start().await;
+    let host = cluster.add_member_with(|config| config.kind(Kind::of::<Upload>()).max_state_size(1_000)).await;
+    let upload = UploadClient::new(cluster.member(host).context(), "a");
+    let error = upload.store(data(500), Blob::default()).await.unwrap_err().to_string();
+    assert!(error.contains("`gristmill::calls::Blob`"), "{error}");
+    upload.store(Vec::new(), data(500).into()).await.unwrap();
+}

@@ -3,7 +3,7 @@
 use rand::prelude::*;
 use serde_json::{Value, json};
 
-use super::deploy;
+use super::deploy_all;
 use super::programs::new::{Item, ShopClient};
 use super::programs::{new, old};
 use crate::{builder, stored};
@@ -47,7 +47,7 @@ async fn run(seed: u64) {
     let context = cluster.member(0).context().clone();
     let mut lists = vec![Vec::new(); 40];
     for is_new in [true, false, true, false, false, true, false] {
-        deploy(&mut cluster, if is_new { new::kinds() } else { old::kinds() }).await;
+        deploy_all(&mut cluster, if is_new { new::kinds() } else { old::kinds() }).await;
         for count in 0..200 {
             let number = random.random_range(0..lists.len());
             let name = number.to_string();

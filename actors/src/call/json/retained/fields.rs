@@ -7,18 +7,19 @@ use bytes::Bytes;
 
 use super::Lost;
 use crate::call::json::aliases::Mark;
-use crate::call::json::tree::{EMPTY, Node, is_permutation, object};
-use crate::call::json::unknown::{Comparison, Reencode, UNUSED_NAME, Unknown, default_of, try_edited};
+use crate::call::json::is_same_unordered;
+use crate::call::json::tree::{EMPTY, Node, object};
+use crate::call::json::unknown::{Comparison, Reencode, UNUSED_NAME, Unknown, UnknownKind, default_of, try_edited};
 
 #[derive(Clone)]
 pub(super) struct Fields {
     /// The text of each member, by its key.
     unknown: BTreeMap<String, Arc<str>>,
-    state: State,
+    layout: Layout,
 }
 
 #[derive(Clone)]
-enum State {
+enum Layout {
     /// A plain struct always keeps them. Each may be another name of one of its own fields.
     Struct(Marks),
     /// An enum, or a struct with a flattened field, keeps them while it is the same variant. These are its keys, with
@@ -42,6 +43,8 @@ impl Fields {
         let own = comparison.own.members();
         let mut unknown = BTreeMap::new();
         let mut marks = BTreeMap::new();
+        // If `{"nick":"Al"}` is written as `{"nickname":"Al"}`, then `nick` is declared but not written, so it may be
+        // an alias. `nickname` is not among the stored keys, but has a stored value, and must not be marked as unset.
         let mut may_have_alias = false;
         for member in stored.values().filter(|member| !member.key.is_empty()) {
             if comparison.names.contains(&&*member.name()) {
@@ -55,7 +58,7 @@ impl Fields {
             let missing = own.into_keys().filter(|key| !stored.contains_key(key));
             marks.extend(missing.map(|key| (key.to_owned(), Mark::Unset)));
         }
-        Self { unknown, state: State::Struct(Marks { previous: json.clone(), marks, defaults: BTreeMap::new() }) }
+        Self { unknown, layout: Layout::Struct(Marks { previous: json.clone(), marks, defaults: BTreeMap::new() }) }
     }
 
     pub(super) fn of_other(comparison: &Comparison<'_>, found: &[Unknown]) -> Self {
@@ -63,7 +66,10 @@ impl Fields {
         let mut unknown = BTreeMap::new();
         let mut known = Vec::new();
         for member in &root.children {
-            if found.iter().any(|unknown| unknown.is_field && unknown.nodes.contains(&member.address())) {
+            if found
+                .iter()
+                .any(|unknown| unknown.kind == UnknownKind::Field && unknown.nodes.contains(&member.address()))
+            {
                 unknown.insert(member.key.to_owned(), member.text.into());
             } else {
                 known.push(member);
@@ -77,7 +83,7 @@ impl Fields {
         for member in known.iter().filter(|member| !unknown.is_empty() && own.contains_key(member.key)) {
             keys.insert(member.key.to_owned(), may_be_tag(comparison, member).then(|| member.value.to_owned()));
         }
-        Self { unknown, state: State::Other(keys) }
+        Self { unknown, layout: Layout::Other(keys) }
     }
 
     /// Adds the fields to `json`, which differs from the state's `own` JSON only below the top level.
@@ -93,12 +99,12 @@ impl Fields {
         for member in &root.children {
             self.unknown.remove(member.key);
         }
-        let members = match &mut self.state {
-            State::Struct(marks) => {
+        let members = match &mut self.layout {
+            Layout::Struct(marks) => {
                 marks.update(own, reencode);
                 marks.apply(&root, own, reencode)
             }
-            State::Other(_) => root.children.iter().map(|member| member.text.to_owned()).collect(),
+            Layout::Other(_) => root.children.iter().map(|member| member.text.to_owned()).collect(),
         };
         object(members.iter().map(String::as_str).chain(self.unknown.values().map(|text| &**text))).into()
     }
@@ -112,12 +118,12 @@ impl Fields {
         self.unknown.is_empty()
     }
 
-    pub(super) fn are_optional(&self) -> bool {
-        !self.is_empty() && matches!(self.state, State::Other(_))
+    pub(super) fn are_discardable(&self) -> bool {
+        !self.is_empty() && matches!(self.layout, Layout::Other(_))
     }
 
     fn belong_to(&self, root: &Node<'_>) -> bool {
-        let State::Other(keys) = &self.state else { return root.is_object() };
+        let Layout::Other(keys) = &self.layout else { return root.is_object() };
         let is_same = |member: &Node<'_>| {
             keys.get(member.key).is_some_and(|tag| tag.as_ref().is_none_or(|tag| tag == member.value))
         };
@@ -164,10 +170,13 @@ impl Marks {
         }
         // `skip_serializing_if` would hide that a field was reset.
         let keys = root.keys();
-        for (key, mark) in self.marks.iter().filter(|(key, mark)| **mark == Mark::Reset && !keys.contains(&&***key)) {
+        for (key, mark) in &self.marks {
+            if *mark != Mark::Reset || keys.contains(&key.as_str()) {
+                continue;
+            }
             let changes_nothing = |member: &String| {
                 let json = object(members.iter().chain([member]).map(String::as_str));
-                try_edited(&json, reencode).is_some_and(|json| is_permutation(&json, own))
+                try_edited(&json, reencode).is_some_and(|json| is_same_unordered(&json, own))
             };
             let explicit = EMPTY.iter().map(|empty| [key, mark.separator(), empty].concat()).find(changes_nothing);
             members.extend(explicit);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Lost;
 use crate::call::json::tree::Node;
-use crate::call::json::unknown::{Comparison, Unknown};
+use crate::call::json::unknown::{Comparison, Unknown, UnknownKind};
 
 /// Telling a map from a struct costs a decoding of the state. A state with more keys is probably a map itself.
 const MAX_FIELDS: usize = 64;
@@ -42,7 +42,7 @@ type UnknownFields<'a> = BTreeMap<usize, &'a String>;
 impl Parts {
     pub(super) fn find(comparison: &Comparison<'_>, json: &Bytes, unknown: &[Unknown], lost: &mut Lost) -> Self {
         let mut fields = UnknownFields::new();
-        for field in unknown.iter().filter(|unknown| unknown.is_field && !unknown.is_top_level) {
+        for field in unknown.iter().filter(|unknown| unknown.kind == UnknownKind::Field && !unknown.is_top_level) {
             fields.extend(field.nodes.iter().map(|address| (*address, &field.description)));
         }
 
@@ -63,7 +63,9 @@ impl Parts {
             let part = parts.entry((collection, own.text)).or_insert_with(new);
             if can_stand_for(stored, own, &fields) {
                 part.stored.push(stored.value.into());
-                part.unknown.extend(within(stored, &fields).iter().filter_map(|field| fields.remove(field)).cloned());
+                for address in within(stored, &fields) {
+                    part.unknown.extend(fields.remove(&address).cloned());
+                }
             } else {
                 part.stored.push(own.value.into());
             }
@@ -76,7 +78,10 @@ impl Parts {
     /// Returns `json` with the stored form of each unchanged part, and forgets the others.
     pub(super) fn add_to(&mut self, json: &Bytes, lost: &mut Lost) -> Bytes {
         let previous = std::mem::replace(&mut self.previous, json.clone());
-        let Some(root) = (!self.is_empty()).then(|| Node::parse_levels(json, 2)).flatten() else { return json.clone() };
+        if self.is_empty() {
+            return json.clone();
+        }
+        let Some(root) = Node::parse_levels(json, 2) else { return json.clone() };
         let Some(previous) = Node::parse_levels(&previous, 2) else { return json.clone() };
         let previous_fields = previous.members();
         let mut places = BTreeMap::<_, Vec<_>>::new();

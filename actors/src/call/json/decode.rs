@@ -1,4 +1,4 @@
-//! Decodes floats alike with and without serde_json's feature `arbitrary_precision`.
+//! Decodes the user's types, with the same floats with and without serde_json's feature `arbitrary_precision`.
 //!
 //! With it, serde_json presents a float as a map unless the type asks for a number. Flattened fields and enums without
 //! an external tag cannot ask, so they fail or become another variant. Decimal types, however, need that map to keep
@@ -11,7 +11,8 @@ use serde::de::{DeserializeOwned, Error as _, MapAccess};
 use serde_json::value::RawValue;
 
 use super::deserializer::{self, HAS_ARBITRARY_PRECISION};
-use super::tree::{Node, is_permutation};
+use super::is_same_unordered;
+use super::tree::Node;
 
 /// Decodes a type of the user.
 #[inline]
@@ -44,7 +45,7 @@ fn decode_both_ways<T: Serialize + DeserializeOwned>(json: &[u8]) -> serde_json:
         (Ok(with_maps), Some(with_floats)) => {
             let of_maps = serde_json::to_vec(&with_maps).unwrap_or_default();
             let of_floats = serde_json::to_vec(&with_floats).unwrap_or_default();
-            let is_better = is_permutation(&of_floats, &of_maps) || kept(json, &of_floats) > kept(json, &of_maps);
+            let is_better = is_same_unordered(&of_floats, &of_maps) || kept(json, &of_floats) > kept(json, &of_maps);
             Ok(if is_better { with_floats } else { with_maps })
         }
         (Err(_), Some(with_floats)) => Ok(with_floats),
