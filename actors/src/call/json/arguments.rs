@@ -121,7 +121,8 @@ pub(crate) fn encode_typed<A: Arguments>(names: Names, arguments: &A) -> Result<
         Ok(())
     })?;
     if !A::is_lossless() {
-        let decoded = decode(names, &json).map_err(|error| format!("the grain could not decode {error}"))?;
+        let decoded = decode(names, &json)
+            .map_err(|error| format!("the grain could not decode {error}{}", round_trip::ADVICE))?;
         arguments.check(&decoded, names)?;
     }
     Ok(json)

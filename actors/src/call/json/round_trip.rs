@@ -27,6 +27,9 @@ use super::probe::{self, Expected, Segment};
 use super::{Members, Value, describe};
 use crate::call::blob::Blob;
 
+/// Follows an error of serde, which describes JSON that the user has not seen.
+pub(crate) const ADVICE: &str = "; \"Rejected values\" in docs/guide/values.md lists the causes";
+
 /// No ordinary type reads both of these as the same value.
 const PROBE_VALUES: [&str; 2] = ["true", r#"[{"":0}]"#];
 
@@ -60,8 +63,9 @@ pub(crate) fn check<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
 
 /// Like [`check`], for the result of decoding. Returns the decoded value.
 pub(crate) fn check_decoding<T: Value>(value: &T, decoded: serde_json::Result<T>) -> Result<T, String> {
-    let decoded = decoded
-        .map_err(|error| format!("this `{}` could not be decoded again: {}", type_name::<T>(), describe(&error)))?;
+    let decoded = decoded.map_err(|error| {
+        format!("this `{}` could not be decoded again: {}{ADVICE}", type_name::<T>(), describe(&error))
+    })?;
     check(value, &decoded)?;
     Ok(decoded)
 }
@@ -126,16 +130,18 @@ struct RoundTrip {
 impl RoundTrip {
     fn check(&self) -> Result<(), String> {
         let changes = self.changes()?;
-        for field in changes.fields {
-            if let Some(other) = self.name_when_read(&field) {
+        for field in &changes.fields {
+            if let Some(other) = self.name_when_read(field) {
                 let name = field.id.name;
                 return Err(format!("a field is written as `{name}`, but read as `{other}`: use one name for both"));
             }
         }
         if self.keeps_changing(&changes.scalars) && self.is_deterministic() {
-            return Err("it changes in every round trip: its `Deserialize` must undo its `Serialize`, so replace a \
-                        lone `serialize_with` or `deserialize_with` by `with`"
-                .into());
+            return Err(format!(
+                "it changes in every round trip{}: its `Deserialize` must undo its `Serialize`, so replace a lone \
+                 `serialize_with` or `deserialize_with` by `with`",
+                changes.location()
+            ));
         }
         Ok(())
     }

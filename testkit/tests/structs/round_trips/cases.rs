@@ -96,7 +96,7 @@ cases! {
     UnreadVariant: Variants = Variants::Unread => Rejected("unknown variant `Unread`");
 
     With: Units = Units { both: 1_200, read: 0, written: 0 } => Equal;
-    DeserializeWith: Units = Units { both: 0, read: 12, written: 0 } => Rejected("every round trip");
+    DeserializeWith: Units = Units { both: 0, read: 12, written: 0 } => Rejected("every round trip (in `read`)");
     SerializeWith: Units = Units { both: 0, read: 0, written: 12 } => Rejected("every round trip");
     Divided: InEuros = InEuros(1_200) => Rejected("every round trip");
     Overflowing: Units = Units { both: 0, read: u64::MAX / 100, written: 0 } => Rejected("every round trip");

@@ -162,6 +162,13 @@ impl<'a, 'b> Comparison<'a, 'b> {
 }
 
 impl<'a> Changes<'a> {
+    /// Names the fields for an error, as in " (in `order`, `cents`)". Keys that may be data are left out.
+    pub(super) fn location(&self) -> String {
+        let declared = self.fields.iter().filter(|field| !field.id.of.is_empty());
+        let names: Vec<_> = declared.map(|field| field.id.name).collect();
+        if names.is_empty() { String::new() } else { format!(" (in `{}`)", names.join("`, `")) }
+    }
+
     fn add_field(&mut self, id: FieldId<'a>, parent: &[Segment]) {
         if self.fields.len() < MAX_SAMPLES && !self.fields.iter().any(|field| field.id == id) {
             self.fields.push(Field { id, parent: parent.into() });
