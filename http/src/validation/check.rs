@@ -112,6 +112,12 @@ impl<'a> Check<'a> {
                 self.other_members(node, members, part)?;
             }
             Value::Array(items) => self.items(node, items, part)?,
+            // A decimal is a number or a string, and JSON Schema applies its range only to the number.
+            Value::String(text) if node.types.is_some() && passes(&node.types, &0.into()) => {
+                if let Some(number) = reader::number(&text.replace('_', "")) {
+                    validate(&node.limits, &number)?;
+                }
+            }
             _ => {}
         }
         for id in &node.all_of {

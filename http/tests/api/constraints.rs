@@ -184,6 +184,8 @@ struct Form {
     /// schemars publishes this pattern for `Decimal` and `BigDecimal`.
     #[schemars(pattern(r"^-?\d+(\.\d+)?([eE]\d+)?$"))]
     decimal: String,
+    #[schemars(extend("type" = ["string", "number"], "minimum" = 1))]
+    decimal_price: String,
     by_id: BTreeMap<Uuid, Line>,
     by_code: BTreeMap<Code, u8>,
     color: Option<Color>,
@@ -255,6 +257,7 @@ const ACCEPTED: &[&str] = &[
     r#""simple":["0123456789abcdef0123456789abcdef"]"#,
     r#""ids":["0123456789abcdef0123456789abcdef"]"#,
     r#""decimal":"1E-8""#,
+    r#""decimal_price":"1.00""#,
     r#""color":"Hidden""#,
     r#""tagged":{"type":"Hidden"}"#,
     r#""external":{"Hidden":1}"#,
@@ -319,6 +322,7 @@ const REJECTED: &[(&str, &str)] = &[
     (r#""tagged":{"type":"Agree","terms":false}"#, "tagged.terms"),
     (r#""tree":{"name":"A","children":[]}"#, "tree.name"),
     (r#""currency":"USD""#, "currency"),
+    (r#""decimal_price":"-5.00""#, "decimal_price"),
     (r#""decimal":"many""#, "decimal"),
     (r#""simple":["0123456789abcdef0123456789abcdef"],"text_id":"0123456789abcdef0123456789abcdef""#, "text_id"),
     (r#""big":[340282366920938463463374607431768211455],"text_id":"a""#, "text_id"),
