@@ -78,7 +78,8 @@ pub(crate) fn write<T: Value>(value: &T, to: &mut Vec<u8>) -> Result<(), String>
 
 /// Like [`write`], into a new buffer.
 pub(crate) fn encode<T: Value>(value: &T) -> Result<Vec<u8>, String> {
-    buffered(|json| write(value, json), <[u8]>::to_vec)
+    let mut json = Vec::with_capacity(128);
+    write(value, &mut json).map(|()| json)
 }
 
 /// Like [`encode`], but also checks the [`round_trip`]. Returns the JSON, and the value that it decodes to.
@@ -90,29 +91,19 @@ pub(crate) fn encode_checked<T: Value>(value: &T) -> Result<(Vec<u8>, T), String
 
 /// Returns what `write` appends to a buffer. A short message needs no allocation.
 pub(crate) fn payload(write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>) -> Result<Payload, String> {
-    buffered(write, |json| match json.len() {
-        ..=Payload::MAX_INLINE => Payload::copy_to(&mut BytesMut::new(), json),
-        _ => Bytes::copy_from_slice(json).into(),
-    })
-}
-
-/// Writes to the buffer of this thread. Copying a short text from it costs less than growing and shrinking a new one.
-fn buffered<B: From<Vec<u8>>>(
-    write: impl FnOnce(&mut Vec<u8>) -> Result<(), String>,
-    copy: impl FnOnce(&[u8]) -> B,
-) -> Result<B, String> {
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }
     let mut json = BUFFER.try_with(Cell::take).unwrap_or_default();
     json.clear();
     write(&mut json)?;
-    if json.len() > MAX_REUSED_BYTES {
-        return Ok(json.into());
-    }
-    let copied = copy(&json);
+    let payload = match json.len() {
+        ..=Payload::MAX_INLINE => Payload::copy_to(&mut BytesMut::new(), &json),
+        length if length <= MAX_REUSED_BYTES => Bytes::copy_from_slice(&json).into(),
+        _ => return Ok(json.into()),
+    };
     let _ = BUFFER.try_with(|buffer| buffer.set(json));
-    Ok(copied)
+    Ok(payload)
 }
 
 /// Returns the form of a message that is hashed: JSON with sorted keys, so that the order of a `HashMap` does not make
