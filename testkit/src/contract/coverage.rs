@@ -4,12 +4,13 @@ use super::place::{MAX_PLACES, places};
 use super::shape::{Shape, Side};
 use super::version::{DefaultValue, Version, step_path};
 
-const ALWAYS: [&str; 6] = [
+const ALWAYS: [&str; 7] = [
     "a changed meaning of the same JSON, such as a unit, or `serde(skip)` on a top-level field that had a default",
     "topics, metadata keys and collections that are neither in the `#[grain]` block nor added to a `ContractCheck`",
     "steps with computed names or in other functions, unless added to a `ContractCheck`; the request of a `job.call`",
     "names given at run time: of grains, `named` calls, reminders, topic keys, idempotency keys and HTTP routes",
     "index functions, and hand-written implementations of `Key`",
+    "conversions that no generated value triggers, and the text within a string, such as the digits of a timestamp",
     "prost data, untyped messages and your own SQL",
 ];
 

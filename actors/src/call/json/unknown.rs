@@ -64,7 +64,7 @@ pub(super) fn default_of(root: &Node<'_>, key: &str, field: &str, reencode: Reen
 }
 
 /// Whether the JSON `own` may be a fallback variant, such as `"Other"`, for the text `stored`. Texts that were only
-/// normalized or encrypted anew are not tested, because their parsers may panic on other data.
+/// normalized or re-encrypted are not tested, because their parsers may panic on other data.
 fn may_be_fallback(own: &str, stored: &str) -> bool {
     let name = own.trim_matches('"');
     own.starts_with('"')

@@ -1,5 +1,7 @@
 //! Compares JSON regardless of the order of its maps and sets, by a 64-bit hash that takes one pass.
 
+use gristmill_messages::StableHasher;
+
 /// Whether two JSON texts differ only in the order within objects and arrays. Any array may be a set.
 pub(crate) fn is_same_unordered(one: &[u8], other: &[u8]) -> bool {
     is_same(one, other, append)
@@ -75,10 +77,7 @@ const fn add(hash: u64, part: u64) -> u64 {
 
 /// One step of `SplitMix64`. With a linear function, the differences of two parts could cancel out in their sum.
 const fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
+    StableHasher::mix(value.wrapping_add(0x9e37_79b9_7f4a_7c15))
 }
 
 #[cfg(test)]
