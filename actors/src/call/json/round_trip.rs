@@ -20,7 +20,7 @@ use std::panic::catch_unwind;
 
 use serde_json::value::RawValue;
 
-use self::difference::{Changes, Comparison, Field, FieldId, Mismatch};
+use self::difference::{Changes, Comparison, Field, FieldId, MAX_SAMPLES, Mismatch};
 pub(crate) use self::trace::hash;
 use self::trace::{Node, tree};
 use super::probe::{self, Expected, Segment};
@@ -87,7 +87,8 @@ fn is_untagged_enum<T: Value>() -> bool {
 
 #[cold]
 fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
-    let codec = ErasedCodec { decode: decode::<T>, expected: probe::expected::<T> };
+    let codec =
+        ErasedCodec { decode: decode::<T>, expected: probe::expected::<T>, fits_no_variant: fits_no_variant::<T> };
     let json = serde_json::to_string(value).map_err(|error| error.to_string())?;
     // A decoded value may have no JSON, as a `serde(other)` variant with `skip_serializing` does.
     let Ok(decoded_json) = serde_json::to_string(decoded) else { return Ok(()) };
@@ -103,6 +104,7 @@ fn check_differences<T: Value>(value: &T, decoded: &T) -> Result<(), String> {
 struct ErasedCodec {
     decode: fn(&str) -> Option<Decoded>,
     expected: fn(&[Segment]) -> Expected,
+    fits_no_variant: fn(&str) -> bool,
 }
 
 struct Decoded {
@@ -115,6 +117,12 @@ fn decode<T: Value>(json: &str) -> Option<Decoded> {
     // A repeated conversion may overflow.
     let value: T = catch_unwind(|| super::decode(json.as_bytes())).ok()?.ok()?;
     Some(Decoded { hash: hash(&value), json: serde_json::to_string(&value).ok()? })
+}
+
+/// Whether decoding fails in an untagged enum. serde has no typed error for that.
+fn fits_no_variant<T: Value>(json: &str) -> bool {
+    let error = catch_unwind(|| super::decode::<T>(json.as_bytes()).err()).ok().flatten();
+    error.is_some_and(|error| error.to_string().starts_with("data did not match any variant"))
 }
 
 /// A round trip that has changed a value.
@@ -130,6 +138,9 @@ struct RoundTrip {
 impl RoundTrip {
     fn check(&self) -> Result<(), String> {
         let changes = self.changes()?;
+        if changes.incomplete.iter().any(|path| self.has_untagged_enum(path)) {
+            return Err("an untagged enum with `serde(flatten)` becomes another variant: use a tag".into());
+        }
         for field in &changes.fields {
             if let Some(other) = self.name_when_read(field) {
                 let name = field.id.name;
@@ -157,6 +168,15 @@ impl RoundTrip {
             let field = mismatch.enclosing.iter().find(|field| self.is_unread(field));
             unread.push(field.ok_or_else(|| mismatch.to_string())?.id);
         }
+    }
+
+    /// Whether an untagged enum reads a member of the object. Otherwise, its lost fields were skipped on purpose.
+    fn has_untagged_enum(&self, path: &[Segment]) -> bool {
+        let members = members_at(&self.decoded_json, path).unwrap_or_default();
+        members.keys().take(MAX_SAMPLES).any(|key| {
+            let invalid = replace_member(&self.decoded_json, path, key, (key, PROBE_VALUES[1]));
+            invalid.is_some_and(|json| (self.codec.fits_no_variant)(&json))
+        })
     }
 
     /// Whether decoding ignores the field, or accepts anything in it. serde does not tell, so this tries other values.

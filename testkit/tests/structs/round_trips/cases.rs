@@ -172,6 +172,7 @@ types! {
     }
 
     pub(super) struct Unread {
+        #[serde(skip_deserializing, skip_serializing_if = "is_zero")] count: u8,
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")] etag: Option<u8>,
         #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")] links: Vec<u8>,
     }
@@ -291,7 +292,7 @@ fn labels(padding: &str) -> HashSet<Label> {
 }
 
 fn flat_unread(etag: Option<u8>) -> Flat<Unread> {
-    Flat { id: 1, rest: Unread { etag, links: Vec::from_iter(etag) } }
+    Flat { id: 1, rest: Unread { count: etag.unwrap_or(0), etag, links: Vec::from_iter(etag) } }
 }
 
 const fn is_zero(number: &u8) -> bool {

@@ -12,7 +12,7 @@ use super::trace::{Kind, Node};
 use crate::call::json::probe::Segment;
 
 /// Bounds each list of [`Changes`], because the keys of a map are data, and each sample is decoded.
-const MAX_SAMPLES: usize = 16;
+pub(super) const MAX_SAMPLES: usize = 16;
 
 /// A field in all instances of a struct.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub(super) struct Changes<'a> {
     pub(super) fields: Vec<Field<'a>>,
     /// The paths of numbers and other scalars, one for each innermost key.
     pub(super) scalars: Vec<Vec<Segment>>,
+    /// The paths of structs with `flatten` that have lost a field other than an option, a list or a map.
+    pub(super) incomplete: Vec<Vec<Segment>>,
 }
 
 type Compared<'a> = Result<(), Mismatch<'a>>;
@@ -138,10 +140,13 @@ impl<'a, 'b> Comparison<'a, 'b> {
         let fields = by_key(after);
         let lost: Vec<_> = before.children.iter().filter(|field| !fields.contains_key(&*field.key)).collect();
         // With `flatten`, serde does not report the fields that `skip_serializing_if` leaves out.
-        let may_be_omitted =
-            |field: &&Node| of.is_empty() && matches!(field.kind, Kind::Option | Kind::Sequence | Kind::Map);
-        if !lost.iter().all(may_be_omitted) || before.children.len() - lost.len() != after.children.len() {
+        let may_be_omitted = lost.is_empty() || before.kind == Kind::FLATTENED;
+        if !may_be_omitted || before.children.len() - lost.len() != after.children.len() {
             return Err(Mismatch::of(before));
+        }
+        let is_optional = |field: &&Node| matches!(field.kind, Kind::Option | Kind::Sequence | Kind::Map);
+        if !lost.iter().all(is_optional) && self.changed.incomplete.len() < MAX_SAMPLES {
+            self.changed.incomplete.push(self.path.clone());
         }
         for field in lost {
             self.changed.add_field(FieldId { of, name: &field.key }, &self.path);
