@@ -1,6 +1,6 @@
 //! A method receives what a plain axum handler would, and its caller gets the same response.
 
-#[path = "../../../testkit/tests/structs/round_trips/cases.rs"]
+#[path = "../../../checks/integration/tests/structs/round_trips/cases.rs"]
 #[allow(dead_code, reason = "axum decides what is expected here")]
 mod cases;
 

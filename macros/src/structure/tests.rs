@@ -48,7 +48,7 @@ fn a_missing_feature_is_the_only_error() {
     assert_eq!(errors(expanded("", ACCOUNT, false)), [expected]);
 }
 
-// `testkit/tests/structs/compiler.rs` checks the common mistakes with the compiler.
+// `checks/integration/tests/structs/compiler.rs` checks the common mistakes with the compiler.
 #[test]
 fn errors_point_at_the_mistake() {
     let check = |options, item: &str, expected| {

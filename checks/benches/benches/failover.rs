@@ -1,0 +1,212 @@
+//! Failover with and without the database as witness, as a Markdown table. Members and PostgreSQL run in network
+//! namespaces, which needs root, with the default timing and under the load of the tests in `checks/integration/tests/witness`.
+//!
+//! After a crash, the time runs from the fault until every grain answers a read through one surviving member. For an
+//! outage and a rolling restart, it is the longest time between two probes that every grain answered. A fault hits the
+//! oldest members, unless its name says otherwise. Without a witness, all hosts are seeds.
+//!
+//! Under stress, each member runs 60 statements of 0.5 s per second, has 100 tasks that yield every 8 ms on two worker
+//! threads, and is 20 ms away from the database. Every answer is slow then, so the table also gives the time until the
+//! survivor has evicted the failed members, and that of a first read of all grains in a cluster without a fault.
+//!
+//! `REPS` (5) is the number of rounds, each with a new cluster. `ONLY` selects rows by comma-separated substrings.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, missing_docs)] // it reports by failing
+
+#[path = "../../integration/tests/witness/harness.rs"]
+#[allow(dead_code, reason = "the tests use more of it")]
+mod harness;
+
+use std::ops::Range;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use gristmill_benches::{repetitions, wanted};
+
+use crate::harness::database::Database;
+use crate::harness::deployment::{Deployment, Discovery, agree, settle};
+use crate::harness::folder::Folder;
+use crate::harness::grains::GRAINS;
+use crate::harness::history::{Operation, Time, now};
+use crate::harness::lab::Lab;
+use crate::harness::program::{DEADLINE, run_if_node};
+use crate::harness::replica::{Replica, until};
+
+/// The pause between two probes for gaps, and thus the smallest gap.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+const OUTAGE: Duration = Duration::from_secs(5);
+
+/// The name of each row, the number of members, and the fault.
+const CASES: [(&str, usize, Fault); 15] = [
+    ("no fault: the first read of all grains, two members", 2, Fault::None),
+    ("the older of two hosts vanishes", 2, Fault::Vanish(0..1)),
+    ("the younger of two hosts vanishes", 2, Fault::Vanish(1..2)),
+    ("one of three hosts vanishes", 3, Fault::Vanish(0..1)),
+    ("one of five hosts vanishes", 5, Fault::Vanish(0..1)),
+    ("three of five hosts vanish", 5, Fault::Vanish(0..3)),
+    ("one of two processes is killed", 2, Fault::Kill),
+    ("one of three processes is killed", 3, Fault::Kill),
+    ("the only process is killed and restarted", 1, Fault::KillAndRestart),
+    ("longest gap: one of two members loses the database", 2, Fault::LosesDatabase),
+    ("longest gap: the database shuts down, two members", 2, Fault::DatabaseStops),
+    ("longest gap: the database is unreachable, two members", 2, Fault::DatabaseVanishes),
+    ("longest gap: rolling restart of one member", 1, Fault::RollingRestart),
+    ("longest gap: rolling restart of two members", 2, Fault::RollingRestart),
+    ("longest gap: rolling restart of five members", 5, Fault::RollingRestart),
+];
+
+enum Fault {
+    None,
+    /// The hosts of these members, counted from the oldest.
+    Vanish(Range<usize>),
+    Kill,
+    KillAndRestart,
+    /// The probes are writes.
+    LosesDatabase,
+    DatabaseStops,
+    DatabaseVanishes,
+    RollingRestart,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Setup {
+    Witness,
+    WitnessUnderStress,
+    Seeds,
+}
+
+/// The times of one round.
+struct Times {
+    answer: Duration,
+    /// `None` if no member was evicted.
+    eviction: Option<Duration>,
+}
+
+fn main() {
+    run_if_node();
+    println!("| seconds: min / median / max of {} rounds | with a witness | under stress | without |", repetitions());
+    println!("| --- | --- | --- | --- |");
+    for (name, size, fault) in CASES.iter().filter(|(name, ..)| wanted(name)) {
+        let measure = |setup| summary((0..repetitions()).filter_map(|_| round(*size, fault, setup)).collect());
+        let calm = measure(Setup::Witness);
+        let stressed = measure(Setup::WitnessUnderStress);
+        let without = match fault {
+            // Only a member with a witness withdraws, so the gap would never end.
+            Fault::LosesDatabase => "not measured".into(),
+            _ => measure(Setup::Seeds),
+        };
+        println!("| {name} | {calm} | {stressed} | {without} |");
+    }
+}
+
+/// Returns `None` if the surviving member stopped.
+fn round(size: usize, fault: &Fault, setup: Setup) -> Option<Times> {
+    let (spare_host, client_host, database_host) = (size + 1, size + 2, size + 3);
+    let lab = Lab::set_up(database_host).expect("this benchmark needs network namespaces");
+    let mut database = Database::start(&lab, database_host).expect("this benchmark needs PostgreSQL");
+    // A lone member is replaced by one on a second host.
+    let discovery = if setup == Setup::Seeds { Discovery::Seeds(size.max(2)) } else { Discovery::Witness };
+    let mut deployment = Deployment::new(&lab, &[&database], discovery);
+    if setup == Setup::WitnessUnderStress {
+        deployment.add_stress();
+    }
+    let mut members: Vec<_> = (1..=size).map(|host| deployment.member(host)).collect();
+    let all: Vec<_> = members.iter().collect();
+    agree(&all);
+    settle(&all);
+    all.iter().for_each(|member| member.serves());
+    // Otherwise the fault would hit the same phase of the periodic probes in each round.
+    thread::sleep(Duration::from_millis(rand::random_range(0..1_000)));
+
+    let began = now();
+    match fault {
+        Fault::None => {
+            all[0].ask("read-new").unwrap();
+            Some(Times { answer: Duration::from_nanos(now() - began), eviction: None })
+        }
+        Fault::Vanish(victims) => {
+            deployment.vanish(&all[victims.clone()]);
+            recovery(began, all[victims.end % size])
+        }
+        Fault::Kill => {
+            all[0].kill();
+            recovery(began, all[1])
+        }
+        Fault::KillAndRestart => {
+            all[0].kill();
+            recovery(began, &deployment.member_with_retries(1))
+        }
+        Fault::LosesDatabase => longest_gap(all[1], Operation::Write, || {
+            lab.filter(database_host, &[all[0].host], "drop").expect("this benchmark needs nft");
+        }),
+        Fault::DatabaseStops => longest_gap(all[0], Operation::Ping, || {
+            database.stop();
+            thread::sleep(OUTAGE);
+            database.restart();
+            all[0].serves();
+        }),
+        Fault::DatabaseVanishes => longest_gap(all[0], Operation::Ping, || {
+            lab.unplug(database_host);
+            thread::sleep(OUTAGE);
+            lab.plug(database_host);
+            all[0].serves();
+        }),
+        Fault::RollingRestart => longest_gap(&deployment.client(client_host), Operation::Read, || {
+            for member in &mut members {
+                deployment.replace(member, if size == 1 { spare_host } else { member.host });
+            }
+            agree(&members.iter().collect::<Vec<_>>());
+        }),
+    }
+}
+
+/// A probe that was sent to a failed member fails with its eviction, and is repeated.
+fn recovery(fault: Time, survivor: &Replica) -> Option<Times> {
+    until("the cluster recovers or stops", || {
+        survivor.has_stopped() || survivor.sweep(Operation::Read, DEADLINE) == GRAINS
+    });
+    let since_fault = |time: Time| Duration::from_nanos(time - fault);
+    let answer = since_fault(now());
+    let death = survivor.logged("a member was declared dead").pop();
+    let eviction = death.map(|line| since_fault(line.split(' ').next().unwrap().parse().unwrap()));
+    (!survivor.has_stopped()).then_some(Times { answer, eviction })
+}
+
+/// Probes all grains while `fault` runs, and until they have answered once more.
+fn longest_gap(caller: &Replica, operation: Operation, fault: impl FnOnce()) -> Option<Times> {
+    caller.serves();
+    let (running, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        let probes = scope.spawn(move || {
+            let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+            loop {
+                let is_last = ended.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Disconnected);
+                until("all grains answer", || caller.has_stopped() || caller.sweep(operation, DEADLINE) == GRAINS);
+                (last, longest) = (Instant::now(), longest.max(last.elapsed()));
+                if is_last {
+                    return (!caller.has_stopped()).then_some(Times { answer: longest, eviction: None });
+                }
+            }
+        });
+        fault();
+        drop(running);
+        probes.join().unwrap()
+    })
+}
+
+fn summary(rounds: Vec<Times>) -> String {
+    let Some(mut text) = spread(rounds.iter().map(|times| times.answer)) else { return "the survivors stop".into() };
+    if let Some(evictions) = spread(rounds.iter().filter_map(|times| times.eviction)) {
+        text += &format!("; evicted after {evictions}");
+    }
+    match repetitions() - rounds.len() as u64 {
+        0 => text,
+        stopped => format!("{text}; the survivors stop in {stopped} rounds"),
+    }
+}
+
+fn spread(times: impl Iterator<Item = Duration>) -> Option<String> {
+    let mut seconds: Vec<_> = times.map(|time| time.as_secs_f64()).collect();
+    seconds.sort_by(f64::total_cmp);
+    Some(format!("{:.2} / {:.2} / {:.2}", seconds.first()?, seconds[seconds.len() / 2], seconds.last()?))
+}

@@ -1,0 +1,144 @@
+//! Jobs of ten trivial steps, on a member that stores them in PostgreSQL with `fsync`.
+//!
+//! A job takes twelve commits: its start, its steps and its end. The baseline is twelve sequential changes of one
+//! grain. An operation of the job ends when the last step is recorded, so the job's end overlaps with the next one.
+//!
+//! | `ONLY` | measurement |
+//! | --- | --- |
+//! | `1000 grains` | each operation in flight has a grain of its own |
+//! | `1 grains` | all of them share one grain |
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, missing_docs)] // a benchmark reports by failing
+
+#[path = "../../integration/tests/storage/folder.rs"]
+mod folder;
+#[path = "../../integration/tests/storage/postgres.rs"]
+#[allow(dead_code)] // the tests use more of it
+mod postgres;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use gristmill::durable::Job;
+use gristmill::storage::PostgresStorage;
+use gristmill::{ClusterActor, ClusterConfig, Kind, Turn};
+use gristmill_benches::{compare_calls, run};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::folder::Folder;
+use crate::postgres::Server;
+
+const GRAINS: usize = 1_000;
+const STEPS: u64 = 10;
+const COMMITS: u64 = STEPS + 2;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The callers that wait for the result of a job, by the job's number.
+static WAITING: Mutex<BTreeMap<u64, oneshot::Sender<u64>>> = Mutex::new(BTreeMap::new());
+static JOBS: AtomicU64 = AtomicU64::new(0);
+static STEPS_RUN: AtomicU64 = AtomicU64::new(0);
+static BASELINES: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Worker {
+    changes: u64,
+}
+
+#[gristmill::grain]
+impl Worker {
+    fn change(&mut self) {
+        self.changes += 1;
+    }
+
+    fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    fn start(&mut self, turn: &Turn<Self>, number: u64) {
+        self.changes += 1;
+        turn.send(turn.me().count_up(number));
+    }
+
+    async fn count_up(job: &Job<Self>, number: u64) {
+        let mut value = number;
+        for _ in 0..STEPS {
+            let work = |_| async move {
+                STEPS_RUN.fetch_add(1, Relaxed);
+                Ok(value + 1)
+            };
+            value = job.step("add", work).await;
+        }
+        WAITING.lock().unwrap().remove(&number).unwrap().send(value).unwrap();
+    }
+}
+
+async fn job(worker: &WorkerClient) {
+    let (number, (sender, result)) = (JOBS.fetch_add(1, Relaxed), oneshot::channel());
+    WAITING.lock().unwrap().insert(number, sender);
+    worker.start(number).await.unwrap();
+    assert_eq!(timeout(PATIENCE, result).await.unwrap().unwrap(), number + STEPS);
+}
+
+async fn baseline(worker: &WorkerClient) {
+    BASELINES.fetch_add(1, Relaxed);
+    for _ in 0..COMMITS {
+        worker.change().await.unwrap();
+    }
+}
+
+/// Returns a caller for each of `in_flight` tasks. They take turns on their shares of the grains.
+fn callers<F: 'static>(
+    workers: &'static [WorkerClient],
+    in_flight: usize,
+    operation: fn(&'static WorkerClient) -> F,
+) -> impl Fn(usize) -> Box<dyn FnMut() -> F + Send> {
+    move |mut index| {
+        Box::new(move || {
+            index += in_flight;
+            operation(&workers[index % workers.len()])
+        })
+    }
+}
+
+/// Checks that each step and each change has happened once, and that all jobs have removed their rows.
+async fn check(server: &Server, workers: &[WorkerClient]) {
+    let (session, rows) = (server.session("bench").await, "SELECT FROM gristmill_rows WHERE key >= 'J' AND key < 'K'");
+    let removal = async {
+        while !session.query(rows, &[]).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(PATIENCE, removal).await.unwrap();
+    let mut changes = 0;
+    for worker in workers {
+        changes += worker.changes().await.unwrap();
+    }
+    assert_eq!(STEPS_RUN.load(Relaxed), JOBS.load(Relaxed) * STEPS);
+    assert_eq!(changes, JOBS.load(Relaxed) + BASELINES.load(Relaxed) * COMMITS);
+}
+
+async fn measure() {
+    let server = Server::start_with("jobs", "fsync=on").await.unwrap();
+    let storage = PostgresStorage::connect(&(server.create("bench", "").await + "?sslmode=disable")).await.unwrap();
+    let config = ClusterConfig::builder("bench").storage(storage).kind(Kind::of::<Worker>()).request_timeout(PATIENCE);
+    let (_member, context) = ClusterActor::start_member(config.build().unwrap()).await.unwrap();
+    let workers: Vec<_> = (0..GRAINS).map(|index| WorkerClient::new(&context, index.to_string())).collect();
+    let workers: &'static [_] = workers.leak();
+    // This also activates the grains.
+    check(&server, workers).await;
+    for (grains, in_flight) in [(GRAINS, 1), (GRAINS, 100), (1, 100)] {
+        let [case, other] = ["job", "twelve changes"].map(|name| format!("{name}, {grains} grains"));
+        let (jobs, baselines) =
+            (callers(&workers[..grains], in_flight, job), callers(&workers[..grains], in_flight, baseline));
+        compare_calls(&[in_flight], (&case, jobs), (&other, baselines)).await;
+        check(&server, workers).await;
+    }
+}
+
+fn main() {
+    run(measure());
+}

@@ -1,0 +1,145 @@
+//! Rows, indexes and the user's own tables, each on SQLite and on PostgreSQL behind pgbouncer.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)] // a test fails by panicking
+
+/// Generates a SQLite test and a PostgreSQL test for each function that takes a [`Database`].
+macro_rules! on_each_database {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            #[tokio::test]
+            async fn sqlite() {
+                super::$test(&crate::Database::sqlite(stringify!($test))).await;
+            }
+
+            #[tokio::test]
+            async fn postgres() {
+                if let Some(database) = crate::Database::postgres(stringify!($test)).await {
+                    super::$test(&database).await;
+                }
+            }
+        }
+    )*};
+}
+
+mod backlog;
+mod cost;
+mod delete;
+mod find;
+#[path = "../storage/folder.rs"]
+mod folder;
+mod in_memory;
+mod key_types;
+#[cfg(unix)]
+mod killed;
+#[path = "../storage/postgres.rs"]
+#[allow(dead_code)] // the storage tests use more of this module
+mod postgres;
+mod retention;
+mod rows;
+mod tables;
+mod topics;
+mod values;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gristmill::{
+    ClusterConfigBuilder, GrainError, GrainStorage, Kind, PostgresStorage, RequestError, Sql, SqliteStorage, Timing,
+};
+use gristmill_testkit::{TestCluster, TestClusterBuilder};
+use tokio::time::{Instant, sleep};
+
+use crate::folder::Folder;
+use crate::postgres::{Pooler, Server};
+
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Database {
+    storage: Storage,
+    /// A path or a URL.
+    address: String,
+    _folder: Option<Folder>,
+    _servers: Option<(Pooler, Arc<Server>)>,
+}
+
+#[derive(Clone)]
+enum Storage {
+    Sqlite(SqliteStorage),
+    Postgres(PostgresStorage),
+}
+
+impl Storage {
+    fn add_to(&self, config: ClusterConfigBuilder) -> ClusterConfigBuilder {
+        match self.clone() {
+            Self::Sqlite(storage) => config.storage(storage),
+            Self::Postgres(storage) => config.storage(storage),
+        }
+    }
+}
+
+impl Database {
+    fn sqlite(name: &str) -> Self {
+        let folder = Folder::new(name);
+        let address = folder.0.join("data.sqlite").to_str().unwrap().to_owned();
+        let storage = Storage::Sqlite(SqliteStorage::open(&address).unwrap());
+        Self { storage, address, _folder: Some(folder), _servers: None }
+    }
+
+    async fn postgres(name: &str) -> Option<Self> {
+        let server = Server::shared().await?;
+        server.create(name, "SET TimeZone = 'Asia/Kolkata'").await;
+        let pooler = Pooler::start(&server, name, 4).await?;
+        let address = pooler.url(name);
+        let storage = Storage::Postgres(PostgresStorage::connect(&address).await.unwrap());
+        Some(Self { storage, address, _folder: None, _servers: Some((pooler, server)) })
+    }
+
+    const fn is_postgres(&self) -> bool {
+        matches!(self.storage, Storage::Postgres(_))
+    }
+
+    fn storage(&self) -> &dyn GrainStorage {
+        match &self.storage {
+            Storage::Sqlite(storage) => storage,
+            Storage::Postgres(storage) => storage,
+        }
+    }
+
+    async fn run(&self, statements: &str) {
+        match &self.storage {
+            Storage::Sqlite(storage) => storage.execute_batch(statements).await.unwrap(),
+            Storage::Postgres(storage) => storage.execute_batch(statements).await.unwrap(),
+        }
+    }
+
+    async fn number(&self, query: &str) -> i64 {
+        self.storage().select(&Sql::new(format!("SELECT ({query}) AS it"))).await.unwrap()[0].get("it").unwrap()
+    }
+
+    fn cluster(&self) -> TestClusterBuilder {
+        let storage = self.storage.clone();
+        // Time is real here, and a busy machine must not look like a crash.
+        let timing = Timing { membership: Timing::lan().membership, ..Timing::test() };
+        TestCluster::builder().timing(timing).configure(move |config| storage.add_to(config).request_timeout(TIMEOUT))
+    }
+
+    async fn member(&self, kind: Kind) -> TestCluster {
+        self.cluster().kind(kind).start().await
+    }
+}
+
+async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let begin = Instant::now();
+    while !holds().await {
+        assert!(begin.elapsed() < TIMEOUT, "timed out waiting until: {what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[track_caller]
+fn rejection<T: std::fmt::Debug>(answer: Result<T, RequestError>) -> GrainError {
+    match answer {
+        Err(RequestError::Rejected(error)) => error,
+        other => panic!("not rejected: {other:?}"),
+    }
+}
