@@ -15,7 +15,7 @@ pub mod calls {
     pub use crate::call::{DecodeError, NamedMessage};
     pub use crate::grain::service::ProtoService;
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::{AsCluster, ReadRequest, ReplyStream, Request, StreamRequest};
+    pub use crate::grain::struct_grain::{AsCluster, ReadRequest, ReplyStream, Request, StreamRequest};
     pub use crate::request::message_stream::MessageStream;
     pub use crate::request::stream::EncodedStream;
     #[doc(inline)]
@@ -44,7 +44,7 @@ pub mod durable {
     pub use crate::grain::durable::outgoing::{GrainCall, OutgoingCall};
     pub use crate::grain::durable::turn::{Later, Sent};
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::{Job, JobCall, StepContext, StepError};
+    pub use crate::grain::struct_grain::{Job, JobCall, StepContext, StepError};
     pub use crate::persistence::{DurableCall, DurableCallPage, DurableCalls, RefusedCall};
     #[doc(inline)]
     pub use gristmill_core::transaction::DurableCallStatus;
@@ -55,7 +55,7 @@ pub mod durable {
 pub mod hosting {
     pub use crate::grain::intercept::IncomingCall;
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::GrainState;
+    pub use crate::grain::struct_grain::GrainState;
     pub use crate::grain::{Answer, DeactivationReason, HostedCall, OnPanic};
     #[doc(inline)]
     pub use gristmill_messages::{ActivationEpoch, ActivationId};
@@ -135,7 +135,7 @@ pub mod query {
 /// | `RedbStorage` | `redb` | legacy: no transactions |
 pub mod storage {
     #[cfg(feature = "serde")]
-    pub use crate::grain::structure::CollectionReader;
+    pub use crate::grain::struct_grain::CollectionReader;
     #[cfg(feature = "sqlite")]
     #[doc(inline)]
     pub use gristmill_storage::SqliteStorage;

@@ -27,7 +27,7 @@ pub(crate) mod service;
 mod settings;
 pub(crate) mod stream;
 #[cfg(feature = "serde")]
-pub(crate) mod structure;
+pub(crate) mod struct_grain;
 #[cfg(test)]
 mod tests;
 mod timer;

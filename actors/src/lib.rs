@@ -134,7 +134,7 @@ pub use self::grain::durable::turn::Turn;
 #[doc(hidden)]
 pub use self::grain::generated;
 #[cfg(feature = "serde")]
-pub use self::grain::structure::{Collection, View};
+pub use self::grain::struct_grain::{Collection, View};
 pub use self::grain::{Grain, GrainContext, Kind};
 pub use self::node::context::ClusterContext;
 pub use self::node::settings::Timing;

@@ -2,7 +2,7 @@
 
 mod arguments;
 mod grain;
-mod structure;
+mod struct_grain;
 
 use proc_macro::TokenStream;
 use syn::Item;
@@ -112,9 +112,9 @@ use syn::Item;
 #[proc_macro_attribute]
 pub fn grain(arguments: TokenStream, item: TokenStream) -> TokenStream {
     match syn::parse(item.clone()) {
-        Ok(Item::Impl(block)) => structure::expand(arguments.into(), block, cfg!(feature = "serde")).into(),
-        Ok(Item::Struct(state)) => structure::misplaced(&state.ident, &state).into(),
-        Ok(Item::Enum(state)) => structure::misplaced(&state.ident, &state).into(),
+        Ok(Item::Impl(block)) => struct_grain::expand(arguments.into(), block, cfg!(feature = "serde")).into(),
+        Ok(Item::Struct(state)) => struct_grain::misplaced(&state.ident, &state).into(),
+        Ok(Item::Enum(state)) => struct_grain::misplaced(&state.ident, &state).into(),
         _ => grain::expand(arguments.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into(),
     }
 }

@@ -35,9 +35,9 @@ pub use gristmill_core::transaction::sort_maps;
 pub use crate::call::classification::{Classification, FailedCall, GrpcCode, Ran, Visibility, classify};
 pub use crate::call::trace::w3c::is_traceparent;
 #[cfg(feature = "contract")]
-pub use crate::grain::structure::contract;
+pub use crate::grain::struct_grain::contract;
 #[cfg(feature = "serde")]
-pub use crate::grain::structure::support as structure;
+pub use crate::grain::struct_grain::support as structure;
 pub use gristmill_storage::internal::jump_clock;
 
 /// The argument or result of a call. This trait exists only to improve the compiler's error message.

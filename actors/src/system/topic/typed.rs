@@ -18,10 +18,10 @@ use crate::call::request_error::RequestError;
 use crate::call::{DecodeError, GrainError};
 use crate::grain::durable::outgoing::{Captured, MAX_CALL_BYTES, OutgoingCall, stored_call};
 use crate::grain::durable::turn::Turn;
-use crate::grain::structure::GrainState;
+use crate::grain::struct_grain::GrainState;
 #[cfg(feature = "contract")]
-use crate::grain::structure::contract::{Declaration, Described, Visitor};
-use crate::grain::structure::support::Handles;
+use crate::grain::struct_grain::contract::{Declaration, Described, Visitor};
+use crate::grain::struct_grain::support::Handles;
 use crate::node::Published;
 use crate::node::context::ClusterContext;
 

@@ -22,7 +22,7 @@ const ACCOUNT: &str = r#"
 #[test]
 fn generated_code_matches_the_golden_file() {
     let expanded = prettyplease::unparse(&syn::parse2(expanded("reads_prost = Balance", ACCOUNT, true)).unwrap());
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/structure/account.rs.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/struct_grain/account.rs.txt");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(file, &expanded).unwrap();
     }
